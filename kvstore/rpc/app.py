@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any, Final
 
+from consensus.serve.http1 import App
 from kvstore.rpc.gateway import Gateway
 from kvstore.rpc.grpc_asgi import GrpcApp
 from kvstore.rpc.http import NOSNIFF, TEXT, Header, HttpEndpoints, Receive, Send, respond
@@ -33,6 +35,8 @@ class RequestRouter:
         cors: origins that browsers may call from, or "*".
         hosts: accepted host names of http:// requests, or "*". https:// requests are not limited,
             as in etcd: a certificate protects them from DNS rebinding.
+        mounts: ASGI applications by path prefix: "/ui" gets "/ui" and everything below "/ui/",
+            with the path unchanged. Their responses get no CORS headers.
     """
 
     def __init__(
@@ -43,7 +47,9 @@ class RequestRouter:
         *,
         cors: frozenset[str] = frozenset("*"),
         hosts: frozenset[str] = frozenset("*"),
+        mounts: Mapping[str, App] | None = None,
     ) -> None:
+        self._mounts = {prefix.rstrip("/") + "/": app for prefix, app in (mounts or {}).items()}
         self._grpc = grpc
         self._gateway = gateway
         self._http = http
@@ -73,6 +79,10 @@ class RequestRouter:
             )
             await respond(send, 421, text.encode(), TEXT, (NOSNIFF,))
             return
+        for prefix, app in self._mounts.items():
+            if f"{scope['path']}/".startswith(prefix):
+                await app(scope, receive, send)
+                return
         cors_headers = self._cors_headers(fields.get(b"origin", b""))
         if scope["method"] == "OPTIONS":
             await respond(send, 200, b"", TEXT, cors_headers)

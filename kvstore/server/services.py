@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from consensus.errors import DataDamaged
 from consensus.runtime.supervisor import TaskSupervisor
+from consensus.serve.http1 import App
 from kvstore.auth.passwords import Passwords
 from kvstore.errors import Status
 from kvstore.rpc.app import RequestRouter
@@ -67,12 +68,14 @@ class Services:
         self.metrics = ServerCollector(context, registry, self.grpc.traffic, monitor, hub, tasks)
         http = HttpEndpoints(context, metrics_page(self.metrics), tasks)
         self.metrics_app = RequestRouter(None, None, http, cors=config.cors)
+        mounts: dict[str, App] = {}
         self.http_app = RequestRouter(
             None if config.http_urls else self.grpc,
             self._gateway,
             http,
             cors=config.cors,
             hosts=config.host_whitelist,
+            mounts=mounts,
         )
         self.client_app = (
             RequestRouter(self.grpc, None, None) if config.http_urls else self.http_app
