@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from consensus.storage.wal import WriteAheadLog
-from tests.consensus.native.member import SEGMENT_BYTES, Member, command, noop
+from tests.consensus.engines.native.member import SEGMENT_BYTES, Member, command, noop
 from tests.consensus.raft.group import Group, entries_of
 from tests.consensus.storage.images import MemoryFiles
 from tests.replayed.machines import Stage, put_op, range_op

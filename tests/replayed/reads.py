@@ -9,7 +9,7 @@ from consensus.raft.messages import (
     ReadIndex,
     ReadIndexResponse,
 )
-from tests.consensus.native.member import Member, command, noop
+from tests.consensus.engines.native.member import Member, command, noop
 from tests.consensus.raft.group import Group, between, of_kind
 from tests.mutation import Mutant
 from tests.replayed.basics import a_disk_works, a_group_works

@@ -17,7 +17,7 @@ from consensus.raft.messages import (
 )
 from consensus.storage.snapshots import SnapshotStore, StoredMeta
 from consensus.storage.wal import WriteAheadLog
-from tests.consensus.native.member import (
+from tests.consensus.engines.native.member import (
     ABC,
     SEGMENT_BYTES,
     ListHost,

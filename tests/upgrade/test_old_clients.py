@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from tests.kvstore.kvctl.running import clean_environment, kvctl
+from tests.kvstore.cli.kvctl.running import clean_environment, kvctl
 from tests.upgrade import contents
 from tests.upgrade.cluster import PASSWORD, USER
 from tests.upgrade.releases import ROOT, first_release

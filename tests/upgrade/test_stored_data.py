@@ -16,7 +16,7 @@ import pytest
 
 from kvstore.cli import server
 from kvstore.client import AsyncClient, EtcdError
-from tests.kvstore.kvctl.running import kvctl
+from tests.kvstore.cli.kvctl.running import kvctl
 from tests.upgrade import contents
 from tests.upgrade.make_samples import STORED
 from tests.upgrade.servers import MACHINE, Group

@@ -16,7 +16,7 @@ from consensus.raft.core import Core
 from consensus.raft.log import RaftLog
 from consensus.raft.progress import Progress, SeenProposals
 from consensus.raft.state import RaftState
-from tests.consensus.native import test_repair
+from tests.consensus.engines.native import test_repair
 from tests.consensus.raft import (
     test_configuration,
     test_early_commit,

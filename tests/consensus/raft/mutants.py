@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.consensus.native.known_bugs import ENGINE_BUGS
+from tests.consensus.engines.native.known_bugs import ENGINE_BUGS
 from tests.consensus.raft.known_bugs import CORE_BUGS
 from tests.consensus.storage.known_bugs import STORAGE_BUGS
 from tests.mutation import Mutant, applied

@@ -6,7 +6,7 @@ from consensus.storage import records, recovery, segments
 from consensus.storage.segments import RecordReader
 from consensus.storage.snapshots import SnapshotWriter
 from consensus.storage.wal import WriteAheadLog
-from tests.consensus.native import test_repair
+from tests.consensus.engines.native import test_repair
 from tests.consensus.storage import test_snapshots, test_wal, test_wal_crashes
 from tests.mutation import Mutant
 

@@ -15,8 +15,8 @@ from consensus.runtime.tls import TlsFiles, client_context, server_context
 from kvstore.client import AsyncClient, Client, EndpointsUnavailable, Tls
 from tests.certificates import Authority
 from tests.interop import free_ports
+from tests.kvstore.cli.kvctl.running import etcdctl, kvctl
 from tests.kvstore.client.servers import Server, cluster
-from tests.kvstore.kvctl.running import etcdctl, kvctl
 
 KINDS = ["kvstore", pytest.param("etcd", marks=pytest.mark.interop)]
 

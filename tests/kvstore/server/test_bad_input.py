@@ -26,7 +26,7 @@ from kvstore.client import Client, Code, EndpointsUnavailable, EtcdError
 from kvstore.pb import etcdserverpb_pb2 as pb
 from tests.clusters import Cluster, Member, Program
 from tests.interop import free_ports
-from tests.kvstore.kvctl import running
+from tests.kvstore.cli.kvctl import running
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.xdist_group("bad-input")

@@ -10,7 +10,7 @@ import pytest
 from kvstore.client import Client, EtcdError
 from tests.certificates import Authority
 from tests.clusters import Cluster, Member, Program, healthy, tail
-from tests.kvstore.kvctl.running import kvctl
+from tests.kvstore.cli.kvctl.running import kvctl
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.xdist_group("peer tls")

@@ -10,7 +10,7 @@ import pytest
 from consensus.engines.pysyncobj.delivery import DELIVER_BATCH_MAX, Delivery
 from consensus.engines.pysyncobj.frames import Frame, FrameKey
 from consensus.types import Committed, Position
-from tests.consensus.native.member import ListHost, proposal
+from tests.consensus.engines.native.member import ListHost, proposal
 
 
 class SlicedHost(ListHost):

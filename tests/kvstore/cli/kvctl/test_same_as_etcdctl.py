@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.kvstore.cli.kvctl.running import Names, Output, etcdctl, kvctl, last_error
 from tests.kvstore.client.servers import Server, cluster
-from tests.kvstore.kvctl.running import Names, Output, etcdctl, kvctl, last_error
 
 pytestmark = pytest.mark.interop
 

@@ -10,8 +10,8 @@ import pytest
 from kvstore.cli.kvctl.failures import Failure
 from kvstore.cli.kvctl.golang import parse_id
 from kvstore.cli.kvctl.txn import parse_compare
+from tests.kvstore.cli.kvctl.running import kvctl
 from tests.kvstore.client.servers import Server, cluster
-from tests.kvstore.kvctl.running import kvctl
 
 LEASE = 0x694D77AA9E38260F
 

@@ -26,9 +26,9 @@ from consensus.testing.machines import RecordingMachine
 from consensus.transport.codec import FRAME_BYTES_MAX
 from consensus.transport.streams import CHUNK_BYTES_MAX, _bounded
 from consensus.types import AddMember, Proposal, ProposalId
+from tests.consensus.engines.native.groups import Group, group, started
+from tests.consensus.engines.native.member import Member, acknowledge, command, leader, noop
 from tests.consensus.links import Link
-from tests.consensus.native.groups import Group, group, started
-from tests.consensus.native.member import Member, acknowledge, command, leader, noop
 from tests.interop import free_ports
 
 MIB = 1024 * 1024

@@ -19,7 +19,7 @@ from consensus.raft.messages import (
     ReadIndexResponse,
 )
 from consensus.types import Proposal, ProposalId, Role
-from tests.consensus.native.member import (
+from tests.consensus.engines.native.member import (
     ABC,
     Member,
     acknowledge,

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.kvstore.cli.kvctl.running import etcdctl, kvctl
 from tests.kvstore.client.servers import Server, cluster
-from tests.kvstore.kvctl.running import etcdctl, kvctl
 
 
 @pytest.fixture(scope="module")

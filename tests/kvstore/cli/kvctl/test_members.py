@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from tests.interop import free_ports
+from tests.kvstore.cli.kvctl.running import Output, etcdctl, kvctl
+from tests.kvstore.cli.kvctl.test_same_as_etcdctl import Session
 from tests.kvstore.client.servers import Server, cluster
-from tests.kvstore.kvctl.running import Output, etcdctl, kvctl
-from tests.kvstore.kvctl.test_same_as_etcdctl import Session
 
 pytestmark = pytest.mark.interop
 

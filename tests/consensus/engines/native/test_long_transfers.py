@@ -7,7 +7,7 @@ from typing import cast
 from consensus.engines.native.long_transfers import LONG_BYTES, LongTransfers
 from consensus.transport.tcp import TcpTransport
 from consensus.types import NodeId
-from tests.consensus.native.member import Member, leader, noop
+from tests.consensus.engines.native.member import Member, leader, noop
 
 
 class Bytes:

@@ -31,8 +31,8 @@ from consensus.storage.snapshots import StoredMeta
 from consensus.transport.handshake import TransportConfig
 from consensus.transport.tcp import TcpTransport
 from tests.certificates import Authority
-from tests.consensus.native.groups import NAMES, PATIENCE_S, Group, started
-from tests.consensus.native.member import (
+from tests.consensus.engines.native.groups import NAMES, PATIENCE_S, Group, started
+from tests.consensus.engines.native.member import (
     ABC,
     Member,
     acknowledge,

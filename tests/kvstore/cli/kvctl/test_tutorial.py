@@ -8,8 +8,8 @@ import sys
 from pathlib import Path
 
 from tests.interop import free_ports
+from tests.kvstore.cli.kvctl.running import clean_environment, kvctl
 from tests.kvstore.client.servers import cluster
-from tests.kvstore.kvctl.running import clean_environment, kvctl
 from tests.waiting import wait_until_sync
 
 

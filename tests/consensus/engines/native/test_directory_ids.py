@@ -15,7 +15,7 @@ from structlog.testing import capture_logs
 from consensus.engines.native.membership.directory_ids import DirectoryIds
 from consensus.storage.directory import DataDirectory
 from consensus.types import RemoveMember
-from tests.consensus.native.groups import NAMES, PATIENCE_S, Group, group
+from tests.consensus.engines.native.groups import NAMES, PATIENCE_S, Group, group
 from tests.waiting import wait_until
 
 LOST = "bob has come back with other data than it had"

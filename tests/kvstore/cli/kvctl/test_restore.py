@@ -16,8 +16,8 @@ from consensus.runtime import failpoints
 from kvstore.apply.machine import DATABASE_NAME
 from kvstore.client import Client, EtcdError
 from kvstore.server.datadir import RESTORE_PART
+from tests.kvstore.cli.kvctl.running import Output, clean_environment, kvctl
 from tests.kvstore.client.servers import Server, cluster
-from tests.kvstore.kvctl.running import Output, clean_environment, kvctl
 from tests.waiting import wait_until_sync
 
 CHANGES = 30

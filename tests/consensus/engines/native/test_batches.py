@@ -20,7 +20,7 @@ from consensus.engines.native.proposals.batches import (
 from consensus.raft.configuration import Configuration
 from consensus.raft.messages import EntryKind, LogEntry
 from consensus.types import Committed, Position, Proposal, ProposalId
-from tests.consensus.native.member import ListHost, Member, noop, proposal, propose
+from tests.consensus.engines.native.member import ListHost, Member, noop, proposal, propose
 
 NUMBERS = st.integers(0, 2**64 - 1)
 

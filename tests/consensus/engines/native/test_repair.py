@@ -21,8 +21,15 @@ from consensus.raft.messages import (
 )
 from consensus.storage.segments import BLOCK_BYTES, NEXT_SEGMENT_OFFSET
 from consensus.storage.snapshots import StoredMeta
-from tests.consensus.native.groups import PATIENCE_S, Group, group
-from tests.consensus.native.member import ABC, SEGMENT_BYTES, ListHost, Member, command, noop
+from tests.consensus.engines.native.groups import PATIENCE_S, Group, group
+from tests.consensus.engines.native.member import (
+    ABC,
+    SEGMENT_BYTES,
+    ListHost,
+    Member,
+    command,
+    noop,
+)
 from tests.consensus.storage.images import MemoryFiles
 from tests.waiting import wait_until
 

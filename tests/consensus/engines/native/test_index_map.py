@@ -9,7 +9,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from consensus.engines.native.proposals.batches import encode_batch
 from consensus.engines.native.proposals.index_map import IndexMap
 from consensus.raft.messages import EntryKind, LogEntry
-from tests.consensus.native.member import proposal
+from tests.consensus.engines.native.member import proposal
 
 
 def entry(place: int, commands: int) -> LogEntry:

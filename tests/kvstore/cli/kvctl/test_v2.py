@@ -17,8 +17,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.kvstore.cli.kvctl.running import Output, clean_environment, etcdctl, kvctl
 from tests.kvstore.client.servers import Server, cluster
-from tests.kvstore.kvctl.running import Output, clean_environment, etcdctl, kvctl
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.interop

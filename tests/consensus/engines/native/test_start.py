@@ -17,7 +17,7 @@ from consensus.engines.pysyncobj import PySyncObjEngine
 from consensus.errors import ConfigError, DataDamaged, StorageError
 from consensus.transport import dialling, handshake
 from consensus.types import AddMember
-from tests.consensus.native.member import ListHost, proposal
+from tests.consensus.engines.native.member import ListHost, proposal
 from tests.interop import free_ports
 from tests.waiting import wait_until
 

@@ -9,7 +9,7 @@ from consensus.engines.native.proposals.pending import PendingProposals
 from consensus.engines.native.snapshots.incoming import IncomingSnapshots, SnapshotReceiver
 from consensus.engines.native.startup.startup import StartUp
 from consensus.types import Position
-from tests.consensus.native import (
+from tests.consensus.engines.native import (
     test_batcher,
     test_batches,
     test_driver,

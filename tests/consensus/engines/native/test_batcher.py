@@ -19,7 +19,7 @@ from consensus.raft.messages import (
     ProposeRejected,
 )
 from consensus.types import RemoveMember
-from tests.consensus.native.member import Member, acknowledge, leader, proposal, propose
+from tests.consensus.engines.native.member import Member, acknowledge, leader, proposal, propose
 
 
 def forwarded(request: int, *sequences: int, term: int = 1, text: str = "") -> Propose:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.consensus.native.groups import group
+from tests.consensus.engines.native.groups import group
 from tests.waiting import wait_until
 
 DAY_S = 86_400

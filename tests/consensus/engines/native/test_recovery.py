@@ -21,7 +21,15 @@ from consensus.raft.messages import (
 )
 from consensus.storage.snapshots import StoredMeta
 from consensus.types import Position
-from tests.consensus.native.member import ABC, ListHost, Member, command, leader, noop, propose
+from tests.consensus.engines.native.member import (
+    ABC,
+    ListHost,
+    Member,
+    command,
+    leader,
+    noop,
+    propose,
+)
 from tests.consensus.storage.images import MemoryFiles, crash_images
 
 

@@ -12,14 +12,14 @@ import pytest
 
 from kvstore.cli.kvctl.app import COMMANDS, V2_COMMANDS
 from tests.interop import free_ports
-from tests.kvstore.client.servers import Server
-from tests.kvstore.kvctl.running import (
+from tests.kvstore.cli.kvctl.running import (
     Output,
     clean_environment,
     etcdctl,
     kvctl,
     start_kvctl,
 )
+from tests.kvstore.client.servers import Server
 from tests.waiting import wait_until_sync
 
 
