@@ -116,6 +116,7 @@ _USED: Final[dict[str, dict[str, tuple[Any, str]]]] = {
         "grpc-keepalive-interval": (7200.0, "idle time before a client is pinged; 0s: never"),
         "grpc-keepalive-timeout": (20.0, "time without an answer before the connection is closed"),
         "enable-grpc-gateway": (True, "serve the JSON gateway under /v3/"),
+        "enable-v2": (False, "serve etcd's v2 API under /v2/"),
         "config-file": ("", "YAML file; then flags and environment are ignored"),
     },
     CLUSTERING: {
@@ -162,7 +163,7 @@ _USED: Final[dict[str, dict[str, tuple[Any, str]]]] = {
         "log-format": ("auto", "json, console, or auto: console on a terminal"),
         "log-outputs": ("default", "stdout, stderr, default (stderr) or files, with commas"),
         "listen-metrics-urls": ("", "additional addresses for /metrics and /health only"),
-        "metrics": ("basic", "basic or extensive (no difference yet)"),
+        "metrics": ("basic", "basic, or extensive for histograms of call durations"),
         "watch-progress-notify-interval": (600.0, "interval of requested progress notifications"),
         "experimental-watch-progress-notify-interval": (600.0, ""),
     },
@@ -170,6 +171,7 @@ _USED: Final[dict[str, dict[str, tuple[Any, str]]]] = {
         "version": (False, "print the version and exit"),
         "help": (False, "print this text and exit"),
         "h": (False, ""),
+        "ui": ("on", "the web console under /ui/: on, read-only or off"),
         "engine": (
             "native",
             "how to replicate: native (our own Raft, on disk before anything is acknowledged); "
@@ -268,8 +270,7 @@ _OTHERS: Final = (
     ),
     *_no_effect(
         CLUSTERING,
-        "the server has no v2 API; `ETCDCTL_API=2 kvctl` has its commands for the v3 store",
-        (False, "enable-v2"),
+        "the v2 API (--enable-v2) always keeps its keys in the v3 store",
         ("", "experimental-enable-v2v3"),
     ),
     *_no_effect(CLUSTERING, "the engine controls when it syncs", (False, "unsafe-no-fsync")),

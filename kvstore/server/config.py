@@ -95,6 +95,10 @@ class ServerConfig:
     log_format: str
     log_outputs: tuple[str, ...]
     warnings: tuple[str, ...] = ()
+    ui: str = "on"
+    """The mode of the web console: "on", "read-only" or "off"."""
+    enable_v2: bool = False
+    extensive_metrics: bool = False
 
     @property
     def request_timeout_s(self) -> float:
@@ -166,8 +170,6 @@ def _make_config(settings: Settings, offline: bool) -> ServerConfig:
         raise ConfigError("--engine local is for one member; --initial-cluster names several")
     if engine != "native" and settings["force-new-cluster"]:
         raise ConfigError(f"--force-new-cluster: --engine {engine} cannot change its members")
-    if _one_of(settings, "metrics", ("basic", "extensive")) == "extensive":
-        warnings.append("--metrics=extensive: durations of calls are not measured yet")
     quota_bytes = settings["quota-backend-bytes"]
     if quota_bytes > QUOTA_ADVISED_MAX_BYTES:
         warnings.append(f"--quota-backend-bytes={quota_bytes} is more than the advised 8 GiB")
@@ -234,6 +236,9 @@ def _make_config(settings: Settings, offline: bool) -> ServerConfig:
         log_format=_one_of(settings, "log-format", ("auto", "json", "console")),
         log_outputs=_names(settings["log-outputs"]),
         warnings=tuple(warnings),
+        ui=_one_of(settings, "ui", ("on", "read-only", "off")),
+        enable_v2=settings["enable-v2"],
+        extensive_metrics=_one_of(settings, "metrics", ("basic", "extensive")) == "extensive",
     )
 
 
