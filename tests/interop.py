@@ -27,6 +27,16 @@ def require_program(name: str) -> str:
     return path
 
 
+def require_etcd(name: str = "etcd", release: str = "3.7") -> str:
+    """Return the path of ``etcd``, ``etcdctl`` or ``etcdutl`` of a release, or skip (CI: fail)."""
+    if release == "3.4":  # Debian's packages; this release has no etcdutl
+        return require_program(name)
+    path = SETUP_BIN / f"etcd-{release}" / name
+    if not path.exists():
+        unavailable(f"{name} {release} is not installed; `make setup` tries to install it")
+    return str(path)
+
+
 def unavailable(reason: str) -> NoReturn:
     """Skip (in CI: fail) the calling test, because something real cannot be had here."""
     if os.environ.get("CI") == "true":

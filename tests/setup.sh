@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # What the tests use beside Python: real etcd, etcdctl, Chromium and FUSE (Debian packages), Go programs
-# (etcd's client, h2spec, toxiproxy).
+# (etcd 3.7, etcd's client, h2spec, toxiproxy).
 # Where something cannot be had the tests that need it are skipped and say so; in CI that fails.
 # Runs again at no cost; never fails; never starts a service.
 set -uo pipefail
@@ -68,7 +68,7 @@ go_is_recent() {
 }
 
 build_go() { # NAME DIRECTORY [PACKAGE]
-    local name="$1" directory="$2" package="${3:-.}" log="$PWD/.setup/go-$1.log" binary="$OUT/$1"
+    local name="$1" directory="$2" package="${3:-.}" log="$PWD/.setup/go-${1##*/}.log" binary="$OUT/$1"
     if [ -x "$binary" ] && [ -z "$(find "$directory" -type f -newer "$binary")" ]; then
         say "go $name" "built already: $binary"
         return
@@ -114,6 +114,9 @@ GO="$(find_go)"
 build_go interop tests/interop_go
 build_go load benchmarks/go
 build_go h2spec tests/h2spec_go github.com/summerwind/h2spec/cmd/h2spec
+build_go etcd-3.7/etcd tests/etcd_go go.etcd.io/etcd/server/v3
+build_go etcd-3.7/etcdctl tests/etcd_go go.etcd.io/etcd/etcdctl/v3
+build_go etcd-3.7/etcdutl tests/etcd_go go.etcd.io/etcd/etcdutl/v3
 
 # --- Toxiproxy: the real proxy server that chaos's own is compared with -------------------------
 TOXIPROXY_VERSION=v2.12.0
