@@ -14,6 +14,8 @@ from kvstore import ETCD_VERSION as ETCD_VERSION
 
 CLUSTER_VERSION: Final = "3.6.0"
 STORAGE_VERSION: Final = "3.6.0"
+PREVIOUS_CLUSTER_VERSION: Final = "3.5.0"
+"""The only valid target of a downgrade."""
 
 USERS_FEATURE_LEVEL: Final = 2
 """The first feature level with commands for users and roles."""

@@ -12,29 +12,35 @@ from consensus.types import NodeId
 
 DURATION_BOUNDS_S: Final = tuple(0.001 * 2**power for power in range(14))
 """Upper bounds of the buckets, 1 ms to 8.192 s (those of etcd's disk metrics)."""
+ROUND_TRIP_BOUNDS_S: Final = tuple(0.0001 * 2**power for power in range(16))
+"""0.1 ms to 3.3 s (those of etcd's round trip times)."""
 
 
 class Durations:
     """A histogram of durations in seconds; the last of ``counts`` has no upper bound."""
 
-    __slots__ = ("counts", "sum_s")
+    __slots__ = ("bounds_s", "counts", "sum_s")
 
-    def __init__(self) -> None:
-        self.counts = [0] * (len(DURATION_BOUNDS_S) + 1)
+    def __init__(self, bounds_s: tuple[float, ...] = DURATION_BOUNDS_S) -> None:
+        self.bounds_s = bounds_s
+        self.counts = [0] * (len(bounds_s) + 1)
         self.sum_s = 0.0
 
     def observe(self, seconds: float) -> None:
-        self.counts[bisect.bisect_left(DURATION_BOUNDS_S, seconds)] += 1
+        self.counts[bisect.bisect_left(self.bounds_s, seconds)] += 1
         self.sum_s += seconds
 
 
 @attrs.define(slots=True)
 class PeerTraffic:
-    """Bytes exchanged with a peer, and failures to send, since the start of this process."""
+    """The connection to a peer and its traffic since the start of this process."""
 
     sent_bytes: int = 0
     received_bytes: int = 0
     send_failures: int = 0
+    connected: bool = False
+    disconnects: int = 0
+    round_trips: Durations = attrs.field(factory=lambda: Durations(ROUND_TRIP_BOUNDS_S), eq=False)
 
 
 @attrs.frozen(slots=True)
@@ -43,3 +49,5 @@ class EngineStats:
 
     log_syncs: Durations | None = None
     peers: Mapping[NodeId, PeerTraffic] = attrs.field(factory=dict)
+    late_heartbeats: int = 0
+    """Heartbeats that this member, as the leader, has sent a whole interval late or more."""

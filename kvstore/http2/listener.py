@@ -86,7 +86,7 @@ class ProtocolListener:
         self._undetected.add(detector)
         return detector
 
-    def detected(self, detector: ProtocolDetector) -> None:
+    def remove_detector(self, detector: ProtocolDetector) -> None:
         """Forget a connection whose protocol is known, or that was lost before."""
         self._undetected.discard(detector)
 
@@ -175,4 +175,4 @@ class ProtocolDetector(asyncio.Protocol):
     def _finish(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        self._listener.detected(self)
+        self._listener.remove_detector(self)

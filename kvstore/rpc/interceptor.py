@@ -89,9 +89,9 @@ def _is_served_by_learners(request: Any) -> bool:
 
 def _with_authorization(method: Method, context: ServerContext) -> Handler:
     if method.path in FOR_ROOT:
-        return _checked(method.handler, context, context.machine.auth.check_root)
+        return _with_permission_check(method.handler, context, context.machine.auth.check_root)
     if method.path in FOR_USERS:
-        return _checked(method.handler, context, context.machine.auth.check_user)
+        return _with_permission_check(method.handler, context, context.machine.auth.check_user)
     if method.path in LONG_CALLS:
         return _with_pinned_token(method.handler, context)
     if method.path.startswith((*AUTHORIZED_LATER, *PUBLIC)):
@@ -99,7 +99,9 @@ def _with_authorization(method: Method, context: ServerContext) -> Handler:
     raise ValueError(f"{method.path} is in no table of kvstore.rpc.interceptor")
 
 
-def _checked(handler: Handler, context: ServerContext, check: Callable[..., Any]) -> Handler:
+def _with_permission_check(
+    handler: Handler, context: ServerContext, check: Callable[..., Any]
+) -> Handler:
     async def call(*arguments: Any) -> Any:
         await context.authenticator.authorize(arguments[-1], check)
         return await handler(*arguments)

@@ -103,20 +103,21 @@ class Service:
 
     descriptor: ClassVar[ServiceDescriptor]
 
-    def methods(self) -> Iterator[Method]:
-        """Yield the methods of the service."""
+    def methods(self, **handlers: Handler) -> Iterator[Method]:
+        """Yield the methods of the service; ``handlers`` are those that other modules have."""
         for method in self.descriptor.methods:
             if method.client_streaming:
                 kind = Kind.BIDI_STREAM if method.server_streaming else Kind.CLIENT_STREAM
             else:
                 kind = Kind.SERVER_STREAM if method.server_streaming else Kind.UNARY
+            name = re.sub("(?<=[a-z])(?=[A-Z])", "_", method.name).lower()
             yield Method(
                 self.descriptor.full_name,
                 method.name,
                 GetMessageClass(method.input_type),
                 GetMessageClass(method.output_type),
                 kind,
-                getattr(self, re.sub("(?<=[a-z])(?=[A-Z])", "_", method.name).lower()),
+                handlers.get(name) or getattr(self, name),
             )
 
 

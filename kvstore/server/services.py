@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from consensus.errors import DataDamaged
 from consensus.runtime.supervisor import TaskSupervisor
 from consensus.serve.http1 import App
@@ -21,6 +23,7 @@ from kvstore.rpc.kv import KVService
 from kvstore.rpc.lease import LeaseService
 from kvstore.rpc.lock import LockService
 from kvstore.rpc.maintenance import MaintenanceService
+from kvstore.rpc.rangestream import range_stream
 from kvstore.rpc.registry import Registry
 from kvstore.rpc.status import status_of
 from kvstore.rpc.wait_queue import WaitQueue
@@ -50,7 +53,7 @@ class Services:
         kv, lease = KVService(context), LeaseService(context)
         wait_queue = WaitQueue(context, kv, lease, hub)
         methods = (
-            *kv.methods(),
+            *kv.methods(range_stream=partial(range_stream, context)),
             *WatchService(context, hub, progress_interval_s=progress_interval_s).methods(),
             *lease.methods(),
             *LockService(wait_queue, kv).methods(),
