@@ -80,7 +80,7 @@ async def test_every_method_refuses_calls_without_user(member: Member) -> None:
                     expected = WRONG if method.name == "Authenticate" else NOBODY
                     assert expected in str(answer), (method.full_name, answer)
                     checked += 1
-    assert checked == 48
+    assert checked == 49
 
 
 async def test_allowed_and_refused_calls(member: Member) -> None:

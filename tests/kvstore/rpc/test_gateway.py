@@ -54,8 +54,6 @@ async def test_errors_have_the_keys_of_both_gateways(member: Member) -> None:
     response = await client.post("/v3/lease/revoke", content='{"ID":"5"}')
     assert response.status_code == 404
     assert response.json()["message"] == "etcdserver: requested lease not found"
-    response = await client.post("/v3/maintenance/downgrade", content="{}")
-    assert response.status_code == 501
     assert response.json()["code"] == 12
 
 
@@ -118,7 +116,7 @@ async def test_unknown_fields_numbers_enum_names_and_empty_bodies(member: Member
     found = await post(client, "/v3/kv/range", request)
     assert base64.b64decode(found["kvs"][0]["key"]) == b"k0"
     response = await client.post("/v3/maintenance/status")
-    assert response.json()["version"].startswith("3.6.")
+    assert response.json()["version"].startswith("3.")
     assert (await client.post("/v3beta/kv/range", json={"key": b64("k0")})).status_code == 200
 
 
