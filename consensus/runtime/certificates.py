@@ -39,6 +39,7 @@ class Certificates:
     """The TLS contexts of a member's ports; None for ports without TLS.
 
     ``client_protocols`` are those of the client port (ALPN), in order of preference.
+    ``peers_out`` are the files for connections to peers, if they differ from ``peers``.
     """
 
     def __init__(
@@ -47,6 +48,7 @@ class Certificates:
         peers: TlsFiles,
         clients: TlsFiles = TlsFiles(),  # noqa: B008 - it is frozen
         client_protocols: Sequence[str] = (),
+        peers_out: TlsFiles | None = None,
     ) -> None:
         self.clients: ssl.SSLContext | None = None
         self.peers_in: ssl.SSLContext | None = None
@@ -58,9 +60,16 @@ class Certificates:
             self._certificates.append(_CertificateFiles(clients, (self.clients,), state))
         if not peers.empty:
             state = _state_of(peers)
-            self.peers_in, self.peers_out = server_context(peers), client_context(peers)
-            contexts = (self.peers_in, self.peers_out)
-            self._certificates.append(_CertificateFiles(peers, contexts, state))
+            self.peers_in = server_context(peers)
+            contexts = [self.peers_in]
+            if peers_out is None:
+                self.peers_out = client_context(peers)
+                contexts.append(self.peers_out)
+            self._certificates.append(_CertificateFiles(peers, tuple(contexts), state))
+        if peers_out is not None:
+            state = _state_of(peers_out)
+            self.peers_out = client_context(peers_out)
+            self._certificates.append(_CertificateFiles(peers_out, (self.peers_out,), state))
 
     async def run(self) -> None:
         """Load changed certificates until cancelled."""

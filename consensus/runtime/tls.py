@@ -17,6 +17,7 @@ import attrs
 
 from consensus.errors import ConfigError
 from consensus.runtime.ciphers import TlsLimits
+from consensus.runtime.verification import ChainCheck, VerifyingContext
 
 
 class Settings(Protocol):
@@ -36,6 +37,9 @@ class TlsFiles:
         trusted_ca: certificates that sign those of the other side.
         require_client_cert: a server requires client certificates, also without ``trusted_ca``.
         flags: names of cert, key and trusted_ca in errors.
+        check: a further condition for the certificates of the other side.
+        verify_server: whether a client verifies the server's certificate.
+        server_name: the name that a client expects in it, instead of the server's host.
     """
 
     cert: Path | None = None
@@ -44,6 +48,9 @@ class TlsFiles:
     require_client_cert: bool = False
     flags: tuple[str, str, str] = ("--cert-file", "--key-file", "--trusted-ca-file")
     limits: TlsLimits = attrs.field(factory=TlsLimits)
+    check: ChainCheck | None = None
+    verify_server: bool = True
+    server_name: str = ""
 
     @classmethod
     def of(cls, settings: Settings, prefix: str = "") -> TlsFiles:
@@ -97,13 +104,26 @@ def client_context(files: TlsFiles, protocols: Sequence[str] = ()) -> ssl.SSLCon
 
 
 def _context(kind: int, files: TlsFiles, protocols: Sequence[str]) -> ssl.SSLContext:
-    context = ssl.SSLContext(kind)
+    context = VerifyingContext(kind)
+    context.check, context.server_name = files.check, files.server_name
+    context.authorities = (
+        f"{files.flags[2]} {files.trusted_ca}"
+        if files.trusted_ca
+        else f"the system's authorities, because {files.flags[2]} is not set"
+    )
+    if files.check is not None and kind == ssl.PROTOCOL_TLS_SERVER:
+        # A session from a ticket has no chain of certificates that could be checked.
+        context.options |= ssl.OP_NO_TICKET
+        context.num_tickets = 0
     files.limits.apply(context)
     if files.cert is not None or files.key is not None:
         load_pair(context, files)
-    if kind == ssl.PROTOCOL_TLS_CLIENT:
+    if kind == ssl.PROTOCOL_TLS_CLIENT and not files.verify_server:
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+    elif kind == ssl.PROTOCOL_TLS_CLIENT:
         _load_trusted(context, files, ssl.Purpose.SERVER_AUTH)
-    elif files.trusted_ca is not None or files.require_client_cert:
+    elif files.trusted_ca is not None or files.require_client_cert or files.check:
         context.verify_mode = ssl.CERT_REQUIRED
         _load_trusted(context, files, ssl.Purpose.CLIENT_AUTH)
     if protocols:
@@ -128,16 +148,24 @@ def load_pair(context: ssl.SSLContext, files: TlsFiles) -> None:
             f"-in {files.key} -out plain.pem)"
         ) from None
     except ssl.SSLError as error:
-        if error.reason == "KEY_VALUES_MISMATCH":
+        if error.reason in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
             raise ConfigError(
                 f"{key_flag}: {files.key} is not the key of the certificate in {files.cert}"
             ) from None
-        raise ConfigError(
-            f"{cert_flag}, {key_flag}: {files.cert} and {files.key} cannot be used: "
-            f"{_reason(error)}; both must be PEM"
-        ) from None
+        raise _unusable_pair(files.cert, files.key, files.flags, error) from None
     except OSError as error:  # it was removed in the meantime
         raise ConfigError(f"{cert_flag}, {key_flag}: {error.strerror}") from None
+
+
+def _unusable_pair(cert: Path, key: Path, flags: Sequence[str], error: ssl.SSLError) -> ConfigError:
+    """Return an error that names the wrong one of two files; OpenSSL's error does not."""
+    try:
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cert)
+    except OSError:
+        return ConfigError(f"{flags[0]}: {cert} has no valid certificate in PEM format")
+    if error.reason in ("EE_KEY_TOO_SMALL", "CA_KEY_TOO_SMALL", "CA_MD_TOO_WEAK"):
+        return ConfigError(f"{flags[0]}: {cert} is too weak: {_reason(error)}")
+    return ConfigError(f"{flags[1]}: {key} has no valid private key in PEM format")
 
 
 def _load_trusted(context: ssl.SSLContext, files: TlsFiles, purpose: ssl.Purpose) -> None:

@@ -15,6 +15,7 @@ from consensus.errors import ConfigError
 from consensus.transport.codec import BadFrame
 
 DIAL_TIMEOUT_S: Final = 1.0
+UNIX_PREFIX: Final = "unix://"
 
 UNREACHABLE_S: Final = 2.0
 """A peer is logged as unreachable after this time: members of a group do not start at once."""
@@ -53,7 +54,13 @@ class LogThrottle:
 async def connect(
     address: str, tls: ssl.SSLContext | None, timeout_s: float
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """Connect to "host:port"; raise ``OSError`` if that fails."""
+    """Connect to "host:port" or "unix://PATH"; raise ``OSError`` if that fails."""
+    if address.startswith(UNIX_PREFIX):
+        path = address.removeprefix(UNIX_PREFIX)
+        async with asyncio.timeout(timeout_s):
+            return await asyncio.open_unix_connection(
+                path, ssl=tls, server_hostname=socket_host(path) if tls else None
+            )
     host, port = split_address(address)
     doing = f"the host name {host!r} was not resolved"
     failure: OSError | None = None
@@ -99,6 +106,17 @@ async def _resolve(host: str, port: int) -> list[str]:
     loop = asyncio.get_running_loop()
     found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     return [str(where[0]) for _, _, _, _, where in found]
+
+
+def socket_host(path: str) -> str:
+    """Return the name in the certificate of a unix socket: HOST of a file named HOST:PORT."""
+    return os.path.basename(path).rpartition(":")[0] or "localhost"
+
+
+def check_address(address: str) -> None:
+    """Raise ``ConfigError`` unless an address is "host:port" or "unix://PATH"."""
+    if not address.startswith(UNIX_PREFIX) or address == UNIX_PREFIX:
+        split_address(address)
 
 
 def split_address(address: str) -> tuple[str, int]:

@@ -12,6 +12,7 @@ import attrs
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import WIRE_VERSION, BadFrame, pack
 from consensus.transport.dialling import connect, unreachable_reason
+from consensus.transport.network import PeerNetwork
 from consensus.transport.streams import read_envelope
 from consensus.transport.tls import tls_error_reason
 from consensus.types import Member, NodeId
@@ -23,6 +24,14 @@ HELLO_BYTES_MAX: Final = 64 * 1024
 
 class PeerRefused(OSError):
     """A peer refuses this member; the text has its reason."""
+
+
+class OtherCluster(PeerRefused):
+    """A peer belongs to a cluster with another name, ``cluster``."""
+
+    def __init__(self, text: str, cluster: str) -> None:
+        super().__init__(text)
+        self.cluster = cluster
 
 
 @attrs.frozen(slots=True, kw_only=True)
@@ -37,6 +46,7 @@ class TransportConfig:
         feature_level: the features that this member's program supports (see ``Node.propose``).
         tls_server: TLS for incoming connections; None for plain TCP.
         tls_client: TLS for outgoing connections.
+        network: replaces ``listen`` and the addresses of peers.
     """
 
     node_id: NodeId
@@ -47,6 +57,7 @@ class TransportConfig:
     feature_level: int = 0
     tls_server: ssl.SSLContext | None = None
     tls_client: ssl.SSLContext | None = None
+    network: PeerNetwork | None = None
 
 
 class PeerRegistry(Protocol):
@@ -82,7 +93,7 @@ def answer_hello(
     hello = envelope.hello
     refusal = _refusal(config, envelope)
     if refusal:
-        return wire.Welcome(refusal=refusal)
+        return wire.Welcome(refusal=refusal, cluster=config.cluster)
     if registry.was_removed(hello.sender):
         return wire.Welcome(refusal=f"{hello.sender} was removed from the group", removed=True)
     if hello.purpose == wire.Hello.DESCRIBE:
@@ -132,7 +143,7 @@ def _refusal(config: TransportConfig, envelope: wire.Envelope) -> str:
 async def ask_members(
     address: str, cluster: str, timeout_s: float, tls: ssl.SSLContext | None = None
 ) -> tuple[Member, ...]:
-    """Ask the member at "host:port" for the members of its group.
+    """Ask the member at an address for the members of its group.
 
     A member that is to join the group needs them: it does not know any id, not even its own.
 
@@ -152,6 +163,8 @@ async def ask_members(
         reason = tls_error_reason(error) if tls is not None else ""
         reason = reason or unreachable_reason(error)
         raise OSError(f"{address} gave no answer: {reason}") from None
+    if welcome.refusal and welcome.cluster not in ("", cluster):
+        raise OtherCluster(f"{address} refused: {welcome.refusal}", welcome.cluster)
     if welcome.refusal:
         raise OSError(f"{address} refused: {welcome.refusal}")
     return tuple(

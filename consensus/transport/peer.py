@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import random
 import time
+from collections.abc import Sequence
 from typing import Final
 
 from consensus.runtime import forksafety
@@ -27,9 +28,10 @@ from consensus.transport.handshake import (
     PeerRegistry,
     TransportConfig,
 )
+from consensus.transport.network import Endpoint
 from consensus.transport.streams import read_envelope
 from consensus.transport.tls import tls_error_reason
-from consensus.types import NodeId
+from consensus.types import Member, NodeId
 
 log = get_logger(__name__)
 
@@ -42,6 +44,7 @@ RETRY_MIN_S: Final = 0.02
 RETRY_MAX_S: Final = 0.5
 STEADY_S: Final = 1.0
 """The loss of a connection is logged if it lasted this long."""
+UNREACHABLE: Final = "a peer cannot be reached"
 DIAL_ERRORS: Final = (
     *(OSError, BadFrame, asyncio.IncompleteReadError),
     *(ValueError, OverflowError),  # an invalid address; a change of members may replace it
@@ -71,6 +74,8 @@ class PeerConnection:
         self._traffic = traffic
         self._failures = LogThrottle()
         self._lost = False
+        self._endpoint = Endpoint(address, config.tls_client is not None)
+        """The endpoint of the latest attempt to connect."""
         self.task = asyncio.get_running_loop().create_task(self._run(), name=f"peer {peer}")
 
     def send(self, envelope: wire.Envelope) -> None:
@@ -102,9 +107,12 @@ class PeerConnection:
         self, purpose: wire.Hello.Purpose
     ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """Open a connection; raise one of ``DIAL_ERRORS`` if that fails."""
-        tls = self._config.tls_client
+        endpoint = self._endpoint
+        tls = self._config.tls_client if endpoint.tls else None
+        if endpoint.tls and tls is None:
+            raise OSError("its URL requires TLS, and this member has no --peer-cert-file")
         timeout_s = DIAL_TIMEOUT_S if tls is None else TLS_DIAL_TIMEOUT_S
-        reader, writer = await connect(self.address, tls, timeout_s)
+        reader, writer = await connect(endpoint.address, tls, timeout_s)
         forksafety.close_connection_in_children(writer.transport)
         config = self._config
         hello = wire.Hello(
@@ -144,13 +152,12 @@ class PeerConnection:
         pause_s = RETRY_MIN_S
         away_since = time.monotonic()
         while True:
-            try:
-                reader, writer = await self.dial(wire.Hello.MESSAGES)
-            except DIAL_ERRORS as error:
-                self._log_failure(error, time.monotonic() - away_since)
+            streams = await self._dial_any(away_since)
+            if streams is None:
                 await asyncio.sleep(pause_s * (1 + random.random() / 2))
                 pause_s = min(pause_s * 2, RETRY_MAX_S)
                 continue
+            reader, writer = streams
             pause_s = RETRY_MIN_S
             self.writer = SocketWriter(writer.transport)
             since = time.monotonic()
@@ -170,14 +177,42 @@ class PeerConnection:
                     writer.close()
             away_since = time.monotonic()
 
-    def _log_failure(self, error: Exception, away_s: float) -> None:
+    async def _dial_any(
+        self, away_since: float
+    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter] | None:
+        """Connect to the first endpoint that accepts this member; None if none does."""
+        streams, failures = None, []
+        for endpoint in self._endpoints():
+            self._endpoint = endpoint
+            try:
+                streams = await self.dial(wire.Hello.MESSAGES)
+                break
+            except DIAL_ERRORS as error:
+                self._log_failure(error, time.monotonic() - away_since)
+                failures.append(f"{endpoint.address}: {self._describe(error)[1]}")
+        if self._config.network is not None:
+            self._config.network.dialled(self._peer, "" if streams else "; ".join(failures))
+        return streams
+
+    def _endpoints(self) -> Sequence[Endpoint]:
+        network = self._config.network
+        if network is None:
+            return [Endpoint(self.address, self._config.tls_client is not None)]
+        known = (member for member in self._registry.members if member.id == self._peer)
+        return network.endpoints(next(known, Member(self._peer, self.address)))
+
+    def _describe(self, error: Exception) -> tuple[str, str]:
+        """Return the log event and the reason for an error of ``dial``."""
         if isinstance(error, PeerRefused):
-            event, reason = "a peer refuses this member", str(error)
-        elif self._config.tls_client is not None and tls_error_reason(error):
-            event, reason = "no TLS connection to a peer", tls_error_reason(error)
-        elif away_s >= UNREACHABLE_S:
-            event, reason = "a peer cannot be reached", unreachable_reason(error)
-        else:
+            return "a peer refuses this member", str(error)
+        if self._endpoint.tls and (reason := tls_error_reason(error)):
+            return "no TLS connection to a peer", reason
+        return UNREACHABLE, unreachable_reason(error)
+
+    def _log_failure(self, error: Exception, away_s: float) -> None:
+        event, reason = self._describe(error)
+        if event == UNREACHABLE and away_s < UNREACHABLE_S:
             return
-        if self._failures.is_due(reason):
-            log.warning(event, peer=self._peer, address=self.address, reason=reason)
+        address = self._endpoint.address
+        if self._failures.is_due((address, reason)):
+            log.warning(event, peer=self._peer, address=address, reason=reason)

@@ -13,6 +13,8 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
+import ssl
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Protocol
@@ -20,8 +22,9 @@ from typing import Any, Protocol
 from consensus.errors import ConfigError
 from consensus.runtime import forksafety
 from consensus.runtime.logs import get_logger
-from consensus.runtime.sockets import UNSPECIFIED, listen
+from consensus.runtime.sockets import UNSPECIFIED, client_host, listen
 from consensus.runtime.stats import PeerTraffic
+from consensus.runtime.verification import VerifyingContext
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import BadFrame, pack
 from consensus.transport.dialling import LogThrottle, split_address
@@ -69,7 +72,7 @@ class TcpTransport:
         self._config = config
         self._receiver = receiver
         self._peers: dict[NodeId, PeerConnection] = {}
-        self._server: asyncio.Server | None = None
+        self._servers: list[asyncio.Server] = []
         self._incoming: set[asyncio.Task[None]] = set()
         self._senders: dict[asyncio.Task[None], NodeId] = {}
         self._readers: dict[NodeId, FrameReader] = {}
@@ -79,18 +82,33 @@ class TcpTransport:
 
     async def start(self) -> None:
         """Listen for connections; raise ``ConfigError`` if the address cannot be used."""
+        tls, network = self._config.tls_server, self._config.network
+        if isinstance(tls, VerifyingContext):
+            tls.on_refusal = partial(self._log_refusal, "")
+        if network is None:
+            await self._listen_on_address()
+            return
+        for bound, secure in network.listen():
+            assert tls is not None or not secure, "TLS endpoints need a context"
+            await self._accept(tls if secure else None, sock=bound)
+
+    async def _accept(self, tls: ssl.SSLContext | None, **where: Any) -> None:
+        is_unix = "sock" in where and where["sock"].family == socket.AF_UNIX
+        start: Any = asyncio.start_unix_server if is_unix else asyncio.start_server
+        timeout_s = HELLO_TIMEOUT_S if tls else None
+        server = await start(self._accepted, **where, ssl=tls, ssl_handshake_timeout=timeout_s)
+        self._servers.append(server)
+        for bound in server.sockets:
+            forksafety.close_in_children(bound.fileno())
+
+    async def _listen_on_address(self) -> None:
         host, port = split_address(self._config.listen)
         try:
             # asyncio would listen on one address family only if the address is unspecified.
-            where: dict[str, Any] = {"host": host, "port": port}
             if host in UNSPECIFIED:
-                where = {"sock": listen(host, port)}
-            self._server = await asyncio.start_server(
-                self._accepted,
-                **where,
-                ssl=self._config.tls_server,
-                ssl_handshake_timeout=HELLO_TIMEOUT_S if self._config.tls_server else None,
-            )
+                await self._accept(self._config.tls_server, sock=listen(host, port))
+            else:
+                await self._accept(self._config.tls_server, host=host, port=port)
         except OSError as error:
             # asyncio's text repeats the address.
             reason = os.strerror(error.errno) if error.errno else str(error)
@@ -98,12 +116,10 @@ class TcpTransport:
                 f"cannot listen for peers on {self._config.listen}: {reason}; "
                 "is another member running with this address?"
             ) from error
-        for bound in self._server.sockets:
-            forksafety.close_in_children(bound.fileno())
 
     async def stop(self) -> None:
-        if self._server is not None:
-            self._server.close()
+        for server in self._servers:
+            server.close()
         for peer in self._peers.values():
             peer.stop()
         tasks = [*self._incoming, *self._ending, *(peer.task for peer in self._peers.values())]
@@ -204,8 +220,10 @@ class TcpTransport:
     ) -> None:
         async with asyncio.timeout(HELLO_TIMEOUT_S):
             envelope = await read_envelope(reader, HELLO_BYTES_MAX)
+            welcome = wire.Welcome(refusal=await self._source_refusal(writer))
         hello = envelope.hello
-        welcome = answer_hello(self._config, self._receiver.peers, envelope)
+        if not welcome.refusal:
+            welcome = answer_hello(self._config, self._receiver.peers, envelope)
         if not welcome.refusal and hello.purpose == wire.Hello.MESSAGES:
             # The peer sends nothing before the welcome, so the stream has no unread bytes.
             messages = FrameReader(hello.sender, self._receiver.received, PeerTraffic())
@@ -216,11 +234,24 @@ class TcpTransport:
         writer.write(pack(wire.Envelope(welcome=welcome)))
         await writer.drain()
         if welcome.refusal:
-            if self._refusals.is_due((hello.sender, welcome.refusal)):
-                log.warning("a peer was refused", peer=hello.sender, reason=welcome.refusal)
+            self._log_refusal(hello.sender, welcome.refusal)
         elif hello.purpose == wire.Hello.SNAPSHOT:
             begin = partial(self._receiver.snapshot_incoming, hello.sender)
             await receive_snapshot(reader, writer, begin)
+
+    async def _source_refusal(self, writer: asyncio.StreamWriter) -> str:
+        """Return why a peer may not use its certificate from its address; empty if it may."""
+        session, source = writer.get_extra_info("ssl_object"), writer.get_extra_info("peername")
+        if self._config.network is None or session is None or not isinstance(source, tuple):
+            return ""
+        certificate = session.getpeercert(binary_form=True)
+        if certificate is None:
+            return ""
+        return await self._config.network.refusal(client_host(source[0]), certificate)
+
+    def _log_refusal(self, peer: NodeId, reason: str) -> None:
+        if self._refusals.is_due((peer, reason)):
+            log.warning("a peer was refused", peer=peer, reason=reason)
 
     async def _receive_messages(self, hello: wire.Hello, messages: FrameReader) -> None:
         task = asyncio.current_task()

@@ -71,14 +71,16 @@ class Hello(_message.Message):
     def __init__(self, version: _Optional[int] = ..., cluster: _Optional[str] = ..., group: _Optional[int] = ..., sender: _Optional[str] = ..., receiver: _Optional[str] = ..., purpose: _Optional[_Union[Hello.Purpose, str]] = ..., address: _Optional[str] = ..., feature_level: _Optional[int] = ..., origin: _Optional[str] = ..., mark: _Optional[str] = ..., receiver_mark: _Optional[str] = ...) -> None: ...
 
 class Welcome(_message.Message):
-    __slots__ = ("refusal", "removed", "members")
+    __slots__ = ("refusal", "removed", "members", "cluster")
     REFUSAL_FIELD_NUMBER: _ClassVar[int]
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    CLUSTER_FIELD_NUMBER: _ClassVar[int]
     refusal: str
     removed: bool
     members: _containers.RepeatedCompositeFieldContainer[DescribedMember]
-    def __init__(self, refusal: _Optional[str] = ..., removed: _Optional[bool] = ..., members: _Optional[_Iterable[_Union[DescribedMember, _Mapping]]] = ...) -> None: ...
+    cluster: str
+    def __init__(self, refusal: _Optional[str] = ..., removed: _Optional[bool] = ..., members: _Optional[_Iterable[_Union[DescribedMember, _Mapping]]] = ..., cluster: _Optional[str] = ...) -> None: ...
 
 class DescribedMember(_message.Message):
     __slots__ = ("id", "address", "learner", "context")

@@ -106,7 +106,8 @@ def test_errors_name_the_flag_of_the_file(tmp_path: Path, authority: Authority) 
             cert=cert, key=other_key
         ),
         "--key-file: .*cas.key is encrypted": TlsFiles(cert=other_cert, key=locked),
-        "--cert-file, --key-file: .*text.pem and .* cannot be used: .*PEM": TlsFiles(
+        "--key-file: .*ann.pem has no valid private key": TlsFiles(cert=cert, key=cert),
+        "--cert-file: .*text.pem has no valid certificate in PEM format": TlsFiles(
             cert=text, key=key
         ),
         "--trusted-ca-file: .*text.pem has no certificates": TlsFiles(

@@ -86,7 +86,7 @@ async def dials_over(running: list[Party]) -> None:
             party.transport.remove_peer(peer)
     for _ in range(TURNS):
         await asyncio.sleep(0)
-    servers = [party.transport._server for party in running]
+    servers = [server for party in running for server in party.transport._servers]
     await wait_until(
         lambda: not any(getattr(server, "_active_count", 0) for server in servers),
         PATIENCE_S,

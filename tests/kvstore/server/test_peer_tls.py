@@ -144,7 +144,7 @@ def test_a_member_can_change_to_tls(tmp_path: Path) -> None:
     ("damage", "message"),
     [
         (lambda cert, key: key.unlink(), "--peer-key-file: cannot read"),
-        (lambda cert, key: cert.write_text("x"), "--peer-cert-file, --peer-key-file: "),
+        (lambda cert, key: cert.write_text("x"), "has no valid certificate in PEM format"),
     ],
     ids=["no key", "no certificate"],
 )
