@@ -54,7 +54,7 @@ async def test_errors_have_the_keys_of_both_gateways(member: Member) -> None:
     response = await client.post("/v3/lease/revoke", content='{"ID":"5"}')
     assert response.status_code == 404
     assert response.json()["message"] == "etcdserver: requested lease not found"
-    assert response.json()["code"] == 12
+    assert response.json()["code"] == 5
 
 
 @pytest.mark.parametrize(
