@@ -146,6 +146,7 @@ class Dialer:
             ("grpc.max_receive_message_length", -1),
             ("grpc.max_send_message_length", -1),
             ("grpc.enable_retries", 0),
+            ("grpc.primary_user_agent", "raftyard"),  # see kvstore.rpc.maintenance
             ("grpc.enable_http_proxy", 0),
             ("grpc.use_local_subchannel_pool", 1),
             ("grpc.initial_reconnect_backoff_ms", 100),

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from kvstore import ETCD_VERSION
 from kvstore.cli.kvctl.app import COMMANDS, V2_COMMANDS
 from tests.interop import free_ports
 from tests.kvstore.cli.kvctl.running import (
@@ -140,7 +141,7 @@ def test_where_etcdctl_is_not_followed(here: dict[str, str]) -> None:
         wrong.stderr
         == b'Error: malformed comparison: value("/n/1") ~ "x" (unknown operator ~: =, !=, < or >)\n'
     )
-    assert kvctl(("version",), here).stdout.endswith(b"API version: 3.6\n")
+    assert kvctl(("version",), here).stdout.endswith(f"API version: {ETCD_VERSION[:3]}\n".encode())
 
 
 @pytest.mark.interop
