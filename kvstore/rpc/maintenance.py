@@ -24,6 +24,7 @@ from kvstore.mvcc.snapshot_file import padding
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command
 from kvstore.rpc.context import ServerContext, run_steps
+from kvstore.rpc.downgrade import cluster_version, downgrade, downgrade_info
 from kvstore.rpc.registry import Call, Service, Stream
 from kvstore.version import ETCD_VERSION, STORAGE_VERSION
 
@@ -59,9 +60,9 @@ class MaintenanceService(Service):
             raftAppliedIndex=status.applied_index,
             isLearner=context.is_learner,
             dbSizeInUse=machine.db_size_in_use,
-            storageVersion=STORAGE_VERSION,
+            storageVersion=cluster_version(context),
             dbSizeQuota=machine.quota_bytes or DEFAULT_QUOTA_BYTES,
-            downgradeInfo=pb.DowngradeInfo(),
+            downgradeInfo=downgrade_info(context),
         )
         if status.engine.leader is None:
             response.errors.append("etcdserver: no leader")
@@ -122,10 +123,9 @@ class MaintenanceService(Service):
             raise EtcdError(TIMEOUT_LEADER_TRANSFER) from error
         return pb.MoveLeaderResponse()
 
-    async def downgrade(self, _: pb.DowngradeRequest, __: Call) -> pb.DowngradeResponse:
-        """Refuse the request."""
-        message = "etcdserver: Downgrade is not implemented: there is one version of the format"
-        raise EtcdError(Status(Code.UNIMPLEMENTED, message))
+    async def downgrade(self, request: pb.DowngradeRequest, _: Call) -> pb.DowngradeResponse:
+        """Validate, enable or cancel a downgrade."""
+        return await downgrade(self._context, request)
 
     async def snapshot(self, stream: Stream[pb.SnapshotRequest]) -> None:
         """Send the current state of the store as a file (see ``kvstore.mvcc.snapshot_file``)."""
