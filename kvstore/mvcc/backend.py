@@ -47,6 +47,9 @@ TABLES: Final = (
 )
 """Snapshots identify a table by its index in this tuple, so new tables are added at the end."""
 
+BLOCKS_TABLE: Final = b"blocks"
+"""The table of ``kvstore.mvcc.blocks``. Snapshots omit it, and releases without it ignore it."""
+
 AUTH_KEY: Final = b"auth"
 """Name of the auth state in the ``meta`` table; it exists since the first user or role."""
 
@@ -62,7 +65,7 @@ class Backend:
                 str(path),
                 subdir=False,
                 map_size=MAP_SIZE_BYTES,
-                max_dbs=len(TABLES),
+                max_dbs=len(TABLES) + 1,
                 readahead=False,
                 metasync=False,
                 mode=0o600,
@@ -103,6 +106,7 @@ class Backend:
                 # Databases of releases without users do not have this table.
                 new = self.txn.get(AUTH_KEY, db=tables[b"meta"]) is None
                 tables[b"auth"] = self.env.open_db(b"auth", txn=self.txn, create=new)
+                tables[BLOCKS_TABLE] = self.env.open_db(BLOCKS_TABLE, txn=self.txn)
             except lmdb.NotFoundError as error:
                 raise Damaged("LMDB", b"", f"a table is missing: {error}") from error
             for table in tables.values():
@@ -114,6 +118,7 @@ class Backend:
         self.tables = tables
         self.alarms = tables[b"alarms"]
         self.auth = tables[b"auth"]
+        self.blocks = tables[BLOCKS_TABLE]
         self.index = tables[b"index"]
         self.lease_keys = tables[b"lease_keys"]
         self.leases = tables[b"leases"]

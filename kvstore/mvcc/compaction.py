@@ -68,3 +68,4 @@ def _remove_tombstone(store: Store, name: bytes, key: bytes) -> None:
         raise Damaged("index", key, "missing")
     if REVISION.pack(head.main, head.sub) == name:
         store.keyspace.delete(store.backend.txn, key)
+        store.blocks.compacted(key)

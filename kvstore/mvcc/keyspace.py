@@ -17,15 +17,18 @@ damaged page. All methods raise ``Damaged``.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
 from functools import partial
 from hashlib import blake2b
+from itertools import islice
+from operator import lt
 from typing import Final
 
 import lmdb
 
 from kvstore.mvcc.missing import OUT_OF_ORDER, verify_missing, verify_scan_start
-from kvstore.mvcc.records import Damaged, add_checksum, verify_checksum
+from kvstore.mvcc.records import Damaged, add_checksum, verify_checksum, verify_checksums
 
 SEGMENT_BYTES: Final = 480
 """With the node's name and a marker's byte, a segment fits into an LMDB key of 511 bytes."""
@@ -33,7 +36,13 @@ SEGMENT_BYTES: Final = 480
 NODE_BYTES: Final = 16
 _MARKER: Final = b"\1"
 
+BATCH_KEY_BYTES: Final = 2**20
+"""Bytes of long keys after which a batch ends."""
+
 Table = lmdb._Database
+
+Batch = tuple[Sequence[bytes], Sequence[bytes], bytes | None]
+"""Keys, their values, and the start of the next batch, or None at the end of the range."""
 
 
 class Keyspace:
@@ -130,6 +139,48 @@ class Keyspace:
                     return
                 if name >= start:
                     yield name, value
+
+    def batch(
+        self, txn: lmdb.Transaction[bytes], start: bytes, end: bytes | None, limit: int
+    ) -> Batch:
+        """Return the first rows of ``scan``, at most ``limit``, with verified checksums.
+
+        No Python code runs for each row, unless there are long keys among them.
+        """
+        if len(start) > self._segment:
+            return self._long_batch(txn, start, end, limit)
+        start = start or b"\0"
+        if end is not None and end <= start:
+            return (), (), None
+        verify_scan_start(txn, self._root, "index", start)
+        with txn.cursor(db=self._root) as cursor:
+            if not cursor.set_range(start):
+                return (), (), None
+            keys = list(islice(cursor.iternext(values=False), limit))
+            inside = len(keys) if end is None else bisect_left(keys, end)
+            del keys[inside + 1 :]  # The row after the range proves that the range ends there.
+            cursor.set_range(start)
+            values = list(islice(cursor.iternext(keys=False), len(keys)))
+        if max(map(len, keys)) > self._segment:
+            return self._long_batch(txn, start, end, limit)
+        if keys[0] < start or len(values) != len(keys) or not all(map(lt, keys, keys[1:])):
+            raise Damaged("index", keys[0], OUT_OF_ORDER)
+        verify_checksums("index", keys, values)
+        del keys[inside:], values[inside:]
+        return keys, values, keys[-1] + b"\0" if inside == limit else None
+
+    def _long_batch(
+        self, txn: lmdb.Transaction[bytes], start: bytes, end: bytes | None, limit: int
+    ) -> Batch:
+        keys, values, size = [], [], 0
+        for key, value in self.scan(txn, start, end):
+            verify_checksum("index", key, value)
+            keys.append(key)
+            values.append(value)
+            if len(keys) == limit or size > BATCH_KEY_BYTES:
+                return keys, values, key + b"\0"
+            size += len(key)
+        return keys, values, None
 
     def verify_markers(self, txn: lmdb.Transaction[bytes], key: bytes) -> None:
         """Check that a scan finds an existing key: none of its markers is missing."""

@@ -7,14 +7,22 @@ alone reads no record. All functions raise ``Damaged`` if they read a damaged va
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Generator
 from operator import attrgetter
 from typing import Any, Final
 
 from kvstore.errors import COMPACTED, FUTURE_REVISION, Status
-from kvstore.mvcc.records import TOMBSTONE, Head, decode_head, head_summary
-from kvstore.mvcc.store import SLICE_S, Store, run_to_end, scan_end
+from kvstore.mvcc.counting import count_after_page_steps, count_steps
+from kvstore.mvcc.fields import BytesField
+from kvstore.mvcc.records import HEAD_SUMMARY, TOMBSTONE, Head, decode_head
+from kvstore.mvcc.store import (
+    BATCH_HEADS_FIRST,
+    BATCH_RECORD_BYTES,
+    HeadBatch,
+    Store,
+    run_to_end,
+    scan_end,
+)
 from kvstore.pb.etcdserverpb_pb2 import RangeRequest, RangeResponse
 from kvstore.pb.mvccpb_pb2 import KeyValue
 
@@ -23,6 +31,8 @@ Found = Head | KeyValue
 
 SLICE_RECORDS: Final = 256
 """Records read in one slice after a sort."""
+
+_KVS: Final = BytesField(RangeResponse.KVS_FIELD_NUMBER)
 
 _SORT_KEYS: Final[dict[int, Callable[[Any], Any]]] = {
     RangeRequest.VERSION: attrgetter("version"),
@@ -69,92 +79,138 @@ def range_steps(
 ) -> Generator[None, None, RangeResponse | Status]:
     """Answer a Range in slices of a few milliseconds.
 
-    Commands that are applied at a ``yield`` do not change the response.
+    Commands that are applied at a ``yield`` do not change the response. If the database file is
+    replaced, the read starts again, because the new file may lack the records of its revision.
     """
-    error = check_revision(store, request.revision)
-    if error is not None:
-        return error
-    store.operations.ranges += 1
-    response = RangeResponse()
-    response.header.revision = store.write_revision
-    revision = request.revision if request.revision > 0 else store.write_revision
-    with store.pause_compaction():
-        yield from _fill_response(store, request, revision, response)
-    return response
+    while (error := check_revision(store, request.revision)) is None:
+        store.operations.ranges += 1
+        response = RangeResponse()
+        response.header.revision = store.write_revision
+        revision = request.revision if request.revision > 0 else store.write_revision
+        backend = store.backend
+        with store.pause_compaction():
+            for _ in _fill_response(store, request, revision, response):
+                yield
+                if store.backend is not backend:
+                    break
+            else:
+                return response
+    return error
 
 
 def _fill_response(
     store: Store, request: RangeRequest, revision: int, response: RangeResponse
 ) -> Generator[None, None, None]:
     """Fill in ``kvs``, ``count`` and ``more``."""
-    key, limit = request.key, max(request.limit, 0)
-    end = scan_end(request.range_end) if request.range_end else key + b"\0"
+    end = scan_end(request.range_end) if request.range_end else request.key + b"\0"
     if request.count_only:
-        response.count = yield from _count_steps(store, key, end, revision)
-        return
-    filtered = _has_filters(request)
-    in_order = not (request.sort_order or request.sort_target or filtered)
+        response.count = yield from count_steps(store, request.key, end, revision)
+    elif request.sort_target or request.sort_order == RangeRequest.DESCEND or _has_filters(request):
+        yield from _fill_sorted(store, request, end, revision, response)
+    else:
+        yield from _fill_in_key_order(store, request, end, revision, response)
+
+
+def _fill_in_key_order(
+    store: Store, request: RangeRequest, end: bytes | None, revision: int, response: RangeResponse
+) -> Generator[None, None, None]:
+    """Read batches of keys up to the limit, and count the others."""
+    limit, pairs = max(request.limit, 0), response.kvs
+    size = limit or BATCH_HEADS_FIRST if request.range_end else 2
+    for batch in store.head_batches(request.key, end, revision, size):
+        if batch is None:
+            yield
+            continue
+        wanted = limit - len(pairs) if limit else None
+        if request.keys_only:
+            yield from _add_keys(store, batch, revision, wanted, response)
+        else:
+            yield from _add_pairs(store, store.record_names(*batch, revision)[:wanted], response)
+        if limit and len(pairs) == limit:
+            response.count = yield from count_after_page_steps(
+                store, request.key, end, revision, pairs[-1].key + b"\0", limit
+            )
+            response.more = response.count > 0
+            break
+    response.count += len(pairs)
+
+
+def _add_pairs(
+    store: Store, names: list[bytes], response: RangeResponse
+) -> Generator[None, None, None]:
+    """Add the pairs in some records; Protocol Buffers parse many of them in one call."""
+    while names:
+        payloads = store.payloads(names)
+        response.MergeFromString(_KVS.encode(payloads))
+        del names[: len(payloads)]
+        if names:
+            yield
+
+
+def _add_keys(
+    store: Store, batch: HeadBatch, revision: int, wanted: int | None, response: RangeResponse
+) -> Generator[None, None, None]:
+    """Add pairs without values, at most ``wanted``. Only keys that changed since read a record."""
+    add = response.kvs.add
+    added = read_bytes = 0
+    for key, (flags, main, create_revision, version, lease), stored in zip(
+        batch[0], map(HEAD_SUMMARY.unpack_from, batch[1]), batch[1], strict=True
+    ):
+        if main > revision:
+            payload = store.payload_at(decode_head(key, stored), revision)
+            if payload is None:
+                continue
+            _fill_pair(store, add(), key, KeyValue.FromString(payload), keys_only=True)
+            read_bytes += len(payload)
+            if read_bytes > BATCH_RECORD_BYTES:
+                read_bytes = 0
+                yield
+        elif flags & TOMBSTONE:
+            continue
+        else:
+            pair = add()
+            pair.key = key
+            pair.create_revision = create_revision
+            pair.mod_revision = main
+            pair.version = version
+            if lease:
+                pair.lease = lease
+        added += 1
+        if added == wanted:
+            return
+
+
+def _fill_sorted(
+    store: Store, request: RangeRequest, end: bytes | None, revision: int, response: RangeResponse
+) -> Generator[None, None, None]:
+    """Answer a request with filters, or with another order than that of the index."""
+    limit = max(request.limit, 0)
     # Without a sort order etcd sorts only the first limit + 1 keys, for any sort target.
-    wanted = 0 if request.sort_order or filtered or not limit else limit + (not in_order)
+    wanted = 0 if request.sort_order or _has_filters(request) or not limit else limit + 1
     by_value = request.sort_target == RangeRequest.VALUE
     candidates: list[tuple[bytes, Found]] = []
-    count = 0
-    for item in store.heads(key, end):
+    for item in store.heads(request.key, end):
         if item is None:
             yield
             continue
         key, stored = item
-        head = decode_head(key, stored)
-        found = _find(store, head, revision)
+        found = _find(store, decode_head(key, stored), revision)
         if found is None:
             continue
-        count += 1
-        if in_order:
-            _fill_pair(store, response.kvs.add(), key, found, request.keys_only)
-        else:
-            if by_value and isinstance(found, Head):
-                found = KeyValue.FromString(store.payload(found.main, found.sub))
-            candidates.append((key, found))
-        if count == wanted:
+        if by_value and isinstance(found, Head):
+            found = KeyValue.FromString(store.payload(found.main, found.sub))
+        candidates.append((key, found))
+        if len(candidates) == wanted:
             break
-    if wanted and count == wanted:
-        count += yield from _count_steps(store, key + b"\0", end, revision)
-    response.count = count
-    if in_order:
-        response.more = 0 < limit < count
-        return
+    if wanted and len(candidates) == wanted:
+        response.count = yield from count_steps(store, candidates[-1][0] + b"\0", end, revision)
+    response.count += len(candidates)
     chosen = _filter_and_sort(candidates, request)
     response.more = 0 < limit < len(chosen)
     for number, (key, found) in enumerate(chosen[:limit] if limit else chosen, 1):
         _fill_pair(store, response.kvs.add(), key, found, request.keys_only)
         if not number % SLICE_RECORDS:
             yield
-
-
-def _count_steps(
-    store: Store, start: bytes, end: bytes | None, revision: int
-) -> Generator[None, None, int]:
-    """Count the keys in [start, end) that exist at ``revision``.
-
-    A Range with a limit counts many more keys than it returns. This is therefore faster than
-    ``Store.heads``, and decodes only flags and revision of each head.
-    """
-    newest = revision.to_bytes(8, "big")
-    total = 0
-    while True:
-        deadline = time.perf_counter() + SLICE_S
-        for key, stored in store.keyspace.scan(store.backend.txn, start, end):
-            flags, main = head_summary(key, stored)
-            if main <= newest:
-                total += not flags & TOMBSTONE
-            else:
-                total += store.revision_at(decode_head(key, stored), revision) is not None
-            if time.perf_counter() > deadline:
-                start = key + b"\0"
-                break
-        else:
-            return total
-        yield
 
 
 def _find(store: Store, head: Head, revision: int) -> Found | None:

@@ -13,8 +13,9 @@ every function that reads one raises ``Damaged`` if the checksum does not match.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from hashlib import blake2b
+from operator import add, itemgetter
 from typing import Final, NamedTuple
 
 import google_crc32c
@@ -37,12 +38,19 @@ SKIP_INTERVAL: Final = 16
 REVISION: Final = struct.Struct(">QI")
 """The name of a record: main and sub revision. Its bytes sort like the revision."""
 
+HEAD_SUMMARY: Final = struct.Struct(">4xBQ4xQQq")
+"""Reads flags, main revision, create revision, version and lease from a verified head."""
+
 _RECORD: Final = struct.Struct(">IBQI")
 _RECORD_BODY: Final = struct.Struct(">BQI")
 _HEAD: Final = struct.Struct(">IBQIQQqQ")
 _HEAD_BYTES: Final = _HEAD.size
 _HEAD_REST: Final = struct.Struct(">QQqQ")
 _CRC_BYTES: Final = 4
+
+_checksum_of: Final = itemgetter(slice(_CRC_BYTES))
+_body_of: Final = itemgetter(slice(_CRC_BYTES, None))
+_flags_of: Final = itemgetter(_CRC_BYTES)
 
 crc32c: Callable[[bytes], int] = google_crc32c.value
 
@@ -116,6 +124,14 @@ def verify_checksum(table: str, name: bytes, stored: bytes) -> bytes:
     return body
 
 
+def verify_checksums(table: str, names: Sequence[bytes], values: Sequence[bytes]) -> None:
+    """Verify many values that ``add_checksum`` made, without running Python code for each."""
+    checksums = map(crc32c, map(add, names, map(_body_of, values)))
+    if struct.pack(f">{len(names)}I", *checksums) != b"".join(map(_checksum_of, values)):
+        for name, stored in zip(names, values, strict=True):
+            verify_checksum(table, name, stored)
+
+
 def lease_key_name(lease: int, key: bytes) -> bytes:
     """Return the name of the row that attaches a key to a lease."""
     return lease.to_bytes(8, "big", signed=True) + blake2b(key, digest_size=16).digest()
@@ -153,11 +169,19 @@ def decode_head(key: bytes, stored: bytes) -> Head:
     return _new_head(Head, fields)
 
 
-def head_summary(key: bytes, stored: bytes) -> tuple[int, bytes]:
-    """Return only a head's flags and its main revision as eight big-endian bytes."""
-    if crc32c(key + stored[4:]) != int.from_bytes(stored[:4], "big"):
-        raise Damaged("index", key, "checksum mismatch")
-    return stored[4], stored[5:13]
+def count_live(heads: Sequence[bytes]) -> int:
+    """Return how many of some verified heads are no tombstones."""
+    return len(heads) - sum(map(_flags_of, heads))  # TOMBSTONE is the only flag of a head
+
+
+def newest_names(heads: Sequence[bytes]) -> list[bytes]:
+    """Return the name of the newest record of each verified head."""
+    return [stored[5:17] for stored in heads]
+
+
+def is_live(head: bytes) -> bool:
+    """Whether a verified head is no tombstone."""
+    return not head[4] & TOMBSTONE
 
 
 def encode_record(
@@ -190,6 +214,16 @@ def decode_live_payload(name: bytes, stored: bytes) -> bytes:
     if flags & TOMBSTONE:
         raise Damaged("revision", name, "a live key points to a tombstone")
     return stored[_RECORD.size + (flags >> LEVELS_SHIFT) * REVISION.size :]
+
+
+def live_payloads(names: Sequence[bytes], records: Sequence[bytes]) -> list[bytes]:
+    """Return ``decode_live_payload`` of many records."""
+    verify_checksums("revision", names, records)
+    start, other_flags = _RECORD.size, 0xFF ^ PREVIOUS_TOMBSTONE
+    return [
+        decode_live_payload(name, stored) if stored[4] & other_flags else stored[start:]
+        for name, stored in zip(names, records, strict=True)
+    ]
 
 
 def skip_link(links: bytes, level: int) -> tuple[int, int]:

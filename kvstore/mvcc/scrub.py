@@ -3,7 +3,7 @@
 It verifies the checksum of each value, and what checksums cannot show: a lookup finds each name
 that a scan returns; each head points to an existing record of its key; no revision is missing; the
 key of each record is in the index, with this record or a later one; keys and leases refer to each
-other.
+other; the blocks have the right numbers of keys.
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ def scrub_steps(store: Store) -> Steps:
     """Check all stored values; return how many, or fewer if the database file is replaced."""
     backend = store.backend
     checked = 0
-    for part in (_check_heads(store), _check_records(store), _check_small_tables(store)):
-        checked += yield from part
+    for part in (_check_heads, _check_blocks, _check_records, _check_small_tables):
+        checked += yield from part(store)
         if store.backend is not backend:
             break
     return checked
@@ -60,6 +60,15 @@ def _check_heads(store: Store) -> Steps:
                 raise Damaged("lease key", name, "missing")
         checked += 1
     return checked
+
+
+def _check_blocks(store: Store) -> Steps:
+    """Count the keys of each block. ``_check_small_tables`` reports the number of their rows."""
+    start = store.blocks.verify(b"")
+    while start is not None:
+        yield
+        start = store.blocks.verify(start)
+    return 0
 
 
 def _check_records(store: Store) -> Steps:
@@ -105,6 +114,7 @@ def _check_small_tables(store: Store) -> Steps:
         ("alarm", backend.alarms),
         ("member", backend.members),
         ("auth", backend.auth),
+        ("block", backend.blocks),
         ("meta", backend.meta),
     ):
         for row in store.rows(table):

@@ -15,6 +15,7 @@ from consensus.errors import StorageError
 from consensus.statemachine import StateSnapshot
 from consensus.types import Position
 from kvstore.mvcc.backend import TABLES, Backend, lmdb_errors
+from kvstore.mvcc.blocks import Blocks
 from kvstore.mvcc.missing import OUT_OF_ORDER
 from kvstore.mvcc.records import Damaged, verify_checksum
 from kvstore.mvcc.state import STATE_KEY, StoreState
@@ -85,8 +86,9 @@ def load_steps(path: Path, chunks: Iterable[bytes], position: Position | None) -
     backend = Backend(path)
     try:
         yield from _load_rows(backend, decode_stream(chunks))
+        state = StoreState.decode(backend.get_meta(STATE_KEY))
+        yield from Blocks(backend).build_steps(state.revision)
         if position is not None:
-            state = StoreState.decode(backend.get_meta(STATE_KEY))
             state.position = position
             backend.put_meta(STATE_KEY, state.encode())
         backend.commit()

@@ -25,6 +25,7 @@ from consensus.storage.durable import sync_directory
 from consensus.types import Entry, Position
 from kvstore.errors import COMPACTED, FUTURE_REVISION, EtcdError, Status
 from kvstore.mvcc.backend import Backend, lmdb_errors
+from kvstore.mvcc.blocks import Blocks
 from kvstore.mvcc.keyspace import Keyspace, Table
 from kvstore.mvcc.missing import (
     OUT_OF_ORDER,
@@ -42,11 +43,15 @@ from kvstore.mvcc.records import (
     Record,
     add_checksum,
     advance_skip_links,
+    count_live,
     decode_head,
     decode_live_payload,
     decode_record,
     encode_head,
     encode_record,
+    is_live,
+    live_payloads,
+    newest_names,
     revision_of,
     skip_link,
     verify_checksum,
@@ -63,6 +68,14 @@ SlicedScan = Iterator[tuple[bytes, bytes] | None]
 Only then may the caller let other work run. The scan continues after the last name, whatever was
 written meanwhile.
 """
+
+HeadBatch = tuple[Sequence[bytes], Sequence[bytes]]
+"""Consecutive keys of the index and their encoded, verified heads."""
+
+BATCH_HEADS_FIRST: Final = 32
+BATCH_HEADS_MAX: Final = 512
+BATCH_RECORD_BYTES: Final = 2**20
+"""Bytes of records after which ``Store.payloads`` returns."""
 
 RevisionEvents = tuple[int, list[Event]]
 
@@ -114,7 +127,11 @@ class Store:
     def _open(self) -> None:
         self.backend = Backend(self.path)
         self.keyspace = Keyspace(self.backend.index, self.backend.long)
-        self._load()
+        try:
+            self._load()
+        except BaseException:
+            self.backend.close()
+            raise
 
     def _load(self) -> None:
         """Load the state of the last commit."""
@@ -127,6 +144,19 @@ class Store:
         """Bytes of records written since the last ``_load``."""
         self._sub = 0
         self._events: list[Event] = []
+        self.page_counts: dict[tuple[bytes | None, int], tuple[bytes, int]] = {}
+        """By end of a range and revision: the end of its last page, and the keys after that."""
+        self.blocks = Blocks(self.backend)
+        with lmdb_errors(self.path):
+            if not self.blocks.load(self.state.revision):
+                for _ in self.blocks.build_steps(self.state.revision):
+                    pass
+                self.backend.commit()
+
+    @property
+    def key_count(self) -> int:
+        """The number of keys that exist at the newest revision."""
+        return self.blocks.total()
 
     @property
     def current_revision(self) -> int:
@@ -202,6 +232,8 @@ class Store:
             encode_head(key, 0, name, create, version, lease, depth, links),
             event,
         )
+        if version == 1:
+            self.blocks.created(key, head is None)
 
     def delete(self, key: bytes, head: Head) -> None:
         """Write the tombstone of a live key; ``head`` as for ``put``."""
@@ -217,6 +249,7 @@ class Store:
             encode_head(key, TOMBSTONE, name, 0, 0, 0, depth, links),
             event,
         )
+        self.blocks.deleted((key,))
 
     def _append(self, name: bytes, record: bytes, key: bytes, head: bytes, event: Event) -> None:
         """Write a record at the next sub revision, and the new head of its key."""
@@ -247,6 +280,38 @@ class Store:
         if stored is None:
             raise Damaged("revision", name, "missing")
         return decode_live_payload(name, stored)
+
+    def payloads(self, names: Sequence[bytes]) -> list[bytes]:
+        """Return ``payload`` of the first of some records: of all, unless they are large."""
+        records: list[bytes] = []
+        size = 0
+        with self.backend.txn.cursor(db=self.backend.revisions) as cursor:
+            for stored in map(cursor.get, names):
+                if stored is None:
+                    raise Damaged("revision", names[len(records)], "missing")
+                records.append(stored)
+                size += len(stored)
+                if size > BATCH_RECORD_BYTES:
+                    break
+        return live_payloads(names[: len(records)], records)
+
+    def record_names(
+        self, keys: Sequence[bytes], heads: Sequence[bytes], revision: int
+    ) -> list[bytes]:
+        """Return the names of the records that a batch of keys has at a readable revision."""
+        names = newest_names(heads)
+        later = REVISION.pack(revision + 1, 0)
+        changed = []
+        if revision < self.write_revision:
+            changed = [at for at, name in enumerate(names) if name >= later]
+        if count_live(heads) < len(heads):
+            names = [
+                name if is_live(head) else b"" for name, head in zip(names, heads, strict=True)
+            ]
+        for at in changed:
+            found = self.revision_at(decode_head(keys[at], heads[at]), revision)
+            names[at] = b"" if found is None else REVISION.pack(*found)
+        return list(filter(None, names))
 
     def revision_at(self, head: Head, revision: int) -> tuple[int, int] | None:
         """Return (main, sub) of a key's record at a readable revision, or None if there is none."""
@@ -329,8 +394,8 @@ class Store:
             payload = None if head is None else self.payload_at(head, revision)
         return None if payload is None else KeyValue.FromString(payload)
 
-    def rows(self, table: Table, prefix: bytes = b"") -> SlicedScan:
-        """Scan the rows of a table whose names have a prefix."""
+    def rows(self, table: Table, prefix: bytes = b"", start: bytes = b"\0") -> SlicedScan:
+        """Scan the rows of a table whose names have a prefix, from ``start`` on."""
 
         def scan(start: bytes) -> Iterator[tuple[bytes, bytes]]:
             verify_scan_start(self.backend.txn, table, "LMDB", start)
@@ -345,11 +410,34 @@ class Store:
                     yield name, value
                     start = name + b"\0"
 
-        return _in_slices(scan, prefix or b"\0")
+        return _in_slices(scan, max(prefix, start))
 
     def heads(self, start: bytes, end: bytes | None) -> SlicedScan:
         """Scan the encoded heads of the keys in [start, end), including deleted keys."""
         return _in_slices(lambda at: self.keyspace.scan(self.backend.txn, at, end), start)
+
+    def head_batches(
+        self, start: bytes, end: bytes | None, revision: int, size: int = BATCH_HEADS_FIRST
+    ) -> Iterator[HeadBatch | None]:
+        """Scan [start, end) in batches; keys that do not exist at ``revision`` may be omitted.
+
+        ``size`` is that of the first batch. None marks the end of a time slice. The caller may
+        write and pause between any two batches.
+        """
+        deadline = time.perf_counter() + SLICE_S
+        while True:
+            if revision == self.write_revision:
+                start = self.blocks.skip_deleted(start, end)
+            size = min(size, BATCH_HEADS_MAX)
+            keys, heads, following = self.keyspace.batch(self.backend.txn, start, end, size)
+            if keys:
+                yield keys, heads
+            if following is None:
+                return
+            start, size = following, 4 * size
+            if time.perf_counter() > deadline:
+                yield None
+                deadline = time.perf_counter() + SLICE_S
 
     def live_keys(self, key: bytes, range_end: bytes) -> list[tuple[bytes, Head]]:
         """Return the existing keys of a range, without pauses; ``range_end`` as in etcd."""
@@ -422,7 +510,9 @@ class Store:
         if not self.dirty:
             return
         try:
-            self.backend.put_meta(STATE_KEY, self.state.encode())
+            with lmdb_errors(self.path):
+                self.blocks.save(self.state.revision)
+                self.backend.put_meta(STATE_KEY, self.state.encode())
             self.backend.commit()
         except StorageError:
             self.abort()

@@ -12,6 +12,7 @@ from typing import Final
 
 import attrs
 
+from kvstore.mvcc.fields import varint
 from kvstore.pb import etcdserverpb_pb2, mvccpb_pb2
 
 _HEADER: Final = b"\x0a"  # field 1, length-delimited
@@ -23,21 +24,6 @@ _CANCEL_REASON: Final = b"\x32"  # field 6, length-delimited
 _FRAGMENT: Final = b"\x38\x01"  # field 7, true
 _EVENTS: Final = b"\x5a"  # field 11, length-delimited
 _EVENT_PREV_KV: Final = b"\x1a"  # field 3 of Event, length-delimited
-
-_SMALL_VARINTS: Final = tuple(bytes((number,)) for number in range(128))
-
-
-def varint(number: int) -> bytes:
-    """Encode an int64 as a varint; negative numbers take ten bytes."""
-    if 0 <= number < 128:
-        return _SMALL_VARINTS[number]
-    number &= (1 << 64) - 1
-    out = bytearray()
-    while number > 127:
-        out.append(number & 127 | 128)
-        number >>= 7
-    out.append(number)
-    return bytes(out)
 
 
 def header_field(header: etcdserverpb_pb2.ResponseHeader) -> bytes:

@@ -1,0 +1,45 @@
+"""Encodes fields of Protocol Buffers whose content is marshalled already."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+CACHED_LENGTH_MAX: Final = 16_384
+
+_LENGTH_DELIMITED: Final = 2
+_SMALL_VARINTS: Final = tuple(bytes((number,)) for number in range(128))
+
+
+def varint(number: int) -> bytes:
+    """Encode an int64 as a varint; negative numbers take ten bytes."""
+    if 0 <= number < 128:
+        return _SMALL_VARINTS[number]
+    number &= (1 << 64) - 1
+    out = bytearray()
+    while number > 127:
+        out.append(number & 127 | 128)
+        number >>= 7
+    out.append(number)
+    return bytes(out)
+
+
+class BytesField(dict[int, bytes]):
+    """A field of bytes or of a message: maps the length of a value to the bytes before it."""
+
+    def __init__(self, number: int) -> None:
+        super().__init__()
+        self._tag = varint(number << 3 | _LENGTH_DELIMITED)
+
+    def __missing__(self, length: int) -> bytes:
+        prefix = self._tag + varint(length)
+        if length <= CACHED_LENGTH_MAX:
+            self[length] = prefix
+        return prefix
+
+    def encode(self, values: Sequence[bytes]) -> bytes:
+        """Encode the field once for each value."""
+        parts = [b""] * (2 * len(values))
+        parts[::2] = map(self.__getitem__, map(len, values))
+        parts[1::2] = values
+        return b"".join(parts)
