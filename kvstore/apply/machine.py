@@ -40,6 +40,7 @@ COMMIT_RECORDS: Final = 1_000
 
 COMMIT_BYTES: Final = 8 * 1024 * 1024
 COMMIT_INTERVAL_S: Final = 0.5
+SLOW_APPLY_S: Final = 0.1
 
 DEFAULT_MIN_LEASE_TTL_S: Final = 2
 """etcd's minimum, 1.5 election timeouts, for the default election timeout of 1 s."""
@@ -75,6 +76,8 @@ class KVStateMachine(StateMachine):
         self.authorizer = self._applier.authorizer
         self.commits = Durations()
         """Durations of database commits."""
+        self.slow_applies = 0
+        """Batches that took longer than ``SLOW_APPLY_S`` (etcd's limit for a request)."""
         self._changed_s = 0.0
         """Time of the first change since the last commit."""
         self._update_size()
@@ -93,6 +96,7 @@ class KVStateMachine(StateMachine):
         store = self.store
         apply = self._applier.apply
         results = []
+        began = time.perf_counter()
         try:
             for entry in entries:
                 results.append(apply(entry))
@@ -112,6 +116,7 @@ class KVStateMachine(StateMachine):
             if isinstance(error, lmdb.Error):
                 raise storage_error(store.path, error) from error
             raise
+        self.slow_applies += time.perf_counter() - began > SLOW_APPLY_S
         return results
 
     def _is_full(self) -> bool:

@@ -115,11 +115,11 @@ class Blocks:
 
     # -- changing --------------------------------------------------------------------------------
 
-    def created(self, key: bytes, new_head: bool) -> None:
-        """Count a key that did not exist; ``new_head`` is False if it had a tombstone."""
+    def add(self, key: bytes, heads: int, live: int) -> None:
+        """Add to the numbers of heads and of live keys in the block of a key."""
         at = bisect_right(self._starts, key) - 1
-        self._add_live(at, 1)
-        self._heads[at] += new_head
+        self._add_live(at, live)
+        self._heads[at] += heads
         if self._heads[at] >= 2 * BLOCK_HEADS:
             self._split(at)
 

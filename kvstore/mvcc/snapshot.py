@@ -44,7 +44,7 @@ class StoreSnapshot(StateSnapshot):
     def chunks(self) -> Iterator[bytes]:
         """Yield the stream, until the snapshot is too old."""
         with lmdb_errors(self._store.path):
-            for piece in encode_stream(self._rows()):
+            for piece in encode_stream(self.rows()):
                 if time.monotonic() - self._created_s > SNAPSHOT_AGE_MAX_S:
                     raise StorageError(
                         f"a snapshot was not written within {SNAPSHOT_AGE_MAX_S:.0f} s and gives "
@@ -53,9 +53,10 @@ class StoreSnapshot(StateSnapshot):
                     )
                 yield piece
 
-    def _rows(self) -> Iterator[Row]:
-        """Yield all rows, verified: other members must not receive damaged ones."""
-        for number, table in enumerate(TABLES):
+    def rows(self, tables: Iterable[bytes] = TABLES) -> Iterator[Row]:
+        """Yield the rows of tables, verified: other members must not receive damaged ones."""
+        for table in tables:
+            number = TABLES.index(table)
             label = table.decode()
             last = b""
             rows = 0

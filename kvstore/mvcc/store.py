@@ -233,7 +233,7 @@ class Store:
             event,
         )
         if version == 1:
-            self.blocks.created(key, head is None)
+            self.blocks.add(key, head is None, 1)
 
     def delete(self, key: bytes, head: Head) -> None:
         """Write the tombstone of a live key; ``head`` as for ``put``."""
@@ -250,6 +250,33 @@ class Store:
             event,
         )
         self.blocks.deleted((key,))
+
+    def import_record(self, pair: KeyValue, sub: int, head: Head | None) -> None:
+        """Append a record of another store, with its revisions; version 0 is a tombstone.
+
+        ``head`` is as for ``put``. The record's revision becomes the current one.
+        """
+        new_head, existed = head is None, head is not None and not head.flags & TOMBSTONE
+        head = head or Head(0, 0, 0, 0, 0, 0, 0, b"")
+        key, depth = pair.key, head.depth + 1
+        name = REVISION.pack(pair.mod_revision, sub)
+        own, links = advance_skip_links(head.links, depth, name)
+        kind = 0 if pair.version else TOMBSTONE
+        flags = kind | (PREVIOUS_TOMBSTONE if head.flags & TOMBSTONE else 0)
+        self.begin_write()
+        self._main = pair.mod_revision
+        self._append(
+            name,
+            encode_record(name, flags, head.main, head.sub, own, pair.SerializeToString()),
+            key,
+            encode_head(
+                key, kind, name, pair.create_revision, pair.version, pair.lease, depth, links
+            ),
+            Event(type=Event.DELETE if kind else Event.PUT, kv=pair),
+        )
+        self.blocks.add(key, heads=new_head, live=(not kind) - existed)
+        self.end_write()
+        self.dirty = True
 
     def _append(self, name: bytes, record: bytes, key: bytes, head: bytes, event: Event) -> None:
         """Write a record at the next sub revision, and the new head of its key."""

@@ -33,7 +33,7 @@ class KVService(Service):
 
     async def range(self, request: pb.RangeRequest, call: Call) -> pb.RangeResponse:
         """Read keys at the current or an older revision."""
-        _raise(validate_range(request))
+        _raise_if_invalid(validate_range(request))
         response: pb.RangeResponse = await self._context.read(
             request,
             Consistency.SERIALIZABLE if request.serializable else Consistency.LINEARIZABLE,
@@ -43,7 +43,7 @@ class KVService(Service):
 
     async def put(self, request: pb.PutRequest, call: Call) -> pb.PutResponse:
         """Write a key."""
-        _raise(validate_put(request))
+        _raise_if_invalid(validate_put(request))
         cost = put_cost(request)
         command = Command()
         command.put.CopyFrom(request)  # Faster than Command(put=request).
@@ -56,14 +56,14 @@ class KVService(Service):
         self, request: pb.DeleteRangeRequest, call: Call
     ) -> pb.DeleteRangeResponse:
         """Delete keys."""
-        _raise(validate_delete_range(request))
+        _raise_if_invalid(validate_delete_range(request))
         command = Command(delete_range=request)
         response: pb.DeleteRangeResponse = await self._context.replicate(command, call)
         return response
 
     async def txn(self, request: pb.TxnRequest, call: Call) -> pb.TxnResponse:
         """Run a transaction; one without writes is a read."""
-        _raise(validate_txn(request, self._context.max_txn_ops))
+        _raise_if_invalid(validate_txn(request, self._context.max_txn_ops))
         if is_read_only(request):
             serializable = all(
                 operation.WhichOneof("request") == "request_range"
@@ -89,7 +89,7 @@ class KVService(Service):
         return response
 
 
-def _raise(refusal: Status | None) -> None:
+def _raise_if_invalid(refusal: Status | None) -> None:
     if refusal is not None:
         raise EtcdError(refusal)
 

@@ -78,6 +78,7 @@ class LeaseService(Service):
             response.TTL = answer.remaining_ms // 1000
             response.grantedTTL = answer.granted_ttl_s
             if request.keys:
+                await context.wait_readable(Consistency.LINEARIZABLE)
                 response.keys.extend(await self._readable_keys(call, request.ID))
         response.header.CopyFrom(context.header())
         return response
@@ -85,19 +86,23 @@ class LeaseService(Service):
     async def lease_leases(
         self, request: pb.LeaseLeasesRequest, call: Call
     ) -> pb.LeaseLeasesResponse:
-        """List all leases, if the caller may read all their keys."""
+        """List all leases, if the caller may read all their keys.
+
+        Without a leader they are the leases that this member knows, as they always are in etcd.
+        """
         context = self._context
+        if context.node.status().engine.leader is not None:
+            await context.wait_readable(Consistency.LINEARIZABLE)
         if context.machine.auth.enabled:
             await self._readable_keys(call)
         response: pb.LeaseLeasesResponse = await context.read(
-            request, Consistency.LINEARIZABLE, call
+            request, Consistency.SERIALIZABLE, call
         )
         return response
 
     async def _readable_keys(self, call: Call, lease_id: int | None = None) -> list[bytes]:
         """Return the keys of one lease or of all, if the caller may read them."""
         context, machine = self._context, self._context.machine
-        await context.wait_readable(Consistency.LINEARIZABLE)
         keys: list[bytes] = await run_steps(machine.lessor.keys_steps(lease_id))
         await context.authenticator.authorize(call, machine.authorizer.check_keys, keys)
         return keys
