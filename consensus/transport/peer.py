@@ -42,6 +42,8 @@ TLS_DIAL_TIMEOUT_S: Final = 3.0
 """Longer than without TLS, whose handshake needs computation."""
 RETRY_MIN_S: Final = 0.02
 RETRY_MAX_S: Final = 0.5
+PING_INTERVAL_S: Final = 5.0
+"""Time between two measurements of the round trip time."""
 STEADY_S: Final = 1.0
 """The loss of a connection is logged if it lasted this long."""
 UNREACHABLE: Final = "a peer cannot be reached"
@@ -163,6 +165,8 @@ class PeerConnection:
             since = time.monotonic()
             if self._failures.clear() or self._lost:
                 log.info("a peer is back", peer=self._peer, address=self.address)
+            self._traffic.connected = True
+            self._ping_later()
             try:
                 self._registry.peer_connected(self._peer)
                 with contextlib.suppress(OSError):
@@ -173,9 +177,20 @@ class PeerConnection:
             finally:
                 self.writer = None
                 self.queue.clear()
+                self._ping_timer.cancel()
+                self._traffic.connected = False
+                self._traffic.disconnects += 1
                 with contextlib.suppress(OSError):
                     writer.close()
             away_since = time.monotonic()
+
+    def _ping_later(self) -> None:
+        self._ping_timer = asyncio.get_running_loop().call_later(PING_INTERVAL_S, self._ping)
+
+    def _ping(self) -> None:
+        self.send(wire.Envelope(ping=time.monotonic()))
+        self.flush()
+        self._ping_later()
 
     async def _dial_any(
         self, away_since: float

@@ -15,6 +15,7 @@ import asyncio
 import os
 import socket
 import ssl
+import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Protocol
@@ -226,7 +227,7 @@ class TcpTransport:
             welcome = answer_hello(self._config, self._receiver.peers, envelope)
         if not welcome.refusal and hello.purpose == wire.Hello.MESSAGES:
             # The peer sends nothing before the welcome, so the stream has no unread bytes.
-            messages = FrameReader(hello.sender, self._receiver.received, PeerTraffic())
+            messages = FrameReader(hello.sender, self._received, PeerTraffic())
             writer.transport.set_protocol(messages)
             writer.write(pack(wire.Envelope(welcome=welcome)))
             await self._receive_messages(hello, messages)
@@ -252,6 +253,15 @@ class TcpTransport:
     def _log_refusal(self, peer: NodeId, reason: str) -> None:
         if self._refusals.is_due((peer, reason)):
             log.warning("a peer was refused", peer=peer, reason=reason)
+
+    def _received(self, sender: NodeId, envelope: wire.Envelope) -> None:
+        if envelope.ping:
+            self.send(sender, wire.Envelope(pong=envelope.ping))
+            self.flush()
+        elif not envelope.pong:
+            self._receiver.received(sender, envelope)
+        elif sender in self.traffic:
+            self.traffic[sender].round_trips.observe(time.monotonic() - envelope.pong)
 
     async def _receive_messages(self, hello: wire.Hello, messages: FrameReader) -> None:
         task = asyncio.current_task()

@@ -20,6 +20,7 @@ import grpc
 import pytest
 
 from consensus.runtime import descriptors
+from kvstore import ETCD_VERSION
 from kvstore.client import AsyncClient
 from kvstore.mvcc.snapshot_file import check_snapshot_file
 from kvstore.pb import etcdserverpb_pb2 as pb
@@ -353,7 +354,7 @@ async def test_real_etcdctl(tmp_path: Path) -> None:
         assert "keepalived with TTL(60)" in await run("lease", "keep-alive", lease, "--once")
         assert "compacted revision 3" in await run("compaction", "3")
         assert "is healthy" in await run("endpoint", "health")
-        assert "3.6.5" in await run("endpoint", "status")
+        assert ETCD_VERSION in await run("endpoint", "status")
         assert ", started, default, " in await run("member", "list")
         assert await run("alarm", "list") == ""
         assert "Finished defragmenting" in await run("defrag")
