@@ -10,7 +10,7 @@ import socket
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from http import HTTPStatus
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import h11
 from uvicorn.config import Config
@@ -39,6 +39,39 @@ TOO_LARGE: Final = (
     f"431 Request Header Fields Too Large: a request may have {HEADER_BYTES_MAX} bytes and "
     f"{HEADER_LINES_MAX} lines of headers"
 )
+
+
+class _ResponseWriter:
+    """The transport of one response: writes its header together with the beginning of its body.
+
+    Simple clients read a short response with one system call.
+    """
+
+    def __init__(self, transport: asyncio.Transport) -> None:
+        self._transport = transport
+        self._header = b""
+        self._started = False
+        self.is_closing = transport.is_closing
+
+    def write(self, data: bytes) -> None:
+        if not self._started and not data.startswith(b"HTTP/1.1 100 "):
+            self._started, self._header = True, data
+            asyncio.get_running_loop().call_soon(self.write, b"")  # if the body comes later
+            return
+        data, self._header = self._header + data, b""
+        if data and not self.is_closing():
+            self._transport.write(data)
+
+    def close(self) -> None:
+        self.write(b"")
+        self._transport.close()
+
+
+def _websocket_protocol(**arguments: Any) -> asyncio.Protocol:
+    """Return uvicorn's WebSocket protocol, which most processes never need to import."""
+    from uvicorn.protocols.websockets.wsproto_impl import WSProtocol
+
+    return WSProtocol(**arguments)
 
 
 class _Connection(H11Protocol):
@@ -93,6 +126,16 @@ class _Connection(H11Protocol):
         if not self._unparsed and not self.flow.read_paused:
             self.transport.resume_reading()
 
+    def handle_events(self) -> None:
+        super().handle_events()
+        if self.cycle is not None and self.cycle.transport is self.transport:
+            self.cycle.transport = cast(asyncio.Transport, _ResponseWriter(self.transport))
+
+    def handle_websocket_upgrade(self, event: h11.Request) -> None:
+        self._refused = True  # no further bytes are HTTP
+        self.transport.resume_reading()
+        super().handle_websocket_upgrade(event)
+
     def on_response_complete(self) -> None:
         super().on_response_complete()
         if self._parse_after_response:
@@ -138,15 +181,18 @@ class Http1:
 
     Args:
         app: the ASGI application.
+        websockets: whether it also gets WebSocket connections.
     """
 
-    def __init__(self, app: App) -> None:
+    def __init__(self, app: App, *, websockets: bool = False) -> None:
         self._state = ServerState()
         self._config = Config(
             app,
             http="h11",
             h11_max_incomplete_event_size=HEADER_BYTES_MAX,
-            ws="none",
+            ws=cast(Any, _websocket_protocol) if websockets else "none",
+            ws_per_message_deflate=False,
+            ws_ping_interval=None,
             lifespan="off",
             log_config=None,
             access_log=False,

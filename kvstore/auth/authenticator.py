@@ -13,7 +13,7 @@ from typing import Final, Protocol
 from kvstore.auth.signed import SignedTokens
 from kvstore.auth.store import AuthStore
 from kvstore.auth.tokens import SimpleTokens, command_index_of
-from kvstore.errors import INVALID_AUTH_TOKEN, EtcdError, Status
+from kvstore.errors import AUTH_OLD_REVISION, INVALID_AUTH_TOKEN, EtcdError, Status
 from kvstore.pb.command_pb2 import Caller, Command
 
 TOKEN_FIELDS: Final = (b"token", b"authorization")
@@ -86,6 +86,8 @@ class Authenticator:
             raise EtcdError(INVALID_AUTH_TOKEN)
         user, revision = found
         if isinstance(self.tokens, SignedTokens):
+            if revision > self._auth.revision:  # No change of users would invalidate it.
+                raise EtcdError(AUTH_OLD_REVISION)
             return Caller(user=user, auth_revision=revision)
         record = self._auth.users.get(user)
         if record is None or record.since > revision:
@@ -113,9 +115,15 @@ class Authenticator:
         Raises:
             ConsensusError: no quorum answered in time.
         """
-        token = None if isinstance(self.tokens, SignedTokens) else token_of(call.metadata)
-        index = None if token is None else command_index_of(token)
-        if index is not None and index > self._command_index():
+        token = token_of(call.metadata)
+        if token is None:
+            return
+        if isinstance(self.tokens, SignedTokens):
+            found = self.tokens.find(token)
+            behind = found is not None and found[1] > self._auth.revision
+        else:
+            behind = (command_index_of(token) or 0) > self._command_index()
+        if behind:
             await self._catch_up()
 
     @contextmanager

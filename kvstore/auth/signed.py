@@ -11,6 +11,7 @@ time may be wrong. So a member uses its wall clock and a clock that does not jum
 from __future__ import annotations
 
 import functools
+import math
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
@@ -77,7 +78,7 @@ class SignedTokens:
         """Return a key after a test, so that errors are reported at the start."""
         algorithm = self._jwt.get_algorithm_by_name(self._method)
         try:
-            key = algorithm.prepare_key(pem)
+            key = algorithm.prepare_key(_public_pem(pem) if option == "pub-key" else pem)
             if option == "priv-key":
                 algorithm.sign(b"", key)
             else:
@@ -112,12 +113,26 @@ class SignedTokens:
 
     def _verify(self, token: str) -> tuple[str, int, float]:
         """Return user, revision and expiry of a token; raise an error if its signature is wrong."""
-        claims = self._jwt.decode(
-            token, self._public, [self._method], options={"verify_exp": False}
-        )
+        # As in etcd, ``aud``, ``iat``, ``sub`` and ``jti`` are ignored, and ``exp`` is optional.
+        options: Any = {f"verify_{name}": False for name in ("exp", "aud", "iat", "sub", "jti")}
+        claims = self._jwt.decode(token, self._public, [self._method], options=options)
+        revision = claims["revision"]
+        if isinstance(revision, float) and revision.is_integer():
+            revision = int(revision)
         # ``Caller`` checks the types and ranges of the claims.
-        caller = Caller(user=claims["username"], auth_revision=claims["revision"])
-        return caller.user, caller.auth_revision, float(claims["exp"])
+        caller = Caller(user=claims["username"], auth_revision=revision)
+        return caller.user, caller.auth_revision, float(claims.get("exp", math.inf))
+
+
+def _public_pem(pem: bytes) -> bytes:
+    """Return the public key of a certificate, and anything else unchanged."""
+    if b"-----BEGIN CERTIFICATE-----" not in pem:
+        return pem
+    from cryptography import x509
+    from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
+    key = x509.load_pem_x509_certificate(pem).public_key()
+    return key.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
 
 
 def _system_clocks() -> tuple[Callable[[], float], ...]:

@@ -75,7 +75,7 @@ class ProtocolListener:
             keepalive_timeout_s,
             self._on_http2_closed,
         )
-        self._http1 = Http1(app)
+        self._http1 = Http1(app, websockets=True)
         self._undetected: set[ProtocolDetector] = set()
         self._http2: set[Http2Connection] = set()
         self._http2_closed = asyncio.Event()

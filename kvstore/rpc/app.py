@@ -9,6 +9,7 @@ from consensus.serve.http1 import App
 from kvstore.rpc.gateway import Gateway
 from kvstore.rpc.grpc_asgi import GrpcApp
 from kvstore.rpc.http import NOSNIFF, TEXT, Header, HttpEndpoints, Receive, Send, respond
+from kvstore.rpc.websocket import serve_websocket
 
 GRPC: Final = b"application/grpc"
 GATEWAY_PREFIXES: Final = ("/v3/", "/v3beta/")
@@ -59,7 +60,7 @@ class RequestRouter:
     async def __call__(self, scope: dict[str, Any], receive: Receive, send: Send) -> None:
         """Serve one request (an ASGI application)."""
         if scope["type"] != "http":
-            await send({"type": "websocket.close"})
+            await self._serve_websocket(scope, receive, send)
             return
         headers = scope["headers"]
         if self._grpc is not None:
@@ -72,7 +73,7 @@ class RequestRouter:
             return
         fields = dict(headers)
         host = host_name(fields.get(b"host", b"").decode("ascii", "replace"))
-        if scope["scheme"] != "https" and "*" not in self._hosts and host not in self._hosts:
+        if not self._accepts(scope["scheme"], host):
             text = (
                 f"421 Misdirected Request: host {host!r} is not in --host-whitelist, which guards "
                 "against DNS rebinding\n"
@@ -90,6 +91,19 @@ class RequestRouter:
             await self._gateway(scope, receive, send, cors_headers)
         else:
             await self._http(scope, send, cors_headers)
+
+    async def _serve_websocket(self, scope: dict[str, Any], receive: Receive, send: Send) -> None:
+        """Browsers do not apply CORS to WebSockets, so the origin is checked here."""
+        fields = dict(scope["headers"])
+        host = host_name(fields.get(b"host", b"").decode("ascii", "replace"))
+        allowed = b"origin" not in fields or self._cors_headers(fields[b"origin"])
+        if self._gateway is not None and allowed and self._accepts(scope["scheme"], host):
+            await serve_websocket(self._gateway, scope, receive, send)
+        else:
+            await send({"type": "websocket.close"})
+
+    def _accepts(self, scheme: str, host: str) -> bool:
+        return scheme in ("https", "wss") or "*" in self._hosts or host in self._hosts
 
     def _cors_headers(self, origin: bytes) -> tuple[Header, ...]:
         if "*" in self._cors:

@@ -105,9 +105,9 @@ class AuthService(Service):
         )
         return response
 
-    async def auth_status(self, _: pb.AuthStatusRequest, call: Call) -> pb.AuthStatusResponse:
-        """Return whether authentication is enabled, and the auth revision."""
-        await self._authorize_read(call, self._auth.check_root)
+    async def auth_status(self, _: pb.AuthStatusRequest, __: Call) -> pb.AuthStatusResponse:
+        """Return whether authentication is enabled, and the auth revision, to every caller."""
+        await self._context.wait_readable(Consistency.LINEARIZABLE)
         return pb.AuthStatusResponse(
             header=self._context.header(),
             enabled=self._auth.enabled,

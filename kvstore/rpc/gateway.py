@@ -263,6 +263,10 @@ class Gateway:
         self._tasks: set[asyncio.Task[Any]] = set()
         self._closing = False
 
+    def method_at(self, path: str) -> Method | None:
+        """Return the method that a URL path names."""
+        return self._methods.get(path.removeprefix("/v3beta/").removeprefix("/v3/"))
+
     def close(self) -> None:
         """Cancel all calls, and refuse new ones."""
         self._closing = True
@@ -273,8 +277,7 @@ class Gateway:
         self, scope: dict[str, Any], receive: Receive, send: Send, headers: tuple[Header, ...] = ()
     ) -> None:
         """Serve one request; ``headers`` are added to the response."""
-        path = scope["path"].removeprefix("/v3beta/").removeprefix("/v3/")
-        method = self._methods.get(path)
+        method = self.method_at(scope["path"])
         if method is None:
             await respond(send, 404, b"Not Found\n", TEXT, (NOSNIFF, *headers))
             return

@@ -1,9 +1,11 @@
-"""The HTTP endpoints /health, /livez, /readyz, /version and /metrics, in the forms of etcd 3.6."""
+"""The HTTP endpoints /health, /livez, /readyz, /version, /metrics and /debug/vars of etcd."""
 
 from __future__ import annotations
 
 import asyncio
 import json
+import resource
+import sys
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any, Final
@@ -15,7 +17,8 @@ from consensus.types import Consistency
 from kvstore.errors import EtcdError
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.rpc.context import ServerContext
-from kvstore.version import CLUSTER_VERSION, ETCD_VERSION, STORAGE_VERSION
+from kvstore.rpc.downgrade import cluster_version
+from kvstore.version import ETCD_VERSION
 
 Receive = Callable[[], Awaitable[dict[str, Any]]]
 Send = Callable[[dict[str, Any]], Awaitable[None]]
@@ -26,6 +29,7 @@ Check = Callable[[], Awaitable[str]]
 TEXT: Final = b"text/plain; charset=utf-8"
 JSON: Final = b"application/json"
 NOSNIFF: Final = (b"x-content-type-options", b"nosniff")
+PATHS: Final = ("/health", "/version", "/metrics", "/debug/vars")
 CHECK_TIMEOUT_S: Final = 2.0
 HEALTH_CHECK_KEY: Final = b"health"
 ALARMS: Final = {"NOSPACE": pb.NOSPACE, "CORRUPT": pb.CORRUPT}
@@ -62,9 +66,6 @@ class HttpEndpoints:
     ) -> None:
         self._context = context
         self._metrics = metrics
-        self._versions = compact_json(
-            {"etcdserver": ETCD_VERSION, "etcdcluster": CLUSTER_VERSION, "storage": STORAGE_VERSION}
-        )
         self._tasks = tasks
         serializable_read = partial(self._check_read, Consistency.SERIALIZABLE)
         self._live: Mapping[str, Check] = {
@@ -86,7 +87,7 @@ class HttpEndpoints:
         path = scope["path"]
         query = parse_qs(scope["query_string"].decode("ascii", "replace"), keep_blank_values=True)
         probe = path.split("/")[1] if path.startswith("/") else ""
-        if path not in ("/health", "/version", "/metrics") and probe not in ("livez", "readyz"):
+        if path not in PATHS and probe not in ("livez", "readyz"):
             await self._not_found(send, headers)
         elif scope["method"] not in ("GET", "HEAD"):
             allow = (b"allow", b"GET")
@@ -96,12 +97,33 @@ class HttpEndpoints:
             body = compact_json({"health": "false" if reason else "true", "reason": reason})
             await respond(send, 503 if reason else 200, body, TEXT, headers)
         elif path == "/version":
-            await respond(send, 200, self._versions, JSON, headers)
+            cluster = cluster_version(self._context)
+            versions = {"etcdserver": ETCD_VERSION, "etcdcluster": cluster, "storage": cluster}
+            await respond(send, 200, compact_json(versions), JSON, headers)
+        elif path == "/debug/vars":
+            await respond(send, 200, compact_json(self._variables()), JSON, headers)
         elif path == "/metrics":
             page, content_type = self._metrics()
             await respond(send, 200, page, content_type, headers)
         else:
             await self._probe(send, path, query, headers)
+
+    def _variables(self) -> dict[str, Any]:
+        """Return /debug/vars, without the arguments of the program: they may contain passwords."""
+        status = self._context.node.status()
+        engine = status.engine
+        return {
+            "cmdline": sys.argv[:1],
+            "file_descriptor_limit": resource.getrlimit(resource.RLIMIT_NOFILE)[0],
+            "raft.status": {
+                "id": engine.node_id,
+                "term": engine.term,
+                "commit": engine.commit_index,
+                "lead": engine.leader or "0",
+                "raftState": f"State{engine.role.name.title().replace('_', '')}",
+                "applied": status.applied_index,
+            },
+        }
 
     async def _not_found(self, send: Send, headers: tuple[Header, ...]) -> None:
         await respond(send, 404, b"404 page not found\n", TEXT, (NOSNIFF, *headers))
@@ -153,7 +175,7 @@ class HttpEndpoints:
         if failed:
             body = f"{''.join(lines)}{probe} check failed\n"
         elif "verbose" in query:
-            body = f"{''.join(lines)}{probe} check passed\n"
+            body = f"{''.join(lines)}ok\n"
         else:
             body = "ok\n"
         code = 503 if failed else 200

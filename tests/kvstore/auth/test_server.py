@@ -10,6 +10,7 @@ from typing import Any, Final
 
 import grpc
 import httpx
+import jwt
 import pytest
 from google.protobuf import message_factory
 
@@ -77,7 +78,8 @@ async def test_every_method_refuses_calls_without_user(member: Member) -> None:
                         VALID.get(method.input_type.name, request),
                         response,
                     )
-                    expected = WRONG if method.name == "Authenticate" else NOBODY
+                    public = {"Authenticate": WRONG, "AuthStatus": "enabled"}
+                    expected = public.get(method.name, NOBODY)
                     assert expected in str(answer), (method.full_name, answer)
                     checked += 1
     assert checked == 49
@@ -368,3 +370,18 @@ async def test_no_space_alarm_requires_write_permission(tmp_path: Path) -> None:
         assert await root.alarms() == ()
         assert await refusal(ann.put("w", large)) == NO_SPACE
         assert len(await root.alarms()) == 1
+
+
+async def test_signed_token_with_a_future_revision_is_refused(tmp_path: Path) -> None:
+    secret = b"x" * 32
+    (tmp_path / "secret").write_bytes(secret)
+    flag = f"--auth-token=jwt,sign-method=HS256,priv-key={tmp_path / 'secret'}"
+    async with (
+        member_with_users(tmp_path, flag) as (server, address),
+        httpx.AsyncClient(base_url=f"http://{address}/v3/", timeout=10) as client,
+    ):
+        for ahead, code in ((0, 200), (1, 400)):
+            claims = {"username": "root", "revision": server.machine.auth.revision + ahead}
+            headers = {"authorization": jwt.encode(claims, secret, "HS256")}
+            response = await client.post("kv/put", json={"key": "YQ=="}, headers=headers)
+            assert response.status_code == code, response.text

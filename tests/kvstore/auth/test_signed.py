@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import base64
+import datetime
 import sys
 from pathlib import Path
 from typing import Any
 
 import jwt
 import pytest
-from cryptography.hazmat.primitives import serialization
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
 from consensus.errors import ConfigError
@@ -70,14 +72,28 @@ def test_shared_secret_and_incomplete_claims(tmp_path: Path) -> None:
     known: dict[str, Any] = {"username": "ann", "revision": 7, "exp": 2**40}
     for wrong in ({"username": "\ud800"}, {"revision": -1}, {"revision": 2**70}, {"exp": None}):
         assert tokens.find(jwt.encode(known | wrong, b"x" * 32, "HS256")) is None
-    for claims in ({}, {"username": "ann"}, {"username": "ann", "revision": 7}):
+    for claims in ({}, {"username": "ann"}):
         assert tokens.find(jwt.encode(claims, b"x" * 32, "HS256")) is None
+    for other_claims in ({}, {"aud": "x"}, {"iat": 2**40}, {"revision": 7.0}):
+        claims = {"username": "ann", "revision": 7} | other_claims
+        assert tokens.find(jwt.encode(claims, b"x" * 32, "HS256")) == ("ann", 7)
     deep = base64.urlsafe_b64encode(b"[" * 30_000).decode()
     assert tokens.find(f"{deep}.e30.AAAA") is None
     other = jwt.encode({"username": "ann", "revision": 7, "exp": 2**40}, b"x" * 64, "HS512")
     assert tokens.find(other) is None
     unsigned = jwt.encode({"username": "root", "revision": 7, "exp": 2**40}, None, "none")
     assert tokens.find(unsigned) is None
+
+
+@pytest.mark.parametrize("method", ["RS256", "ES256"])
+def test_public_key_may_be_a_certificate(tmp_path: Path, method: str) -> None:
+    options, key = write(tmp_path, method), KEYS[method]
+    name, now = x509.Name.from_rfc4514_string("CN=tokens"), datetime.datetime(2020, 1, 1)
+    builder = x509.CertificateBuilder(name, name, key.public_key(), 1, now, now)
+    pem = builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
+    Path(options["pub-key"]).write_bytes(pem)
+    tokens = SignedTokens(options)
+    assert tokens.find(tokens.sign("ann", 7)) == ("ann", 7)
 
 
 def test_invalid_options(tmp_path: Path) -> None:

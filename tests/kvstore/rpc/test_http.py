@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
+import socket
 from pathlib import Path
 
 import httpx
@@ -27,6 +29,8 @@ async def test_health_and_version(member: Member) -> None:
     verbose = await client.get("/readyz?verbose&exclude=non_learner")
     assert "[+]linearizable_read ok\n" in verbose.text
     assert "[+]non_learner excluded: ok\n" in verbose.text
+    assert verbose.text.endswith("\nok\n")
+    assert (await client.get("/debug/vars")).json()["raft.status"]["raftState"] == "StateLeader"
     assert (await client.get("/livez/nope")).status_code == 404
 
     alarm = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=1, alarm=pb.CORRUPT)
@@ -100,3 +104,15 @@ async def test_cors_and_host_whitelist(tmp_path: Path) -> None:
         assert "access-control-allow-origin" not in bad.headers
         other = await client.get("/version", headers={"host": "evil.example"})
         assert other.status_code == 421
+
+
+async def test_header_and_body_arrive_together(member: Member) -> None:
+    url = member[1].base_url
+
+    def read_once() -> bytes:
+        with socket.create_connection((url.host, url.port), 10) as connection:
+            connection.sendall(b"GET /version HTTP/1.1\r\nhost: a\r\n\r\n")
+            return connection.recv(4096)
+
+    for _ in range(20):
+        assert (await asyncio.to_thread(read_once)).endswith(b"}")
