@@ -1,0 +1,105 @@
+"""Calls the JSON gateway of other members.
+
+The gateway identifies users by tokens only. This member's certificate therefore opens the
+connection, but gives the console's user no further permissions.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+import time
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from google.protobuf import json_format
+
+from consensus.errors import ConfigError
+from consensus.runtime.tls import TlsFiles, client_context
+from kvstore.console.calls import UserCalls
+from kvstore.errors import Code, EtcdError, Status
+from kvstore.rpc.gateway import ROUTES
+
+if TYPE_CHECKING:
+    import httpx
+
+PATHS: Final = {method: f"/v3/{route}" for route, method in ROUTES.items()}
+RELOAD_INTERVAL_S: Final = 60.0
+"""Time after which the certificates are read again, because they may have been renewed."""
+
+
+class RemoteMembers:
+    """Calls other members with the token of the console's user.
+
+    Args:
+        tls: the files of this member's client port.
+        authorities: further certificates to trust.
+    """
+
+    def __init__(self, tls: TlsFiles, authorities: Sequence[Path | None] = ()) -> None:
+        self._tls = tls
+        self._authorities = [path for path in (tls.cert, *authorities) if path is not None]
+        self._context: ssl.SSLContext | None = None
+        self._reload_at = 0.0
+        self._loading = asyncio.Lock()
+
+    async def call(
+        self, calls: UserCalls, url: str, name: str, timeout_s: float, **fields: Any
+    ) -> Any:
+        """Like ``calls.unary``, on the member with this client URL."""
+        method = calls.method(name)
+        try:
+            async with self._loading:
+                client = await asyncio.to_thread(self._client)
+        except (ConfigError, OSError) as error:
+            raise unavailable(url, str(error)) from error
+        import httpx
+
+        try:
+            async with client:
+                response = await client.post(
+                    url.rstrip("/") + PATHS[method.path],
+                    json=json_format.MessageToDict(method.request(**fields)),
+                    headers=calls.metadata,
+                    timeout=timeout_s,
+                )
+        except httpx.TimeoutException as error:
+            raise unavailable(url, f"no answer in {timeout_s:g} s") from error
+        except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
+            raise unavailable(url, _reason(error)) from error
+        try:
+            body = response.json()
+            if response.is_success:
+                return json_format.ParseDict(body, method.response(), ignore_unknown_fields=True)
+            raise EtcdError(Status(Code(body["code"]), body["message"]))
+        except (ValueError, KeyError, TypeError, json_format.ParseError):
+            raise unavailable(url, "it does not serve the JSON gateway") from None
+
+    def _client(self) -> httpx.AsyncClient:
+        """Return a client. Imports and certificates take too long for the event loop."""
+        import httpx
+
+        if self._context is None or time.monotonic() > self._reload_at:
+            context = client_context(self._tls)
+            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+            context.load_default_certs()
+            for path in self._authorities:
+                context.load_verify_locations(path)
+            self._context, self._reload_at = context, time.monotonic() + RELOAD_INTERVAL_S
+        return httpx.AsyncClient(verify=self._context, trust_env=False)
+
+
+def unavailable(target: str, reason: str) -> EtcdError:
+    """Return the error for a member that cannot be called."""
+    return EtcdError(Status(Code.UNAVAILABLE, f"{target}: {reason}"))
+
+
+def _reason(error: BaseException) -> str:
+    while cause := error.__cause__ or error.__context__:
+        error = cause
+        if isinstance(error, ssl.SSLCertVerificationError):
+            return f"its certificate is not trusted ({error.verify_message})"
+    if isinstance(error, ConnectionRefusedError):
+        return "connection refused"
+    return str(error) or "the connection was closed"
