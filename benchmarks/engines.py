@@ -42,12 +42,12 @@ SETTLE_S: Final = 10.0
 
 
 class GroupFailed(Exception):
-    """A member did not do its part; the text says why."""
+    """A member failed or did not answer."""
 
 
 @attrs.frozen(slots=True)
 class EngineFigures:
-    """One stretch of load on one engine.
+    """One measurement of one engine.
 
     ``where`` is "leader", "follower", or "alone" in a group of one; ``cpu_us`` the CPU time of all
     members for each command, the proposer's own work included.
@@ -61,7 +61,7 @@ class EngineFigures:
 
 
 class MemberProcess:
-    """One member's process, and the conversation with it."""
+    """A member's process, controlled through its standard input and output."""
 
     def __init__(self, command: Sequence[str], log: Path) -> None:
         self._log = log
@@ -101,7 +101,7 @@ class MemberProcess:
         return answer
 
     def stop(self) -> None:
-        """End the process: by the end of its input, and for certain."""
+        """Close the process's input, and kill it if it does not end."""
         for pipe in (self.process.stdin, self.process.stdout):
             if pipe is not None:
                 pipe.close()
@@ -162,7 +162,7 @@ class Group:
             member.stop()
 
     def places(self) -> dict[str, MemberProcess]:
-        """Return where to propose now: at the leader, and at a follower where there is one."""
+        """Return the members to propose at: the leader, and a follower if there is one."""
         if len(self.members) == 1:
             return {"alone": self.members[0]}
         leads = {member.ask("status")["leads"]: member for member in self.members}
@@ -242,7 +242,7 @@ def sheet_of(figures: Sequence[EngineFigures]) -> Sheet:
     type=click.Choice([*ENGINES, *STOCK]),
     multiple=True,
     default=list(ENGINES),
-    help="stock: PySyncObj without this project, at its best in bulk; stock-eager: alone.",
+    help="stock: unmodified PySyncObj with batching; stock-eager: without batching.",
 )
 @click.option("--windows", callback=counts, default=WINDOWS, help="Proposals under way.")
 @click.option("--seconds", type=click.FloatRange(min=0.1), default=4.0, help="Of a measurement.")

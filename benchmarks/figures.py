@@ -1,4 +1,4 @@
-"""What a load generator reports, and the arithmetic that all reports share."""
+"""Results of load generators, and statistics for all reports."""
 
 from __future__ import annotations
 
@@ -67,13 +67,13 @@ def quantile(ordered: Sequence[float], share: float) -> float:
 
 
 def median(values: Iterable[float | None]) -> float | None:
-    """Return the median of what is there; None of nothing."""
+    """Return the median of the values that are not None; None if there are none."""
     present = [value for value in values if value is not None]
     return statistics.median(present) if present else None
 
 
 def ratio(ours: float | None, theirs: float | None) -> float | None:
-    """Return ours/theirs; None where one is missing or nothing can be divided by it."""
+    """Return ours/theirs; None if one is missing or theirs is zero."""
     if ours is None or not theirs:
         return None
     return ours / theirs

@@ -1,4 +1,4 @@
-"""What no engine can beat: ``python -m benchmarks.floor``.
+"""The lower bound of commit latency: ``python -m benchmarks.floor``.
 
 Three processes on loopback do what a lone command needs and nothing else. A leader sends it to two
 followers, writes it and syncs; each follower writes it, syncs and answers; the command counts as
@@ -34,7 +34,7 @@ ANSWER_TIMEOUT_S: Final = 30.0
 
 
 class Log:
-    """A file whose space is there already, so that a sync is of data only."""
+    """A preallocated file, so that a sync writes no metadata."""
 
     def __init__(self, path: Path, *, sync: bool) -> None:
         self._descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -56,7 +56,7 @@ class Log:
 
 
 def follow(listener: socket.socket, path: Path, *, sync: bool) -> None:
-    """Write and answer until the leader hangs up."""
+    """Write and acknowledge commands until the leader disconnects."""
     log = Log(path, sync=sync)
     leader, _ = listener.accept()
     leader.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -123,10 +123,10 @@ def measure(directory: Path, count: int, *, sync: bool) -> list[float]:
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"], "show_default": True})
 @click.option("--count", type=click.IntRange(min=1), default=2000, help="Commands a measurement.")
-@click.option("--rounds", type=click.IntRange(min=1), default=3, help="Both ways, one by one.")
+@click.option("--rounds", type=click.IntRange(min=1), default=3, help="Number of rounds.")
 @click.option("--markdown", is_flag=True, help="Print Markdown.")
 def main(count: int, rounds: int, markdown: bool) -> None:
-    """Measure the least that a lone command takes on three nodes of this machine."""
+    """Measure the lowest possible latency of one command on three local nodes."""
     end_on_signals()
     rows = []
     with tempfile.TemporaryDirectory(prefix="raftyard-bench-") as directory:

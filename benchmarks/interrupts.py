@@ -1,7 +1,7 @@
 """Ctrl-C and SIGTERM end a benchmark, and every process that it started.
 
-Both raise ``KeyboardInterrupt``, and ``finally`` does the rest; only inside the start of a process
-that would be too early, as its id would be lost. A guardian ends what SIGKILL leaves behind.
+Both raise ``KeyboardInterrupt``, and ``finally`` blocks stop the processes. Signals are deferred
+while a process starts, because its id would be lost. After SIGKILL, the guardian cleans up.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
 
 def end_on_signals() -> None:
-    """Let SIGTERM do what Ctrl-C does, and SIGKILL leave no process. Main thread only."""
+    """Handle SIGTERM like Ctrl-C, and start the guardian. Main thread only."""
     guardian.start()
     for number in SIGNALS:
         signal.signal(number, signal.default_int_handler)
@@ -25,7 +25,7 @@ def end_on_signals() -> None:
 
 @contextlib.contextmanager
 def held_back() -> Iterator[None]:
-    """Keep both signals until the block is over, so that no process is started and forgotten.
+    """Defer both signals until the end of the block.
 
     Raises:
         KeyboardInterrupt: after the block, if one came.

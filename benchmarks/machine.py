@@ -1,4 +1,4 @@
-"""Describes the machine and the programs, so that figures can be read by someone elsewhere."""
+"""Describes the hardware and the program versions of a measurement."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ COMMAND_TIMEOUT_S: Final = 10.0
 
 
 def describe(data: Path) -> dict[str, str]:
-    """Return what a reader needs to know about this machine: a name and a text each.
+    """Return the properties of this machine by name.
 
     Args:
         data: a directory on the disk where the servers keep their data.
@@ -46,7 +46,7 @@ def cpu_model() -> str:
 
 
 def python() -> str:
-    """Return the interpreter's version, and whether it calls itself through a shared library.
+    """Return the interpreter's version, and whether it is built as a shared library.
 
     Builds of one version differ: see docs/PERFORMANCE.md.
     """
@@ -56,7 +56,7 @@ def python() -> str:
 
 
 def memory() -> str:
-    """Return how much memory there is."""
+    """Return the size of the memory."""
     found = re.search(r"^MemTotal:\s*(\d+) kB", Path("/proc/meminfo").read_text(), re.MULTILINE)
     return f"{int(found[1]) / 2**20:.1f} GiB" if found else "unknown"
 

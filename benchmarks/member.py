@@ -1,4 +1,4 @@
-"""One member of a group whose engine is measured: a process that does what it reads.
+"""The process of one member in the engine benchmark.
 
 A node with a machine that only counts, so that the engine is what takes the time. Each line on
 standard input is one JSON request, each line on standard output its answer: ``{"ask": "status"}``
@@ -58,7 +58,7 @@ ENGINES: Final = {
 
 
 class CountingMachine(StateMachine):
-    """Counts commands: the least that a machine can do."""
+    """A minimal state machine that counts commands."""
 
     def __init__(self) -> None:
         self.count = 0
@@ -77,7 +77,7 @@ class CountingMachine(StateMachine):
         return BytesSnapshot(str(self.count).encode())
 
     def restore(self, data: bytes) -> None:
-        """Take a count back."""
+        """Restore the count."""
         self.count = int(data)
 
 
@@ -122,7 +122,7 @@ async def load(node: Node, request: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def status(node: Node) -> dict[str, Any]:
-    """Return whether this member leads, and whether it knows who does."""
+    """Return whether this member is the leader, and whether it knows a leader."""
     engine = node.status().engine
     return {
         "leads": engine.role is Role.LEADER,
@@ -155,7 +155,7 @@ async def serve(engine: Engine) -> None:
 @click.argument("directory", type=click.Path(path_type=Path))
 def main(engine: str, name: str, members: str, directory: Path) -> None:
     """Run member NAME of MEMBERS ("a=host:port,b=host:port") on ENGINE in DIRECTORY."""
-    # Answers have standard output for themselves.
+    # Standard output is reserved for responses.
     structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr))
     addresses = dict(item.split("=", 1) for item in members.split(","))
     uvloop.run(serve(ENGINES[engine].make(name, addresses, directory)))

@@ -1,4 +1,4 @@
-"""One member of a group on PySyncObj as it is: what its users have without this project.
+"""The process of one member on unmodified PySyncObj, for comparison.
 
 It answers the same requests as ``benchmarks.member``, and counts with the least that the library
 allows: one replicated method, called with a callback. It ticks in the library's own thread.
@@ -25,12 +25,12 @@ from pysyncobj import FAIL_REASON, SyncObj, SyncObjConf, SyncObjConsumer, replic
 from benchmarks.figures import LoadResult
 
 STOCK: Final = {"stock": True, "stock-eager": False}
-"""Each way, and whether it gathers commands for the next heartbeat."""
+"""Whether each variant batches commands until the next heartbeat."""
 MEMBERS: Final = 3
 
 
 class Counter(SyncObjConsumer):  # type: ignore[misc]
-    """Counts commands: the least that a machine can do."""
+    """A minimal replicated object that counts commands."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -44,11 +44,11 @@ class Counter(SyncObjConsumer):  # type: ignore[misc]
 
 
 class Load:
-    """Commands kept under way for a while; each callback sends the next one.
+    """Keeps a number of commands in flight; each callback sends the next one.
 
     Args:
-        counter: what they are for.
-        command: each of them.
+        counter: the replicated object.
+        command: the payload.
         seconds: how long new ones are sent.
     """
 

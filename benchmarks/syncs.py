@@ -62,7 +62,7 @@ def inline(descriptor: int) -> Iterator[Sync]:
 
 
 def linux_aio(descriptor: int) -> Iterator[Sync]:
-    """Have the kernel sync, and be told through an eventfd."""
+    """Sync with Linux AIO; an eventfd signals completion."""
     if sys.platform != "linux" or os.uname().machine != "x86_64":
         raise click.ClickException("Linux AIO is measured on x86-64 only")
     call = ctypes.CDLL(None, use_errno=True).syscall
@@ -116,7 +116,7 @@ def thread(descriptor: int) -> Iterator[Sync]:
 
 
 def quick_thread(descriptor: int) -> Iterator[Sync]:
-    """The same, with threads that take turns a hundred times as often."""
+    """Sync in a thread, with a hundredth of the default switch interval."""
     before = sys.getswitchinterval()
     sys.setswitchinterval(before / 100)
     try:
@@ -126,7 +126,7 @@ def quick_thread(descriptor: int) -> Iterator[Sync]:
 
 
 def process(descriptor: int) -> Iterator[Sync]:
-    """Sync in a small process: a byte asks, a byte answers."""
+    """Sync in a child process that is controlled through pipes."""
     asks, ask = os.pipe()
     answer, answers = os.pipe()
     child = os.fork()
@@ -169,7 +169,7 @@ WAYS: Final[dict[str, Way]] = {
 
 @contextmanager
 def busy_loop() -> Iterator[None]:
-    """Keep the loop at work nine tenths of the time."""
+    """Keep the event loop 90 % busy."""
     loop = asyncio.get_running_loop()
     handle: list[asyncio.TimerHandle] = []
 
@@ -213,7 +213,7 @@ async def measure(way: Way, path: Path, count: int) -> list[float]:
 
 @click.command(context_settings={"help_option_names": ["-h", "--help"], "show_default": True})
 @click.option("--count", type=click.IntRange(min=1), default=300, help="Syncs of a measurement.")
-@click.option("--rounds", type=click.IntRange(min=1), default=3, help="All ways, one by one.")
+@click.option("--rounds", type=click.IntRange(min=1), default=3, help="Number of rounds.")
 @click.option("--quick", is_flag=True, help="One round of 50.")
 @click.option("--markdown", is_flag=True, help="Print Markdown.")
 def main(count: int, rounds: int, quick: bool, markdown: bool) -> None:

@@ -1,1 +1,1 @@
-"""."""
+"""Example programs."""

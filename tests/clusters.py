@@ -31,8 +31,8 @@ LOG_TAIL_BYTES = 4000
 class Program:
     """A server program: how it is called in reports, its command line, and its environment.
 
-    ``ends_with`` is the signal that ends it when a test is over. etcd gets SIGKILL: asked politely,
-    the last of its members waits seconds for somebody to hand leadership to.
+    ``ends_with`` is the signal that stops it after a test. etcd gets SIGKILL, because after SIGTERM
+    its last member tries for seconds to transfer leadership.
     """
 
     name: str
@@ -67,7 +67,7 @@ class Member:
 
     @property
     def running(self) -> bool:
-        """Whether its process lives."""
+        """Whether its process is running."""
         return self.process is not None and self.process.poll() is None
 
 
@@ -166,7 +166,7 @@ class Cluster:
             member.process = None
 
     def stop(self) -> None:
-        """End every member: politely, then not."""
+        """Stop all members; kill those that do not end in time."""
         alive = [member.process for member in self.members if member.process is not None]
         for process in alive:
             process.send_signal(self.program.ends_with)
@@ -201,7 +201,7 @@ def healthy(client: str) -> bool:
 
 
 def tail(member: Member) -> str:
-    """The end of the member's log, for a person."""
+    """Return the end of a member's log."""
     try:
         return member.log.read_bytes()[-LOG_TAIL_BYTES:].decode(errors="replace")
     except OSError as error:

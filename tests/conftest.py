@@ -1,4 +1,4 @@
-"""What holds for every test: its figures are told, its logging is forgotten, its processes end.
+"""Hooks for all tests: print recorded figures, reset logging, and stop leftover processes.
 
 A test says what it counted with ``record_property("counted", "one or more lines")``; it is printed
 at the end of a run, green or not.
@@ -15,13 +15,13 @@ from chaos import guardian
 
 
 def pytest_configure() -> None:
-    """Whatever kills this run, no cluster of a test outlives it."""
+    """Start the guardian, which stops all child processes even if this run is killed."""
     guardian.start()
 
 
 @pytest.fixture(autouse=True)
 def logs_as_before() -> Iterator[None]:
-    """A command run in this process may set up logs; the next test finds nothing of it."""
+    """Reset the logging configuration after each test."""
     yield
     structlog.reset_defaults()
 

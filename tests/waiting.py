@@ -1,4 +1,4 @@
-"""Tests wait for conditions with a deadline; they never sleep and hope."""
+"""Waiting for conditions with a deadline."""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ TABLE_MODULE: Final = "tests.replayed.table"
 JUDGE_MODULE: Final = "tests.replayed.bug"
 HEADING: Final = """# Bugs of real systems, replayed
 
-Each row is a bug that a real system had. A script in `tests/replayed` reproduces the story with
+Each row is a bug that a real system had. A script in `tests/replayed` reproduces the scenario with
 this project's classes and asserts the guarantee that was broken. It passes on the current code and
 fails with a mutant that has the same fault; basic operations (elect, write, read, restart, watch)
 still work with the mutant. The last column is the script's message. The reports have the details.

@@ -234,7 +234,7 @@ class Core(RaftState):
 
     def compact(self, index: int) -> SnapshotMeta:
         """Remove the log up to ``index``, for which a snapshot is on disk."""
-        check(index <= self.applied_index, "a snapshot cannot lead what is applied")
+        check(index <= self.applied_index, "the snapshot is beyond the applied index")
         term = self.log.term_at(index)
         check(term is not None, f"no entry at {index} to compact up to")
         meta = SnapshotMeta(index, term or 0, self.log.configuration_at(index))

@@ -68,7 +68,7 @@ class RaftState:
         # Volatile state on all servers: commit_to below, core.py.
         self.applied_index = max(applied_index, log.snapshot.index)
         self.commit_index = max(min(hard_state.commit_index, log.last_index), self.applied_index)
-        check(self.applied_index <= log.last_index, "the machine has applied what the log lacks")
+        check(self.applied_index <= log.last_index, "the applied index is beyond the log")
 
         # Elections: election.py.
         self.role = Role.FOLLOWER

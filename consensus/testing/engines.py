@@ -370,7 +370,7 @@ class EngineContract(abc.ABC):
         """After all members were stopped, everything acknowledged is there."""
         await cluster.start_all()
         if not cluster.leader().engine.capabilities.persistent:
-            pytest.skip("this engine keeps nothing")
+            pytest.skip("this engine is not durable")
         await propose_numbers(cluster.leader(), *range(12))
         for name in cluster.group.names:
             await cluster.stop(name)

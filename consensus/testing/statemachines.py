@@ -459,7 +459,7 @@ def _describe_difference(what: str, restored: StateMachine, source: StateMachine
     ours, theirs = _plain_attributes(restored), _plain_attributes(source)
     names = [name for name in {**theirs, **ours} if ours.get(name) != theirs.get(name)]
     return (
-        f"after a restore the machine is another one: it {what}. "
+        f"after a restore the machine differs: it {what}. "
         "Its snapshot leaves something out, or restore does not put it back"
         + (f"; look at {', '.join(names)}" if names else "")
     )

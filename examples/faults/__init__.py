@@ -1,1 +1,1 @@
-"""One's own machine under faults."""
+"""Testing your own state machine under faults."""

@@ -1,14 +1,13 @@
-"""A shop's inventory under faults: the machine, what it should do, and what its clients do.
+"""An inventory under faults: the state machine, its model, and the calls of its clients.
 
     chaos run --faults kill,partition \\
         --machine examples.faults.inventory:Inventory \\
         --model examples.faults.inventory:InventoryModel \\
         --workload examples.faults.inventory:Customers
 
-Three machines with a bug each show what is found: put ``LossyInventory``, which keeps only a part
-of a delivery, ``DriftingInventory``, whose members do not all do the same, or
-``ForgetfulInventory``, which is another one after a restart, in place of the right one. All pass a
-unit test that looks only at the answers of one call on one copy.
+To see a failing run, replace ``Inventory`` with a faulty machine: ``LossyInventory`` stores only
+part of a delivery, ``DriftingInventory`` is not deterministic, and ``ForgetfulInventory`` restores
+its snapshots incompletely. A unit test of single calls finds none of these bugs.
 """
 
 from __future__ import annotations
@@ -23,14 +22,14 @@ ITEMS = ("anvil", "balloon", "compass")
 
 
 class Inventory(MethodMachine):
-    """How many there are of each item."""
+    """The stock of each item."""
 
     def __init__(self) -> None:
         self.stock_of: dict[str, int] = {}
 
     @command
     def deliver(self, item: str, count: int) -> int:
-        """Add to the stock; returns what there is now."""
+        """Add to the stock, and return the new stock."""
         self.stock_of[item] = self.stock_of.get(item, 0) + count
         return self.stock_of[item]
 
@@ -45,33 +44,33 @@ class Inventory(MethodMachine):
 
     @query
     def stock(self, item: str) -> int:
-        """How many there are."""
+        """Return the stock of an item."""
         return self.stock_of.get(item, 0)
 
 
 class LossyInventory(Inventory):
-    """Bug: of a delivery of several, only one is kept."""
+    """Bug: a delivery adds only one piece."""
 
     @command
     def deliver(self, item: str, count: int) -> int:
-        """Answer as if all had come."""
+        """Add one piece, but return the result for all of them."""
         before = self.stock_of.get(item, 0)
         super().deliver(item, 1)
         return before + count
 
 
 class DriftingInventory(Inventory):
-    """Bug: what it keeps depends on the process that it runs in."""
+    """Bug: the state depends on the process ID."""
 
     @command
     def deliver(self, item: str, count: int) -> int:
-        """Add to the stock, and note something that differs from member to member."""
+        """Add to the stock, and store the process ID."""
         self.stock_of["clerk"] = os.getpid()
         return super().deliver(item, count)
 
 
 class ForgetfulInventory(Inventory):
-    """Bug: what it restores from a snapshot lacks a part. Only faults show it: see ``kill``."""
+    """Bug: a snapshot is restored incompletely. Only a restart shows it: use ``--faults kill``."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -84,18 +83,18 @@ class ForgetfulInventory(Inventory):
         return super().deliver(item, count)
 
     def load_state(self, state: Any) -> None:
-        """Take the stock, and forget how many deliveries there were."""
+        """Restore the stock, but not the number of deliveries."""
         self.stock_of = state["stock_of"]
         self.deliveries = 0
 
 
 class InventoryModel:
-    """What an inventory should do: the state is the stock of one item, since items are apart."""
+    """The correct behaviour. Items are independent, so the state is the stock of one item."""
 
     per_key = True
 
     def initial(self) -> int:
-        """Nothing is there at first."""
+        """Return the initial stock."""
         return 0
 
     def step(self, state: int, method: str, arguments: dict[str, Any]) -> tuple[int, Any]:
@@ -110,7 +109,7 @@ class InventoryModel:
 
 
 class Customers(ModelWorkload):
-    """Deliveries, sales and looks at the shelf."""
+    """Clients that deliver, sell and read the stock."""
 
     name = "customers"
     machine = "examples.faults.inventory:Inventory"
@@ -118,7 +117,7 @@ class Customers(ModelWorkload):
     defaults = WorkloadOptions(clients=4, rate=60.0)
 
     def draw(self, process: MachineProcess) -> Call:
-        """What a client does next."""
+        """Return a client's next call."""
         item = process.rng.choice(ITEMS)
         method = process.rng.choice(("deliver", "sell", "sell", "stock"))
         if method == "stock":
@@ -126,5 +125,5 @@ class Customers(ModelWorkload):
         return Call(method, {"item": item, "count": process.rng.randint(1, 3)}, key=item)
 
     def last_calls(self) -> list[Call]:
-        """Look at every shelf."""
+        """Read the stock of every item."""
         return [Call("stock", {"item": item}, key=item, reads=True) for item in ITEMS]

@@ -1,4 +1,4 @@
-"""What the examples share: where the servers are, and a plain sentence when they are not there."""
+"""Connects the examples to a cluster, and reports connection errors."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from kvstore.client import AsyncClient, EtcdError
 ENDPOINTS = "localhost:2379"
 
 
-def run(story: Callable[[AsyncClient], Awaitable[None]]) -> None:
-    """Tell ``story`` to the servers named on the command line; `make run` starts some."""
-    parser = argparse.ArgumentParser(description=story.__doc__)
+def run(example: Callable[[AsyncClient], Awaitable[None]]) -> None:
+    """Run ``example`` with the endpoints from the command line; `make run` starts a cluster."""
+    parser = argparse.ArgumentParser(description=example.__doc__)
     parser.add_argument("endpoints", nargs="?", default=ENDPOINTS, help="HOST:PORT,HOST:PORT,...")
     endpoints = parser.parse_args().endpoints.split(",")
 
     async def connected() -> None:
         async with AsyncClient(endpoints) as client:
-            await story(client)
+            await example(client)
 
     try:
         asyncio.run(connected())

@@ -1,8 +1,8 @@
 """A distributed lock with a fencing token.
 
-Three workers raise a number by reading and then writing it, which loses updates unless they take
-turns. Each write says "only if I still hold the lock": a worker that was paused until its lease ran
-out, and wakes up believing that it holds, is refused by the server.
+Three workers increment a number by reading and writing it, which loses updates without a lock. Each
+write is conditional on still holding the lock, so the server refuses the write of a worker that was
+paused until its lease expired.
 
     python -m examples.kvstore.distributed_lock [HOST:PORT,...]
 """
@@ -19,7 +19,7 @@ NUMBER = "/examples/number"
 ROUNDS = 3
 
 
-async def raise_number(client: AsyncClient, lock: Lock) -> bool:
+async def increment(client: AsyncClient, lock: Lock) -> bool:
     """Read, add one, write; true if the lock was still held when the write arrived."""
     before = await client.get(NUMBER)
     number = int(before.value) if before else 0
@@ -28,10 +28,10 @@ async def raise_number(client: AsyncClient, lock: Lock) -> bool:
 
 
 async def worker(client: AsyncClient, name: str) -> None:
-    """Take turns with the others."""
+    """Increment the number several times, each time under the lock."""
     for _ in range(ROUNDS):
         async with client.lock(LOCK, value=name, ttl_s=5) as lock:
-            await raise_number(client, lock)
+            await increment(client, lock)
             print(f"{name}: held the lock, fencing token {lock.fencing_token}")
 
 
@@ -45,10 +45,10 @@ async def main(client: AsyncClient) -> None:
 
     async with client.lock(LOCK, ttl_s=5) as paused:
         print(f"a worker holds the lock, token {paused.fencing_token}, and is paused")
-        await client.lease_revoke(paused.lease.id)  # what the server does when time is up
+        await client.lease_revoke(paused.lease.id)  # as if the lease had expired
         async with client.lock(LOCK, ttl_s=5) as other:
             print(f"another holds it now, token {other.fencing_token}")
-            written = await raise_number(client, paused)
+            written = await increment(client, paused)
             print(f"the paused one wakes up and writes: {'written' if written else 'refused'}")
     await client.delete(NUMBER)
 

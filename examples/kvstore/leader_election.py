@@ -1,8 +1,8 @@
 """Leader election: of several programs one leads, and another takes over when it stops.
 
-Each candidate waits in line; the first leads until it leaves or its lease runs out. A leader that
-was paused may not know that it was replaced, so what it writes says "only if I still lead": the
-server compares and writes in one step, and refuses a leader of yesterday.
+Candidates wait in a queue; the first one leads until it resigns or its lease expires. A leader that
+was paused may not know that it was replaced. Its writes are therefore transactions that succeed
+only while it is the leader.
 
     python -m examples.kvstore.leader_election [HOST:PORT,...]
 """
@@ -26,7 +26,7 @@ async def write(client: AsyncClient, name: str, leadership: Leadership) -> None:
 
 
 async def candidate(client: AsyncClient, name: str, seen: asyncio.Event) -> Leadership:
-    """Wait for office, hold it until somebody has seen a leader, and hand over."""
+    """Campaign, lead until the observer has seen a leader, and resign."""
     async with client.campaign(ELECTION, name, ttl_s=5) as leadership:
         print(f"{name}: leads, term {leadership.fencing_token}")
         await write(client, name, leadership)
@@ -36,7 +36,7 @@ async def candidate(client: AsyncClient, name: str, seen: asyncio.Event) -> Lead
 
 
 async def observer(client: AsyncClient, seen: asyncio.Event) -> None:
-    """Say who leads. It may miss a short reign, and never sees an older one after a newer."""
+    """Print the leaders in order. A leader that resigns quickly may be skipped."""
     async for leader in client.observe(ELECTION):
         print(f"observer: the leader is {leader.value.decode()}")
         seen.set()

@@ -1,9 +1,8 @@
 """Application scheduling: each task runs on one worker, and on another if that one is lost.
 
-A worker takes a task by creating its "taken" key, attached to the worker's lease, if nobody has. If
-the worker is lost its lease runs out, the key goes, and a worker that watches takes the task. Done
-means: in one step, only if the task is still mine, the task and the claim go and the result is
-written.
+A worker claims a task by creating its "taken" key with the worker's lease. If the worker fails, the
+lease expires, the key is deleted, and another worker claims the task. To finish a task, one
+transaction checks the claim, deletes task and claim, and writes the result.
 
     python -m examples.kvstore.scheduling [HOST:PORT,...]
 """

@@ -1,4 +1,4 @@
-"""Service registration and discovery: who is alive, and where.
+"""Service registration and discovery with leases and a watch.
 
 An instance puts its address under the service's prefix, attached to a lease that it keeps alive.
 When the instance stops, or crashes and its lease runs out, the key is deleted by the server, and
@@ -26,7 +26,7 @@ async def instance(client: AsyncClient, name: str, address: str, stop: asyncio.E
 
 
 async def crashing_instance(client: AsyncClient, name: str, address: str) -> None:
-    """An instance that registers and is never heard of again."""
+    """An instance that registers and never renews its lease."""
     lease = await client.lease_grant(2)
     await client.put(PREFIX + name, address, lease=lease.id)
     print(f"{name}: crashes")

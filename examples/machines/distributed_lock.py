@@ -26,7 +26,7 @@ class Store:
     largest_token = 0
 
     def write(self, number: int, token: int) -> bool:
-        """Take the write unless a later holder was here already."""
+        """Accept the write unless a larger token was seen before."""
         if token < self.largest_token:
             return False
         self.number, self.largest_token = number, token
@@ -34,7 +34,7 @@ class Store:
 
 
 async def hold(locks: Handle, owner: str, ttl_ms: int) -> dict[str, Any]:
-    """Wait in line for the lock and return the grant."""
+    """Wait for the lock and return the grant."""
     while True:
         grant = await locks.acquire(name="store", owner=owner, ttl_ms=ttl_ms, wait_ms=30_000)
         if grant["held"]:
@@ -44,7 +44,7 @@ async def hold(locks: Handle, owner: str, ttl_ms: int) -> dict[str, Any]:
 
 
 async def worker(node: Node, name: str, store: Store) -> None:
-    """Take turns with the others at raising the number."""
+    """Increment the number several times, each time under the lock."""
     locks = Handle(node, Locks)
     for _ in range(ROUNDS):
         grant = await hold(locks, name, ttl_ms=10_000)

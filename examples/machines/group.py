@@ -1,9 +1,8 @@
-"""What the examples share: three members of one group, for as long as a story takes.
+"""Runs a group of three members for the examples.
 
-They live in one process here, to keep the stories short; what each does with its own node is what
-it would do on a machine of its own. ``--engine native`` (the default) and ``--engine pysyncobj``
-replicate over real sockets on loopback with a log on disk; ``--engine local`` commits in memory at
-once.
+All members run in one process to keep the examples short; the code for separate hosts is the same.
+``--engine native`` (the default) and ``--engine pysyncobj`` replicate over loopback sockets with a
+log on disk; ``--engine local`` commits in memory.
 """
 
 from __future__ import annotations
@@ -60,15 +59,15 @@ async def three_nodes(machine: type[StateMachine], kind: str) -> AsyncIterator[l
             await asyncio.gather(*tickers, return_exceptions=True)
 
 
-def run(machine: type[StateMachine], story: Callable[[list[Node]], Awaitable[None]]) -> None:
-    """Tell ``story`` with three nodes; ``--engine`` says how they replicate."""
-    parser = argparse.ArgumentParser(description=story.__doc__)
+def run(machine: type[StateMachine], example: Callable[[list[Node]], Awaitable[None]]) -> None:
+    """Run ``example`` with three nodes on the engine that ``--engine`` selects."""
+    parser = argparse.ArgumentParser(description=example.__doc__)
     parser.add_argument("--engine", choices=("native", "pysyncobj", "local"), default="native")
     kind = parser.parse_args().engine
 
     async def told() -> None:
         async with three_nodes(machine, kind) as nodes:
-            await story(nodes)
+            await example(nodes)
 
     try:
         asyncio.run(told())

@@ -1,8 +1,8 @@
-"""Leader election: of several programs one leads, and the next takes over when it falls silent.
+"""Leader election: one of several programs leads, and the next takes over when it fails.
 
-The leader keeps its office by heartbeats. Its term goes with everything it writes, and whoever
-stores that refuses a smaller term than the largest it has seen: so a leader that was only paused,
-and does not know yet that it was replaced, does no harm.
+The leader sends heartbeats to keep its leadership. Each of its writes includes its term, and the
+store refuses terms below the largest that it has seen. A paused leader that was replaced therefore
+cannot write.
 
     python -m examples.machines.leader_election [--engine native|pysyncobj|local]
 """
@@ -19,7 +19,7 @@ TTL_MS = 1000
 
 
 class Store:
-    """What the leader writes to: anything that can remember one number."""
+    """The resource that the leader writes to; it keeps the largest term."""
 
     largest_term = 0
 
@@ -31,7 +31,7 @@ class Store:
 
 
 async def candidate(node: Node, name: str, store: Store, beats: int) -> int:
-    """Stand for election; as the leader write and send ``beats`` heartbeats, then fall silent."""
+    """Campaign; as the leader, write and send ``beats`` heartbeats, then stop sending."""
     elections = Handle(node, Elections)
     while True:
         office = await elections.campaign(election="billing", candidate=name, ttl_ms=TTL_MS)
@@ -55,7 +55,7 @@ async def main(nodes: list[Node]) -> None:
     terms = await asyncio.gather(first, second)
 
     early = min(range(2), key=lambda number: terms[number])
-    print(f"host-{early + 1}: wakes up and believes that it still leads")
+    print(f"host-{early + 1}: resumes and acts as the leader")
     store.write(f"host-{early + 1}", terms[early])
     try:
         await Handle(nodes[2], Elections).heartbeat(election="billing", term=terms[early])

@@ -1,8 +1,8 @@
 """Application scheduling: tasks are placed on workers, and on others when a worker is lost.
 
-The machine places each task on the worker with most room. A worker claims what was placed on it;
-its claims and heartbeats keep it alive. What a silent worker had is placed anew, and if that worker
-comes back and reports a result, it is told that the task is not its own any more.
+The machine assigns each task to the worker with the most free capacity. Workers claim their tasks
+and send heartbeats. The tasks of a worker that times out are assigned again, and results that it
+reports later are refused.
 
     python -m examples.machines.scheduling [--engine native|pysyncobj|local]
 """
@@ -48,7 +48,7 @@ async def main(nodes: list[Node]) -> None:
     try:
         await scheduler.complete(worker="lost worker", task="fetch", attempt=1, result="late")
     except Refused as refusal:
-        print(f"lost worker: wakes up and hears: {refusal}")
+        print(f"lost worker: resumes and gets the error: {refusal}")
     for task in TASKS:
         status = await scheduler.status(task=task)
         print(f"{task}: {status['state']}, attempt {status['attempt']}: {status['result']}")

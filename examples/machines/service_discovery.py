@@ -1,7 +1,7 @@
 """Service registration and discovery: instances that send heartbeats, and a client that finds them.
 
-An instance that crashes says nothing; its heartbeats stop, and when its time to live is over the
-leader's clock removes it on all members at once.
+An instance that crashes sends no more heartbeats. When its time to live has passed on the leader's
+clock, all members remove it.
 
     python -m examples.machines.service_discovery [--engine native|pysyncobj|local]
 """
@@ -52,7 +52,7 @@ async def main(nodes: list[Node]) -> None:
     web1.cancel()
     await discover(client, expected=1)
 
-    print("web-2 stops in good order")
+    print("web-2 shuts down")
     web2.cancel()
     await asyncio.gather(web1, web2, return_exceptions=True)
     await Handle(nodes[1], ServiceRegistry).deregister(service="web", instance="web-2")

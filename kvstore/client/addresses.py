@@ -77,12 +77,12 @@ class Endpoint:
         host, colon, port = rest.rpartition(":")
         if not colon or not host or not port.isdigit() or not 0 < int(port) < 65536 or "/" in host:
             raise ValueError(
-                f"endpoint {text!r}: write it as host:port, for example {rest_or(rest)}"
+                f"endpoint {text!r}: write it as host:port, for example {_suggestion(rest)}"
             )
         return cls(text.strip(), rest, scheme == "https")
 
 
-def rest_or(rest: str) -> str:
+def _suggestion(rest: str) -> str:
     """Return a valid endpoint for an error message, based on the user's input if possible."""
     host = rest.split("/")[0].split(":")[0]
     return f"{host}:2379" if host else DEFAULT_ENDPOINT

@@ -27,7 +27,7 @@ import grpc
 
 from kvstore.client.endpoints import DEFAULT_ENDPOINT, Dialer, Endpoint, Tls, plain_reason
 from kvstore.client.errors import OutcomeUnknown
-from kvstore.client.failover import Asking, Failures, Unreachable, said_by_etcd
+from kvstore.client.failover import Failures, HedgedCall, Unreachable, is_etcd_message
 from kvstore.client.link import Link, MemberSilent
 from kvstore.client.rpcs import AUTHENTICATE, Request, Response, Rpc
 from kvstore.errors import (
@@ -44,7 +44,7 @@ from kvstore.pb import etcdserverpb_pb2 as pb
 
 BACKOFF_S: Final = 0.05
 BACKOFF_MAX_S: Final = 0.5
-PATIENCE_S: Final = 1.0
+HEDGE_DELAY_S: Final = 1.0
 """A call that may be sent twice is given to the next endpoint too when it takes this long."""
 
 _UNKNOWN_OUTCOMES: Final = frozenset(
@@ -53,8 +53,8 @@ _UNKNOWN_OUTCOMES: Final = frozenset(
 """The codes with which a server, or the network, may end a write that is applied all the same."""
 
 STALE_TOKEN: Final = frozenset({INVALID_AUTH_TOKEN, AUTH_OLD_REVISION, USER_EMPTY})
-"""What a call ends with, and did nothing, that needs another token; the last where authentication
-was turned on since the client asked for one."""
+"""Errors of calls that had no effect and need a new token. ``USER_EMPTY`` means that authentication
+was enabled after the client asked for a token."""
 
 NO_TOKEN: Final = ""
 """The token while authentication is disabled."""
@@ -105,9 +105,9 @@ class Connection:
     async def close(self) -> None:
         """Close the connections and cancel calls in progress."""
         if self._process_id == os.getpid():  # others belong to the parent process
-            await self._here().close()
+            await self._current_dialer().close()
 
-    def _here(self) -> Dialer:
+    def _current_dialer(self) -> Dialer:
         """Return the connections of the running event loop and process.
 
         A client in a forked process, or in a new event loop, opens new connections.
@@ -147,7 +147,7 @@ class Connection:
 
         Raises ``EndpointsUnavailable``, ``OutcomeUnknown`` or ``EtcdError`` (module docstring).
         """
-        self._here()
+        self._current_dialer()
         again = rpc.repeatable if repeatable is None else repeatable
         limit_s = self.timeout_s if timeout_s is None else timeout_s
         deadline = _now() + limit_s
@@ -156,14 +156,14 @@ class Connection:
             failures = Failures()
             candidates = self._candidates(endpoint)
             make = partial(
-                self._once,
+                self._call_endpoint,
                 rpc,
                 request,
                 deadline=deadline,
                 limit_s=limit_s,
-                is_own_choice=endpoint is None,
+                may_become_current=endpoint is None,
             )
-            ask = self._first_answer if again else self._first_sent
+            ask = self._call_repeatable if again else self._call_at_most_once
             answer = await ask(make, candidates, deadline, failures)
             if answer is not None:
                 return answer
@@ -172,7 +172,7 @@ class Connection:
             await asyncio.sleep(backoff_s)
             backoff_s = min(2 * backoff_s, BACKOFF_MAX_S)
 
-    async def _first_answer(
+    async def _call_repeatable(
         self,
         make: Callable[..., Coroutine[Any, Any, Response]],
         candidates: Sequence[Endpoint],
@@ -182,7 +182,7 @@ class Connection:
         """Make a repeatable call. Returns None if every endpoint failed."""
         if len(candidates) == 1:
             candidates = [*candidates, *candidates]  # again on a new connection
-        patience_s = min(PATIENCE_S, (deadline - _now()) / (2 * len(candidates)))
+        delay_s = min(HEDGE_DELAY_S, (deadline - _now()) / (2 * len(candidates)))
 
         async def ask(candidate: Endpoint, is_first: bool) -> Response:
             connect_s = max(deadline - _now(), 0.0)
@@ -193,14 +193,14 @@ class Connection:
             if link is None:
                 return False
             token = (("token", self._token),) if self._token else ()
-            if await link.serves(patience_s, token):
+            if await link.serves(delay_s, token):
                 return True
-            link.question()
+            link.start_check()
             return False
 
-        return await Asking(ask, is_serving, patience_s).first_answer(candidates, failures)
+        return await HedgedCall(ask, is_serving, delay_s).first_answer(candidates, failures)
 
-    async def _first_sent(
+    async def _call_at_most_once(
         self,
         make: Callable[..., Coroutine[Any, Any, Response]],
         candidates: Sequence[Endpoint],
@@ -220,7 +220,7 @@ class Connection:
                 failures.note(candidate, error)
         return None
 
-    async def _once(
+    async def _call_endpoint(
         self,
         rpc: Rpc[Request, Response],
         request: Request,
@@ -229,7 +229,7 @@ class Connection:
         *,
         deadline: float,
         limit_s: float,
-        is_own_choice: bool,
+        may_become_current: bool,
         repeatable: bool,
         checked: bool,
     ) -> Response:
@@ -237,7 +237,7 @@ class Connection:
 
         Args:
             connect_s: limit until the call is sent.
-            is_own_choice: whether the endpoint may become the current one.
+            may_become_current: whether the endpoint may become the current one.
             checked: whether to check first that the member answers.
         """
         sent_by = _now() + connect_s
@@ -253,11 +253,11 @@ class Connection:
             except EtcdError as error:
                 status = error.status
             else:
-                if is_own_choice:
-                    self._note_current(endpoint)
+                if may_become_current:
+                    self._set_current(endpoint)
                 return answer
             if status.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):
-                self._leave(endpoint)
+                self._fail_over(endpoint)
             raise call_error(status, endpoint, repeatable, limit_s)
         raise AssertionError("unreachable")
 
@@ -288,7 +288,7 @@ class Connection:
             with link.guarded(call):
                 yield call
         except MemberSilent as error:
-            self._leave(link.endpoint)
+            self._fail_over(link.endpoint)
             raise call_error(error.status, link.endpoint, True, 0.0) from None
         except EtcdError as error:
             self._needs_new_token(error.status, credentials)
@@ -297,7 +297,7 @@ class Connection:
             status = status_of(error)
             self._needs_new_token(status, credentials)
             if status.code is Code.UNAVAILABLE:
-                self._leave(link.endpoint)
+                self._fail_over(link.endpoint)
             raise call_error(status, link.endpoint, True, timeout_s or 0.0) from None
         finally:
             call.cancel()
@@ -329,7 +329,7 @@ class Connection:
                 call.cancel()
 
     async def _first_reachable(self, endpoint: str | None, deadline: float) -> Link:
-        dialer = self._here()
+        dialer = self._current_dialer()
         failures = Failures()
         candidates = self._candidates(endpoint)
         for index, candidate in enumerate(candidates):
@@ -340,7 +340,7 @@ class Connection:
                 failures.note(candidate, error)
             else:
                 if endpoint is None:
-                    self._note_current(candidate)
+                    self._set_current(candidate)
                 return link
         raise failures.error()
 
@@ -355,11 +355,11 @@ class Connection:
         known = [each for each in self.endpoints if each.text == endpoint]
         return known or [Endpoint.parse(endpoint, self.endpoints[0].secure)]
 
-    def _note_current(self, endpoint: Endpoint) -> None:
+    def _set_current(self, endpoint: Endpoint) -> None:
         if endpoint in self.endpoints:
             self._current = self.endpoints.index(endpoint)
 
-    def _leave(self, endpoint: Endpoint) -> None:
+    def _fail_over(self, endpoint: Endpoint) -> None:
         if endpoint == self.endpoints[self._current]:
             self._current = (self._current + 1) % len(self.endpoints)
 
@@ -400,7 +400,7 @@ class Connection:
             if status == AUTH_NOT_ENABLED:
                 return NO_TOKEN
             if status.code is Code.DEADLINE_EXCEEDED:
-                self._leave(link.endpoint)
+                self._fail_over(link.endpoint)
                 status = Status(Code.UNAVAILABLE, "it did not authenticate the client in time")
             raise _NotSent(status) from None
         return answer.token
@@ -413,7 +413,7 @@ def status_of(error: grpc.aio.AioRpcError) -> Status:
 
 def call_error(status: Status, endpoint: Endpoint, repeatable: bool, limit_s: float) -> EtcdError:
     """Return the exception for a call that ended with ``status``."""
-    if not said_by_etcd(status.message):
+    if not is_etcd_message(status.message):
         if status.code is Code.DEADLINE_EXCEEDED:
             message = f"no answer from {endpoint.text} within {limit_s:.3g} s"
         elif status.code is Code.UNIMPLEMENTED:

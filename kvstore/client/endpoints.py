@@ -11,14 +11,14 @@ from typing import Final
 import attrs
 import grpc
 
-from kvstore.client.addresses import DEFAULT_ENDPOINT, Endpoint, Tls, rest_or
+from kvstore.client.addresses import DEFAULT_ENDPOINT, Endpoint, Tls
 from kvstore.client.failover import Unreachable
 from kvstore.client.link import Link
 from kvstore.client.rpcs import HEALTH
 from kvstore.client.threaded import open_channel
-from kvstore.client.unverified import shown_certificate
+from kvstore.client.unverified import fetch_certificate
 
-__all__ = ["DEFAULT_ENDPOINT", "Dialer", "Endpoint", "Tls", "Unreachable", "rest_or"]
+__all__ = ["DEFAULT_ENDPOINT", "Dialer", "Endpoint", "Tls", "Unreachable"]
 
 PROBE_TIMEOUT_S: Final = 0.5
 ATTEMPTS: Final = 4
@@ -30,11 +30,11 @@ RETIRED_S: Final = 60.0
 """Time that calls to an unresponsive member may still take."""
 
 
-async def _trusting(endpoint: Endpoint, tls: Tls) -> Tls:
+async def _trust_server(endpoint: Endpoint, tls: Tls) -> Tls:
     """Return options that trust the endpoint's current certificate."""
     host, _, port = endpoint.target.rpartition(":")
     try:
-        pem, name = await shown_certificate(
+        pem, name = await fetch_certificate(
             host.strip("[]"), int(port), tls.cert_file, tls.key_file
         )
     except ssl.SSLCertVerificationError as error:
@@ -135,7 +135,7 @@ class Dialer:
             grpc.ChannelConnectivity.READY
         ):
             if state is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
-                reason = await _why_not(channel)
+                reason = await _connection_error(channel)
                 if reason is not None:
                     raise Unreachable(reason)
             else:
@@ -162,7 +162,7 @@ class Dialer:
             return open_channel(endpoint.target, options, None)
         tls = self._tls or Tls()
         if tls.skip_verify:
-            tls = await _trusting(endpoint, tls)
+            tls = await _trust_server(endpoint, tls)
         if tls.server_name is not None:
             options.append(("grpc.ssl_target_name_override", tls.server_name))
         return open_channel(endpoint.target, options, tls.credentials())
@@ -179,7 +179,7 @@ class Dialer:
             await channel.close()
 
 
-async def _why_not(channel: grpc.aio.Channel) -> str | None:
+async def _connection_error(channel: grpc.aio.Channel) -> str | None:
     """Return why a channel could not connect, or None if it is connected now.
 
     gRPC reports the reason only for a failed call, so this makes a health check.

@@ -47,29 +47,29 @@ class Failures:
     def error(self) -> EtcdError:
         """Return the exception for the call: the server's error, or the reason of each endpoint."""
         for error in reversed(self._errors):
-            if said_by_etcd(error.status.message) or len(self._reasons) == 1:
+            if is_etcd_message(error.status.message) or len(self._reasons) == 1:
                 return error
         return EndpointsUnavailable(self._reasons)
 
 
-def said_by_etcd(message: str) -> bool:
+def is_etcd_message(message: str) -> bool:
     """Return whether an error message is etcd's."""
     return message.startswith(("etcdserver: ", "auth: ", "election: "))
 
 
 @attrs.frozen(slots=True)
-class Asking(Generic[Answer]):
+class HedgedCall(Generic[Answer]):
     """Makes a repeatable call.
 
     Args:
         ask: makes the call; its second argument is True for the first attempt.
         is_serving: checks a member that does not answer.
-        patience_s: time before ``is_serving`` is called.
+        delay_s: time before ``is_serving`` is called.
     """
 
     ask: Callable[[Endpoint, bool], Coroutine[Any, Any, Answer]]
     is_serving: Callable[[Endpoint], Awaitable[bool]]
-    patience_s: float
+    delay_s: float
 
     async def first_answer(
         self, candidates: Sequence[Endpoint], failures: Failures
@@ -81,23 +81,23 @@ class Asking(Generic[Answer]):
         Raises ``EtcdError`` if a member answered with an error.
         """
         first, *others = candidates
-        rescue = Rescue(partial(self._ask_others, first, others, failures), self.patience_s)
-        with rescue:
+        hedge = Hedge(partial(self._ask_others, first, others, failures), self.delay_s)
+        with hedge:
             try:
                 answer = await self.ask(first, True)
             except (Unreachable, EtcdError) as error:
                 _note(failures, first, error)
             else:
                 return answer
-        if rescue.answer is not None:
-            return rescue.answer.result()
+        if hedge.answer is not None:
+            return hedge.answer.result()
         return await self._race(others, failures)
 
     async def _ask_others(
         self, first: Endpoint, others: Sequence[Endpoint], failures: Failures
     ) -> Answer | None:
         while await self.is_serving(first):  # noqa: ASYNC110 (there is no event for it)
-            await asyncio.sleep(self.patience_s)
+            await asyncio.sleep(self.delay_s)
         return await self._race(others, failures)
 
     async def _race(self, candidates: Sequence[Endpoint], failures: Failures) -> Answer | None:
@@ -108,9 +108,9 @@ class Asking(Generic[Answer]):
                 if left:
                     newest = left.pop()
                     attempts[asyncio.create_task(self.ask(newest, False))] = newest
-                done = await _any_done(attempts, self.patience_s if left else None)
+                done = await _any_done(attempts, self.delay_s if left else None)
                 while not done and await self.is_serving(newest):
-                    done = await _any_done(attempts, self.patience_s)
+                    done = await _any_done(attempts, self.delay_s)
                 for attempt in done:
                     endpoint = attempts.pop(attempt)
                     try:
@@ -120,26 +120,26 @@ class Asking(Generic[Answer]):
         finally:
             for attempt in attempts:
                 attempt.cancel()
-                attempt.add_done_callback(_take_error)
+                attempt.add_done_callback(discard_error)
         return None
 
 
-class Rescue(Generic[Answer]):
+class Hedge(Generic[Answer]):
     """Searches for another answer while a block waits, and interrupts the block if it finds one.
 
     The block runs in the caller's task, because an additional task costs more than the call.
 
     Args:
         search: returns the answer, or None if there is none.
-        patience_s: time before the search begins.
+        delay_s: time before the search begins.
     """
 
     def __init__(
-        self, search: Callable[[], Coroutine[Any, Any, Answer | None]], patience_s: float
+        self, search: Callable[[], Coroutine[Any, Any, Answer | None]], delay_s: float
     ) -> None:
         self._search: asyncio.Task[Answer | None] | None = None
         self._make_search = search
-        self._patience_s = patience_s
+        self._patience_s = delay_s
         self.answer: asyncio.Task[Answer | None] | None = None
         self._is_over = False
 
@@ -164,7 +164,7 @@ class Rescue(Generic[Answer]):
             return self._task.uncancel() <= self._cancelling and kind is asyncio.CancelledError
         if self._search is not None:
             self._search.cancel()
-            self._search.add_done_callback(_take_error)
+            self._search.add_done_callback(discard_error)
         return False
 
     def _begin(self) -> None:
@@ -194,7 +194,7 @@ async def _any_done(
     return done
 
 
-def _take_error(attempt: asyncio.Task[Any]) -> None:
+def discard_error(attempt: asyncio.Task[Any]) -> None:
     """Retrieve the exception of an abandoned attempt, so that asyncio does not log it."""
     if not attempt.cancelled():
         attempt.exception()

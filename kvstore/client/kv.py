@@ -58,7 +58,7 @@ class KVCalls:
         """Store ``value`` at ``key``.
 
         Args:
-            lease: ID of the lease that the key shall live with; 0 detaches it from any.
+            lease: ID of the lease to attach the key to; 0 detaches it.
             prev_kv: return the key as it was before.
             ignore_value: keep the value, change the lease only (the key must exist).
             ignore_lease: keep the lease, change the value only (the key must exist).

@@ -1,13 +1,12 @@
-"""Leases: keys that live as long as someone keeps them alive.
+"""Leases, and their renewal in the background.
 
-``Lease`` grants one when its block is entered, renews it at every third of its time to live in the
-background, and revokes it when the block is left. It is lost when the server says so, and when it
-could not be renewed in time. For that every use compares the clock with a deadline that began when
-the last successful renewal was *sent*, which is never later than the server's: a process that was
-suspended for too long knows it at once, before any timer has run. What is lost stays lost: an
-answer that comes after the deadline does not change what the program may have acted on.
+``Lease`` grants a lease when its block is entered, renews it after each third of its time to live,
+and revokes it when the block is left. The lease is lost if the server reports that, or if it was
+not renewed in time. Every use compares the clock with a deadline that counts from when the last
+successful renewal was *sent*. This deadline is never later than the server's, and a process that
+was suspended detects the loss at once. A late response does not undo a loss.
 
-The clock is monotonic and also runs while the machine is suspended, where the system has such one.
+The clock is monotonic and, where the system supports it, includes the time of a suspend.
 """
 
 from __future__ import annotations
@@ -30,14 +29,14 @@ from kvstore.pb import etcdserverpb_pb2 as pb
 RENEWALS_PER_TTL = 3
 RETRY_S: Final = 0.2
 """The pause before another attempt, where no endpoint answered."""
-FAREWELL_S: Final = 1.0
+REVOKE_TIMEOUT_S: Final = 1.0
 """How long it may take to revoke a lease that is lost already."""
 
 _CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
 def now() -> float:
-    """Return the time by which leases are judged."""
+    """Return the time of the clock for lease deadlines."""
     return time.clock_gettime(_CLOCK)
 
 
@@ -112,7 +111,7 @@ class Lease:
 
     @property
     def is_lost(self) -> bool:
-        """True once the lease is gone, or may be gone for all that the client knows.
+        """Whether the lease was revoked, has expired, or may have expired.
 
         A process that was forked inside the block does not hold the lease: the first one does.
         """
@@ -157,7 +156,7 @@ class Lease:
     ) -> None:
         if self._process_id != os.getpid():
             return
-        farewell_s = FAREWELL_S if self.is_lost else None
+        timeout_s = REVOKE_TIMEOUT_S if self.is_lost else None
         if self._renewals is not None:
             self._renewals.cancel()
             with contextlib.suppress(asyncio.CancelledError):
@@ -169,7 +168,7 @@ class Lease:
                 rpcs.LEASE_REVOKE,
                 pb.LeaseRevokeRequest(ID=self._id),
                 repeatable=True,
-                timeout_s=farewell_s,
+                timeout_s=timeout_s,
             )
 
     async def _renew(self) -> None:

@@ -24,9 +24,9 @@ from kvstore.pb import etcdserverpb_pb2 as pb
 FRESH_S: Final = 1.0
 """A member that answered so recently needs no check before a write."""
 STREAM_CHECK_S: Final = 2.0
-"""How long a member may be silent while a stream to it is open, before it is asked."""
+"""How long a member may be silent while a stream to it is open, before a health check."""
 ANSWER_S: Final = 1.5
-"""How long a member has to answer that question."""
+"""How long a member has to answer a health check."""
 
 Metadata = Sequence[tuple[str, str]]
 
@@ -55,8 +55,8 @@ class Link:
         self.authentication = asyncio.Lock()
         self.is_silent = False
         self._on_silence = on_silence
-        self._heard_at = time.monotonic()
-        self._served_at = self._heard_at
+        self._answered_at = time.monotonic()
+        self._served_at = self._answered_at
         self._check: asyncio.Task[bool] | None = None
         self._service: asyncio.Task[bool] | None = None
         self._streams: set[Any] = set()
@@ -65,7 +65,7 @@ class Link:
     @property
     def is_fresh(self) -> bool:
         """Whether the member answered recently."""
-        return not self.is_silent and time.monotonic() - self._heard_at < FRESH_S
+        return not self.is_silent and time.monotonic() - self._answered_at < FRESH_S
 
     async def ask(
         self,
@@ -82,14 +82,14 @@ class Link:
             answer = await _ask(self.channel, rpc, request, timeout_s, metadata)
         except grpc.aio.AioRpcError as error:
             if error.code() not in _SILENCE:
-                self._heard_at = time.monotonic()
+                self._answered_at = time.monotonic()
             raise
         except asyncio.CancelledError:
             self._raise_silence()
             raise
-        self._heard_at = time.monotonic()
+        self._answered_at = time.monotonic()
         if isinstance(request, pb.RangeRequest) and not request.serializable:
-            self._served_at = self._heard_at
+            self._served_at = self._answered_at
         return answer
 
     async def answers(self, timeout_s: float = ANSWER_S) -> bool:
@@ -99,11 +99,11 @@ class Link:
         """
         try:
             async with asyncio.timeout(timeout_s):
-                return await asyncio.shield(self.question())
+                return await asyncio.shield(self.start_check())
         except TimeoutError:
             return False
 
-    def question(self) -> asyncio.Task[bool]:
+    def start_check(self) -> asyncio.Task[bool]:
         """Start a health check, or return the one in progress."""
         if self._check is None:
             self._check = asyncio.create_task(self._answers())
@@ -124,7 +124,7 @@ class Link:
             self._service.add_done_callback(self._served)
         return await asyncio.shield(self._service)
 
-    def give_up(self) -> None:
+    def mark_silent(self) -> None:
         """Mark the member as lost and end its streams."""
         if not self.is_silent:
             self.is_silent = True
@@ -167,7 +167,7 @@ class Link:
     async def _answers(self) -> bool:
         answered = await self._is_answered(HEALTH, HEALTH.request(), ANSWER_S, ())
         if not answered:
-            self.give_up()
+            self.mark_silent()
         return answered
 
     async def _is_answered(
@@ -187,7 +187,7 @@ class Link:
 
     async def _guard_streams(self) -> None:
         while not self.is_silent:
-            silent_s = time.monotonic() - self._heard_at
+            silent_s = time.monotonic() - self._answered_at
             if silent_s < STREAM_CHECK_S:
                 await asyncio.sleep(STREAM_CHECK_S - silent_s)
             else:

@@ -119,7 +119,7 @@ class Candidacy:
             async with contextlib.AsyncExitStack() as stack:
                 await stack.enter_async_context(self._lease)
                 with contextlib.suppress(LeaseLost):
-                    self.fencing_token = await self._queue_up()
+                    self.fencing_token = await self._wait_until_holder()
                     stack.pop_all()  # acquired: __aexit__ releases it
                     return
             self._lease = Lease(self._calls, self._ttl_s)
@@ -137,7 +137,7 @@ class Candidacy:
         self._released = True
         await self._lease.__aexit__(kind, error, traceback)
 
-    async def _queue_up(self) -> int:
+    async def _wait_until_holder(self) -> int:
         """Wait until this contender is the holder; return the fencing token.
 
         Raises ``LeaseLost``.
@@ -159,7 +159,7 @@ class Candidacy:
         if not isinstance(found, RangeResult):
             raise TypeError(f"a Get was answered with {type(found).__name__}")
         token = found.kvs[0].create_revision
-        before = partial(self._just_before, token)
+        before = partial(self._predecessor, token)
         while (earlier := await _until_answered(before, self._lease)) is not None:
             await self._until_deleted(*earlier)
         still = await _until_answered(partial(self._calls.get, self.key), self._lease)
@@ -168,7 +168,7 @@ class Candidacy:
         self._lease.check()
         return token
 
-    async def _just_before(self, token: int) -> tuple[bytes, int] | None:
+    async def _predecessor(self, token: int) -> tuple[bytes, int] | None:
         found = await self._calls.range(
             self._prefix,
             prefix=True,

@@ -261,7 +261,7 @@ class Client:
         )
 
     def proclaim(self, leadership: Leadership, value: Text) -> PutResult:
-        """Change what a leader says of itself, as ``Leadership.proclaim``."""
+        """Change the leader's value, as ``Leadership.proclaim``."""
         return _loop().run(leadership.proclaim(value))
 
     def observe(self, name: Text) -> Iterator[KeyValue]:

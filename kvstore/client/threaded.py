@@ -109,7 +109,7 @@ class ThreadedChannel:
         make = self._channel.unary_unary(method, request_serializer, response_deserializer)
 
         def call(request: Any, **options: Any) -> _UnaryCall:
-            return self._noted(_UnaryCall(make.future(request, **options)))
+            return self._track(_UnaryCall(make.future(request, **options)))
 
         return call
 
@@ -120,7 +120,7 @@ class ThreadedChannel:
         make = self._channel.unary_stream(method, request_serializer, response_deserializer)
 
         def call(request: Any, **options: Any) -> _StreamCall:
-            return self._noted(_StreamCall(make(request, **options), None))
+            return self._track(_StreamCall(make(request, **options), None))
 
         return call
 
@@ -132,11 +132,11 @@ class ThreadedChannel:
 
         def call(**options: Any) -> _StreamCall:
             requests: queue.SimpleQueue[Any] = queue.SimpleQueue()
-            return self._noted(_StreamCall(make(_until_end(requests), **options), requests))
+            return self._track(_StreamCall(make(_until_end(requests), **options), requests))
 
         return call
 
-    def _noted(self, call: Call) -> Call:
+    def _track(self, call: Call) -> Call:
         self._calls.add(call)
         return call
 

@@ -113,7 +113,7 @@ class Put:
     prev_kv: bool = attrs.field(default=False, kw_only=True)
 
     def message(self) -> pb.RequestOp:
-        """Return the operation as a request carries it."""
+        """Return the operation as a protobuf message."""
         return pb.RequestOp(
             request_put=pb.PutRequest(
                 key=to_bytes(self.key),
@@ -134,7 +134,7 @@ class Get:
     limit: int = attrs.field(default=0, kw_only=True)
 
     def message(self) -> pb.RequestOp:
-        """Return the operation as a request carries it."""
+        """Return the operation as a protobuf message."""
         key, end = key_range(self.key, self.range_end, prefix=self.prefix)
         return pb.RequestOp(request_range=pb.RangeRequest(key=key, range_end=end, limit=self.limit))
 
@@ -149,7 +149,7 @@ class Delete:
     prev_kv: bool = attrs.field(default=False, kw_only=True)
 
     def message(self) -> pb.RequestOp:
-        """Return the operation as a request carries it."""
+        """Return the operation as a protobuf message."""
         key, end = key_range(self.key, self.range_end, prefix=self.prefix)
         return pb.RequestOp(
             request_delete_range=pb.DeleteRangeRequest(key=key, range_end=end, prev_kv=self.prev_kv)

@@ -11,7 +11,7 @@ import ssl
 from typing import Any
 
 
-async def shown_certificate(
+async def fetch_certificate(
     host: str, port: int, cert_file: str | None, key_file: str | None
 ) -> tuple[bytes, str]:
     """Return a server's certificate (PEM) and a name from it.

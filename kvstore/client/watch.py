@@ -106,7 +106,7 @@ class _Feed:
                     return
                 await call.write(pb.WatchRequest(create_request=request))
                 while (message := await call.read()) is not grpc.aio.EOF:
-                    first = self._take(message)
+                    first = self._advance_revision(message)
                     if not message.created or first:
                         yield message
         except asyncio.CancelledError:
@@ -116,7 +116,7 @@ class _Feed:
             self.call = None
             self.on_stream = False
 
-    def _take(self, message: pb.WatchResponse) -> bool:
+    def _advance_revision(self, message: pb.WatchResponse) -> bool:
         """Advance ``next_revision``. Returns True for the response that created the watch."""
         if message.canceled:
             if message.compact_revision:

@@ -1,1 +1,1 @@
-"""etcd's clients of other languages, each with a program that tells one story to a cluster."""
+"""Test programs for etcd's client libraries in other languages."""

@@ -36,7 +36,7 @@ END: Final = "end"
 
 
 @attrs.frozen(slots=True)
-class Story:
+class ClientProgram:
     """One program: the library that it uses, how it is installed, and how it is run."""
 
     library: str
@@ -46,19 +46,19 @@ class Story:
 
 
 STORIES: Final = {
-    "node": Story(
+    "node": ClientProgram(
         "npm's etcd3 (grpc-js)",
         ("node", "npm"),
         (("npm", "ci", "--no-audit", "--no-fund", "--silent"),),
         ("node", "story.js"),
     ),
-    "java": Story(
+    "java": ClientProgram(
         "Maven's jetcd-core (grpc-java, Netty)",
         ("java", "mvn"),
         (("mvn", "-q", "-B", "compile", "dependency:copy-dependencies"),),
-        ("java", "-cp", "target/classes:target/dependency/*", "Story"),
+        ("java", "-cp", "target/classes:target/dependency/*", "ClientProgram"),
     ),
-    "python": Story(
+    "python": ClientProgram(
         "PyPI's etcd3 (grpcio)",
         (),
         (
@@ -67,7 +67,7 @@ STORIES: Final = {
         ),
         (".venv/bin/python", "story.py"),
     ),
-    "rust": Story(
+    "rust": ClientProgram(
         "crates.io's etcd-client (tonic)",
         ("cargo",),
         (("cargo", "build", "--quiet", "--locked"),),
@@ -96,7 +96,7 @@ class Request(socketserver.StreamRequestHandler):
     """One line, "kill 0" or "start 0", and its answer."""
 
     def handle(self) -> None:
-        """Do it, and say so."""
+        """Run the request and confirm it."""
         assert isinstance(self.server, Control)
         cluster = self.server.cluster
         verb, member = self.rfile.readline().decode().split()
@@ -121,7 +121,7 @@ def controlled(cluster: Cluster) -> Iterator[str]:
             thread.join()
 
 
-def install(name: str, story: Story) -> None:
+def install(name: str, story: ClientProgram) -> None:
     """Build a program below ``.setup``, where nothing of it is committed.
 
     Raises:
@@ -149,8 +149,8 @@ def install(name: str, story: Story) -> None:
             raise click.ClickException(f"{name}: {' '.join(command)}: {done.stdout[-2000:]}")
 
 
-def tell(name: str, story: Story, program: Program) -> list[str]:
-    """Run a program on a fresh cluster, show what it says, and return what was wrong."""
+def run_program(name: str, story: ClientProgram, program: Program) -> list[str]:
+    """Run a program on a new cluster, print its output, and return its failures."""
     with (
         tempfile.TemporaryDirectory(prefix="raftyard-clients-") as directory,
         Cluster(program, Path(directory)) as cluster,
@@ -194,7 +194,7 @@ def main(names: tuple[str, ...], server: str) -> None:
         install(name, story)
         click.echo(f"{name}: {story.library}, installed in {time.monotonic() - began:.0f} s")
         began = time.monotonic()
-        found = tell(name, story, getattr(Program, server)())
+        found = run_program(name, story, getattr(Program, server)())
         click.echo(f"{name}: {time.monotonic() - began:.0f} s, {len(found)} steps wrong")
         wrong += [f"{name}: {line}" for line in found]
     if wrong:

@@ -1,4 +1,4 @@
-"""What a story calls to have a member killed or started again: servers.py kill|start ADDRESS 0|1|2.
+"""Kills or restarts a member for a test program: servers.py kill|start ADDRESS 0|1|2.
 
 ADDRESS is where ``tests.clients`` listens; it says so to each program with ``--servers``.
 """

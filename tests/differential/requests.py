@@ -22,7 +22,7 @@ TTL_SAFE_S: Final = 3600
 
 @attrs.define(slots=True)
 class Shadow:
-    """The little that requests must know of the store to be about something."""
+    """The part of the store's state that is needed to draw meaningful requests."""
 
     revision: int = 1
     compacted: int = 0
@@ -30,7 +30,7 @@ class Shadow:
 
 
 class Requests:
-    """Draws requests from ``rng``. ``boldness`` is how often an option is set.
+    """Draws requests from ``rng``. ``option_rate`` is how often an option is set.
 
     Without ``failing_txn_reads`` a txn that writes reads no old revision. Members of etcd 3.4.23
     come to disagree on a txn whose read fails: those that need not answer leave its reads out.
@@ -41,19 +41,19 @@ class Requests:
         self.rng = rng
         self.shadow = shadow
         self.space = KeySpace.draw(rng)
-        self.boldness = 0.2
+        self.option_rate = 0.2
 
     def swarm(self) -> None:
-        """Begin another stretch: other keys, other habits."""
+        """Start a new swarm, with other keys and probabilities."""
         self.space = KeySpace.draw(self.rng)
-        self.boldness = self.rng.choice((0.05, 0.2, 0.5))
+        self.option_rate = self.rng.choice((0.05, 0.2, 0.5))
 
     def often(self, factor: float = 1.0) -> bool:
         """Whether to set an option now."""
-        return self.rng.random() < self.boldness * factor
+        return self.rng.random() < self.option_rate * factor
 
     def rarely(self) -> bool:
-        """Whether to make the mistake at hand now."""
+        """Whether to make this request invalid."""
         return self.rng.random() < 0.02
 
     def near_revision(self) -> int:

@@ -1,4 +1,4 @@
-"""The order of keys that a sorted range holds equal.
+"""Ignores the order of keys that compare equal in a sorted range.
 
 etcd sorts with Go's unstable sort, whose order of equals changed with Go 1.19; it promises none.
 Two answers to a sorted range are the same when they differ in that order alone.

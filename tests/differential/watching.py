@@ -54,7 +54,7 @@ class EventLog:
 
     @property
     def logged(self) -> list[Logged]:
-        """The same in short, taken from each message once: thousands of watchers ask."""
+        """A summary of each event, cached because thousands of watchers read it."""
         for event in self.events[len(self._logged) :]:
             put = event.type == mvccpb_pb2.Event.PUT
             self._logged.append(Logged(event.kv.mod_revision, event.kv.key, put))
@@ -152,7 +152,7 @@ class Watcher:
         return not self.doomed and len(self.events) >= self.expected(log, revision)
 
     def give_up(self, log: EventLog, revision: int) -> None:
-        """It did not get in time what it must: say so, and wait for it no more."""
+        """Record that expected events did not arrive in time, and stop waiting for them."""
         self.overdue = True
         missing = "the closing answer" if self.doomed else "events"
         self.faults.append(

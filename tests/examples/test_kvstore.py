@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.clusters import Cluster, Program
-from tests.examples.stories import run_example, tell
+from tests.examples.running import output_of, run_example
 from tests.interop import free_ports, require_program
 
 
@@ -24,10 +24,10 @@ def endpoints(
 
 
 def test_configuration(endpoints: str) -> None:
-    story = tell("kvstore.configuration", endpoints)
-    assert "alice: done\n" in story
-    assert "bob: refused, someone else changed it\n" in story
-    heard = [line for line in story.splitlines() if line.startswith("program: /")]
+    output = output_of("kvstore.configuration", endpoints)
+    assert "alice: done\n" in output
+    assert "bob: refused, someone else changed it\n" in output
+    heard = [line for line in output.splitlines() if line.startswith("program: /")]
     assert heard == [
         "program: /examples/config/title is now by alice",
         "program: /examples/config/debug is now on",
@@ -37,38 +37,38 @@ def test_configuration(endpoints: str) -> None:
 
 
 def test_service_discovery(endpoints: str) -> None:
-    story = tell("kvstore.service_discovery", endpoints)
+    output = output_of("kvstore.service_discovery", endpoints)
     for line in (
         "client: web-1 is at 10.0.1.10:80\n",
         "client: web-2 is at 10.0.1.11:80\n",
         "client: web-2 is gone; left: ['web-1']\n",
     ):
-        assert line in story
-    assert story.endswith("client: web-1 is gone; left: []\n")
+        assert line in output
+    assert output.endswith("client: web-1 is gone; left: []\n")
 
 
 def test_leader_election(endpoints: str) -> None:
-    story = tell("kvstore.leader_election", endpoints)
+    output = output_of("kvstore.leader_election", endpoints)
     for name in ("host-1", "host-2", "host-3"):
-        assert f"{name}: leads, term " in story
-        assert f"{name}: writes\n" in story
-    assert "observer: the leader is host-" in story
-    assert "host-1, back from a long pause: may not write: it leads no longer\n" in story
-    assert story.endswith("3 terms, each larger than the last\n")
+        assert f"{name}: leads, term " in output
+        assert f"{name}: writes\n" in output
+    assert "observer: the leader is host-" in output
+    assert "host-1, back from a long pause: may not write: it leads no longer\n" in output
+    assert output.endswith("3 terms, each larger than the last\n")
 
 
 def test_scheduling(endpoints: str) -> None:
-    story = tell("kvstore.scheduling", endpoints)
-    assert story.startswith("lost worker: takes fetch\n")
-    assert "lost worker: fetch was given to another\n" in story
-    assert story.endswith("done: fetch, resize, upload\n")
-    assert story.count(" is done\n") == 3
+    output = output_of("kvstore.scheduling", endpoints)
+    assert output.startswith("lost worker: takes fetch\n")
+    assert "lost worker: fetch was given to another\n" in output
+    assert output.endswith("done: fetch, resize, upload\n")
+    assert output.count(" is done\n") == 3
 
 
 def test_distributed_lock(endpoints: str) -> None:
-    story = tell("kvstore.distributed_lock", endpoints)
-    assert "the number is 9 after 9 turns\n" in story
-    assert "the paused one wakes up and writes: refused\n" in story
+    output = output_of("kvstore.distributed_lock", endpoints)
+    assert "the number is 9 after 9 turns\n" in output
+    assert "the paused one wakes up and writes: refused\n" in output
 
 
 def test_nobody_is_there() -> None:

@@ -2,7 +2,7 @@
 
     PYTHONPATH=. nice python -m tests.kvstore.damage_rounds --rounds 5 --seed 1 --json out.json
 
-Each cell of the table (see ``tests/kvstore/damage/cells.py``) is a deed under load. The victim
+Each cell of the table (see ``tests/kvstore/damage/cells.py``) runs under load. The victim
 must say that it is damaged; whatever it answers meanwhile must be right; it must come back by
 itself, repaired from the others: healthy, with everything acknowledged, and with the HashKV of all.
 A member that ends is started again, as a service manager does. The exit status is 1 where any of
@@ -42,7 +42,7 @@ WORD_SHOWN: Final = 90
 
 @attrs.define
 class Outcome:
-    """What became of one cell. Times in seconds, from the damage on."""
+    """The result of one cell. Times are seconds since the damage."""
 
     cell: str
     round: int
@@ -62,7 +62,7 @@ class Outcome:
 
 
 async def one_cell(cell: Cell, number: int, here: World) -> Outcome:
-    """Do one cell, and wait until everything is well again."""
+    """Run one cell, and wait for the recovery."""
     outcome = Outcome(str(cell), number)
     reading = Reading(here.ledger, here.victim.client, here.rng)
     try:
@@ -121,7 +121,7 @@ async def rounds_of_damage(
                 outcomes.append(outcome)
                 told(outcome)
                 if outcome.problems:
-                    break  # what comes after would stand on it
+                    break  # later cells need a healthy cluster
     return outcomes
 
 
@@ -184,7 +184,7 @@ def _spread(seconds: Sequence[float]) -> str:
 
 
 def main() -> None:
-    """Run the command."""
+    """Damage one member's data in each way, and check its recovery."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seed", type=int, default=0)

@@ -48,7 +48,7 @@ WHOLE_EVERY: Final = 25
 
 @attrs.define
 class Tally:
-    """What the rounds came to."""
+    """The totals of all rounds."""
 
     rounds: int = 0
     acknowledged: int = 0
@@ -153,16 +153,16 @@ def start_all(cluster: Cluster) -> None:
 
 
 async def read_back(cluster: Cluster, ledger: Ledger, name: str) -> list[Found]:
-    """Ask every member for the puts under a name, and hold them against the ledger."""
+    """Read the puts under a name from every member, and compare them with the ledger."""
     prefix = PREFIX + name.encode()
     answers = []
     for member in cluster.members:
-        pairs = {kv.key: kv for kv in await patiently(member.client, prefix)}
+        pairs = {kv.key: kv for kv in await read_with_retries(member.client, prefix)}
         answers.append(compare(member.name, pairs, ledger.under(prefix)))
     return answers
 
 
-async def patiently(endpoint: str, prefix: bytes) -> list[KeyValue]:
+async def read_with_retries(endpoint: str, prefix: bytes) -> list[KeyValue]:
     """Read everything under a prefix from one member; a read that fails is tried again."""
     deadline = time.monotonic() + READ_TIMEOUT_S
     while True:
@@ -190,7 +190,7 @@ async def read_all(client: AsyncClient, prefix: bytes) -> list[KeyValue]:
 
 
 def main() -> None:
-    """Run the command."""
+    """Kill all members repeatedly under load, and check that no acknowledged put is lost."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
     parser.add_argument("--rounds", type=int, default=200)
     parser.add_argument("--engine", default="native")

@@ -1,1 +1,1 @@
-"""Bugs of real systems, replayed: each a script that is red with the bug and green without."""
+"""Bugs of real systems, each with a script that fails with the bug and passes without it."""

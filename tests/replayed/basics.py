@@ -1,4 +1,4 @@
-"""The basic path of each part: what still works with a mutant that is worth anything."""
+"""Basic scenarios that must still pass with each mutant, so that no mutant is trivial."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def a_store_works(stage: Stage) -> None:
 
 
 def a_watch_works(stage: Stage) -> None:
-    """A watch from the past goes on with what happens, hears of progress, and can be of a range."""
+    """A watch delivers past and new events, reports progress, and supports ranges."""
 
     async def story() -> None:
         member = stage.store()

@@ -1,6 +1,6 @@
-"""What a replayed bug is, and how it is judged.
+"""The definition and the check of a replayed bug.
 
-A *script* plays one short, deterministic story on the product's own classes and asserts the promise
+A *script* runs a short, deterministic scenario on the product's own classes and asserts the promise
 that the real system broke. Beside it stands the mutant that brings the same fault into our code.
 Judging runs the script three ways: as the code is, it must pass; with the mutant it must fail, by
 one of its own assertions or by one of the checks that stay on in production; and with the mutant
@@ -53,7 +53,7 @@ class ReplayedBug:
         promise: what it breaks.
         mutant: the same fault in our code.
         basic: the basic path of the part that the mutant is in.
-        script: the story. Its docstring begins with what was broken.
+        script: the scenario. Its docstring begins with what was broken.
     """
 
     sources: tuple[Source, ...]
@@ -75,13 +75,13 @@ class ReplayedBug:
 
 @attrs.frozen(slots=True)
 class Verdict:
-    """What came of judging one bug. Each is the first line of an error; empty: there was none.
+    """The result for one bug. Each field is the first line of an error, or empty.
 
     Args:
         head: of the script on the code as it is.
         basic: of the basic path with the mutant.
         mutant: of the script with the mutant: the promise that was seen broken.
-        stray: with the mutant, the script fell over something that is neither an assertion of its
+        stray: with the mutant, the script raised an error that is neither an assertion of its
             own nor a check of the product: that shows nothing.
     """
 
@@ -142,7 +142,7 @@ def _first_line(error: Exception | None) -> str:
 
 @contextmanager
 def must(what: str) -> Iterator[None]:
-    """Say of anything that is raised inside that ``what`` was promised."""
+    """Report any exception in the block as a violation of the guarantee ``what``."""
     try:
         yield
     except Exception as error:

@@ -25,7 +25,7 @@ ELECTION_S = 1.0
 
 
 class Leader:
-    """The clock of leases on a member that leads, in a time that the story tells."""
+    """A leader's lease expiry on a simulated clock."""
 
     def __init__(self, member: StoreMember) -> None:
         self.member = member
@@ -69,8 +69,8 @@ class Leader:
     ),
 )
 def a_lock_is_granted_twice_after_a_time_without_a_leader(stage: Stage) -> None:
-    """While there was no leader a lock could not be renewed. Once there was one the lock counted
-    as timed out, although its holder had been there all the time, and another got it as well.
+    """A lock could not be renewed while there was no leader. After the election it counted as
+    expired although its holder was running, and a second client acquired it.
     """
 
     async def story() -> None:
@@ -103,8 +103,8 @@ def a_lock_is_granted_twice_after_a_time_without_a_leader(stage: Stage) -> None:
     ),
 )
 def a_deposed_leader_ends_leases(stage: Stage) -> None:
-    """A leader's disk hung. Another took over and renewed the leases; then the first one went on,
-    found the leases overdue by its own clock, and had them all revoked.
+    """A leader's disk stalled. A new leader renewed the leases; then the old one continued, found
+    them expired by its own clock, and revoked them.
     """
     member = stage.store()
     member.grant(7)
@@ -140,14 +140,14 @@ class Server:
 
 
 class Contender(RecipeCalls):
-    """A client whose process stands still as soon as it waits for another's key to go."""
+    """A client that is paused as soon as it waits for the deletion of another key."""
 
     def __init__(self, server: Server, meanwhile: Sequence[int]) -> None:
         self.connection = server  # type: ignore[assignment]
         self._meanwhile = meanwhile
 
     def watch(self, *arguments: Any, **options: Any) -> Any:
-        """Everything in ``meanwhile`` runs out, and with it the key that is waited for."""
+        """Expire the leases in ``meanwhile``, which deletes the watched key."""
         server: Any = self.connection
         for number in self._meanwhile:
             server.member.expire(server.leases[number], decided_in_term=server.member.term)
@@ -175,14 +175,14 @@ class Deleted:
     promise="a lock that is handed out is held",
     mutant=Mutant(
         "does not look whether its key is still there when its turn comes",
-        Candidacy._queue_up,
+        Candidacy._wait_until_holder,
         "if still is None or still.create_revision != token:",
         "if False:",
     ),
 )
 def a_lock_is_handed_out_after_its_lease_ran_out(stage: Stage) -> None:
-    """Whoever waited for a lock was told that it has it once those before were gone, though its
-    own lease had run out meanwhile and its key was gone with it: another had the lock too.
+    """A waiter acquired a lock when its predecessors were gone, although its own lease had expired
+    and its key was deleted. Two clients held the lock.
     """
 
     async def story() -> None:

@@ -49,11 +49,11 @@ class StoreMember:
         return self.apply(Command(txn=pb.TxnRequest(success=operations)))
 
     def compact(self, revision: int) -> Any:
-        """Forget history before a revision; what that removes is not removed yet."""
+        """Compact the history before a revision; the physical compaction stays pending."""
         return self.apply(Command(compaction=pb.CompactionRequest(revision=revision)))
 
     def sweep(self) -> None:
-        """Let what compaction removes be removed."""
+        """Complete the physical compaction."""
         while self.machine.compacting:
             self.machine.tick()
 
@@ -99,7 +99,7 @@ class StoreMember:
 
 
 class Stage:
-    """What one story is played with: a directory of its own, and the stores in it.
+    """The directory and the stores of one scenario.
 
     Args:
         directory: where; made when a store needs it.

@@ -60,9 +60,8 @@ def a_restart_forgets_members_that_were_added(stage: Stage) -> None:
     ),
 )
 def a_late_answer_of_a_member_that_left_stops_the_leader(stage: Stage) -> None:
-    """A member that only listened went away between two steps of the leader, which then looked it
-    up in vain. The exception ended the thread that drives everything, and the lock that the leader
-    kept was stuck.
+    """A read-only member disconnected between two steps of the leader. The failed lookup ended the
+    leader's main thread, and a lock was never released.
     """
     group = Group("abc", "d")
     group.elect("a")
@@ -230,8 +229,8 @@ def a_minority_removes_the_others_and_goes_on_alone(stage: Stage) -> None:
     ),
 )
 def a_new_address_makes_a_voter_of_a_learner(stage: Stage) -> None:
-    """A learner's address was changed, and with it the note that it is a learner was lost: it
-    counted as a voter although nobody had promoted it.
+    """Updating a learner's address cleared its learner flag, so it became a voter without a
+    promotion.
     """
     group = Group("abc", "d", settings={"strict_reconfig_check": False})
     group.elect("a")

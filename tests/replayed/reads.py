@@ -54,8 +54,8 @@ def a_fresh_leader_answers_reads_with_what_it_knew_as_a_follower(stage: Stage) -
     mutant=known("a response to an earlier round confirms a read"),
 )
 def an_old_confirmation_serves_a_read_after_a_pause(stage: Stage) -> None:
-    """A leader stood still, was replaced, and went on. Answers to a question from before the pause
-    were taken for answers to the one that it asked now, and confirmed a read of the past.
+    """A paused leader was replaced and then resumed. It counted heartbeat responses from before the
+    pause for a new read, and returned stale data.
     """
     group = Group("abc")
     group.elect("a")

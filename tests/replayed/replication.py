@@ -42,7 +42,7 @@ def agree(group: Group) -> None:
 
 
 def settled(group: Group, leader: str) -> None:
-    """Let a leader send and hear for a while, which is enough for all to be committed and told."""
+    """Exchange messages until all entries are committed on all members."""
     for _ in range(5):
         group.tick(leader)
         for _ in range(5):
@@ -161,8 +161,8 @@ def an_empty_append_commits_a_tail_that_nobody_vouched_for(stage: Stage) -> None
     ),
 )
 def a_new_leader_that_knows_less_takes_the_commit_index_back(stage: Stage) -> None:
-    """A follower took over the commit index of every append. A new leader has all that is
-    committed but may not know yet that it is, and took the followers' knowledge back.
+    """A follower copied the commit index of every append. A new leader may have a lower commit
+    index than its followers, so theirs decreased.
     """
     group = Group("abc")
     group.elect("a")
@@ -188,8 +188,8 @@ def a_new_leader_that_knows_less_takes_the_commit_index_back(stage: Stage) -> No
     mutant=known("a late acknowledgement lowers the match index"),
 )
 def a_late_acknowledgement_takes_back_what_is_known(stage: Stage) -> None:
-    """A leader believed the acknowledgement that came last and not the one that said most, and
-    forgot, when two changed places on the way, that an entry was on a majority.
+    """A leader used the latest acknowledgement instead of the highest. When two were reordered, the
+    match index decreased and an entry lost its majority.
     """
     group = Group("abc")
     group.elect("a")

@@ -46,7 +46,7 @@ def snapshot_at(member: Member, index: int, commands: list[str]) -> StoredMeta:
 
 
 def announce(meta: StoredMeta) -> InstallSnapshot:
-    """The leader's word that a snapshot is there."""
+    """Return the leader's message that announces a snapshot."""
     return InstallSnapshot(sender="a", receiver="b", term=1, snapshot=meta.raft)
 
 
@@ -56,8 +56,8 @@ def announce(meta: StoredMeta) -> InstallSnapshot:
     mutant=known("the log is not synced"),
 )
 def a_majority_loses_power_and_what_it_acknowledged(stage: Stage) -> None:
-    """Members answered before their log was on the disk. When a majority of them lost its power
-    at once, writes that clients had been told of were gone, and two histories went on.
+    """Members acknowledged entries before syncing them. When a majority lost power, acknowledged
+    writes were lost and the histories diverged.
     """
     for name in "bc":
         disk = SimDisk(random.Random(0))
@@ -85,8 +85,8 @@ def a_majority_loses_power_and_what_it_acknowledged(stage: Stage) -> None:
     ),
 )
 def the_newest_file_of_the_log_is_gone_after_a_reboot(stage: Stage) -> None:
-    """A machine was restarted, and the newest part of a member's log was no longer there: its
-    bytes had been written, and that there is such a file had not.
+    """After a reboot the newest log file was missing: its data had been synced, but its directory
+    entry had not.
     """
     disk = SimDisk(random.Random(0))
     files = disk.directory()
@@ -136,8 +136,8 @@ def the_log_begins_after_a_gap_behind_the_snapshot(stage: Stage) -> None:
     ),
 )
 def a_late_answer_about_a_command_stops_the_member(stage: Stage) -> None:
-    """The answer to a command that had been sent to the leader came when nobody waited for it any
-    more. The exception ended the thread that drives everything; the process lived on, dead.
+    """The response to a forwarded command arrived after its caller had stopped waiting. The
+    exception ended the main thread, and the process no longer served.
     """
     member = Member()
     member.append((0, 0), noop(1, 1), term=1, commit=1)
@@ -196,8 +196,8 @@ def a_second_snapshot_takes_the_first_ones_file_away(stage: Stage) -> None:
     ),
 )
 def a_member_that_takes_over_has_an_empty_state(stage: Stage) -> None:
-    """Every change of the leader lost all data: whoever took over had taken part in everything, and
-    had an empty state.
+    """Every leader change lost all data: the new leader had replicated all entries, but its state
+    was empty.
     """
     member = Member(host=ListHost())
     received = snapshot_at(member, 50, ["x", "y"])

@@ -22,13 +22,13 @@ TABLE = Table(a_store_works)
 
 
 class DiesAt(WatchSink):
-    """Ends the process, as far as the machine can tell, when a revision is applied."""
+    """Simulates a crash when a given revision is applied."""
 
     def __init__(self, revision: int) -> None:
         self._revision = revision
 
     def notify(self, revision: int, events: Sequence[Event]) -> None:
-        """Die, or not yet."""
+        """Crash if the revision is reached."""
         if revision == self._revision:
             raise RuntimeError("killed")
 
@@ -50,8 +50,8 @@ class DiesAt(WatchSink):
     ),
 )
 def the_position_on_disk_is_ahead_of_the_data(stage: Stage) -> None:
-    """How far the log was applied was saved with data that was not that far yet. After a crash in
-    between, entries were taken for applied that never were, and the member differed for ever.
+    """The applied index was saved before the data that it covers. After a crash in between, entries
+    were skipped, and the member's state differed permanently.
     """
     member = stage.store()
     entries = [

@@ -22,7 +22,7 @@ def hub_of(member: StoreMember) -> WatchHub:
 
 
 class Client:
-    """One stream, read when the story says so.
+    """A watch stream that is read only on request.
 
     Args:
         hub: the member's.
@@ -43,7 +43,7 @@ class Client:
         await self.stream.handle(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
 
     async def take(self) -> None:
-        """Take everything that there is to take."""
+        """Read all pending responses."""
 
         async def read() -> None:
             async for messages in self.stream.responses():

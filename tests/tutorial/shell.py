@@ -85,7 +85,7 @@ def typed(line: str, cwd: Path | None = None) -> Typed:
 
 
 class Running:
-    """A line that goes on in a terminal of its own; its output grows in a file.
+    """A command that runs in the background and writes its output to a file.
 
     Args:
         command: the words to run (``words`` gives them).
@@ -119,7 +119,7 @@ class Running:
         assert text in self.output(), f"it ended with {self.process.poll()}: {self.output()}"
 
     def wait_healthy(self, client: str) -> None:
-        """Wait until the server that this is answers at "host:port"."""
+        """Wait until this server is healthy at "host:port"."""
 
         def answers() -> bool:
             assert self.process.poll() is None, self.output()

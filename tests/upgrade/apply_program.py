@@ -42,8 +42,8 @@ def machine_class(name: str) -> type[MethodMachine]:
     return found
 
 
-def told(result: Any) -> Any:
-    """A result as JSON can say it."""
+def as_json(result: Any) -> Any:
+    """Return a result as a JSON value."""
     if hasattr(result, "SerializeToString"):
         return result.SerializeToString(deterministic=True).hex()
     return json.loads(json.dumps(result, default=repr))
@@ -60,7 +60,7 @@ def main() -> None:
             for index, (clock_ms, command) in enumerate(log["entries"], 1):
                 entry = Entry(1, index, clock_ms, bytes.fromhex(command))
                 (result,) = machine.apply_batch([entry])
-                outcomes.append([told(result), machine.state_hash().hex()])
+                outcomes.append([as_json(result), machine.state_hash().hex()])
             machine.close()
         lines.append(json.dumps(outcomes))
     Path(sys.argv[2]).write_text("\n".join(lines))

@@ -28,7 +28,7 @@ NAMES: Final = ("ann", "bob", "reader", "root")
 
 
 def times(rng: Random) -> Iterator[int]:
-    """Yield the log's clock: it stands, creeps, or leaves all expiries behind."""
+    """Yield timestamps that stay equal, advance slightly, or jump past all deadlines."""
     now_ms = FIRST_MS
     while True:
         now_ms += rng.choice((0, 0, 1, 50, 1_000, 20_000, 600_000))

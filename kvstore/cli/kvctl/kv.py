@@ -170,7 +170,7 @@ def put_request(args: tuple[bytes, ...], stdin: bool = True, **options: Any) -> 
     )
 
 
-_PUT_HELP = """Store VALUE at KEY; without VALUE, what standard input carries.
+_PUT_HELP = """Store VALUE at KEY; without VALUE, store standard input.
 
 \b
 Examples:
@@ -232,7 +232,7 @@ def delete(ctx: click.Context, /, args: tuple[bytes, ...], **options: Any) -> No
     printer.delete(settings.call("DELETE_RANGE", request))
 
 
-_COMPACTION_HELP = """Forget the history before REVISION; what is stored now stays.
+_COMPACTION_HELP = """Delete the history before REVISION; current values are kept.
 
 \b
 Examples:

@@ -1,4 +1,4 @@
-"""One story told to a cluster with PyPI's etcd3 (grpcio); every step checks what came.
+"""Tests a cluster with PyPI's etcd3 (grpcio), and checks every response.
 
 python story.py HOST:PORT,HOST:PORT,HOST:PORT [--cacert FILE] [--servers ADDRESS]
 

@@ -22,8 +22,8 @@ def run_example(module: str, *arguments: str) -> subprocess.CompletedProcess[str
     )
 
 
-def tell(module: str, *arguments: str) -> str:
-    """Run an example that must succeed without a word of complaint; return what it printed."""
+def output_of(module: str, *arguments: str) -> str:
+    """Run an example that must succeed with empty stderr; return its output."""
     done = run_example(module, *arguments)
     assert done.returncode == 0, done.stdout + done.stderr
     assert done.stderr == ""
