@@ -25,6 +25,7 @@ class CoreConfig:
         entry_bytes_max: data in one entry.
         learners_max: learners of a group.
         strict_reconfig_check: refuse unsafe membership changes, as etcd's flag does.
+        reusable_ids: a removed member may be added again under the same id.
     """
 
     node_id: NodeId
@@ -39,6 +40,7 @@ class CoreConfig:
     entry_bytes_max: int = 160 << 20
     learners_max: int = 1
     strict_reconfig_check: bool = True
+    reusable_ids: bool = False
 
     def __attrs_post_init__(self) -> None:
         """Validate the settings."""

@@ -52,6 +52,7 @@ class Core(RaftState):
 
     # Events on the connections to other members.
     reconnected = leader.reconnected
+    reset_progress = leader.reset_progress
     leader_disconnected = election.leader_disconnected
     bytes_received = election.bytes_received
     bytes_sent = leader.bytes_sent

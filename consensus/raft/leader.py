@@ -128,6 +128,13 @@ def reconnected(state: RaftState, peer: NodeId) -> None:
         replication.schedule_append(state, progress, even_empty=True)
 
 
+def reset_progress(state: RaftState, peer: NodeId) -> None:
+    """Forget what a member has acknowledged and proposed: it has restarted without its data."""
+    if state.progress.pop(peer, None) is not None:
+        state.seen_proposals.forget(peer)
+        replication.add_new_members(state)
+
+
 def bytes_sent(state: RaftState, peer: NodeId) -> None:
     """Count a member as active that receives a long message and cannot answer yet."""
     progress = state.progress.get(peer)

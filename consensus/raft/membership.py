@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+import attrs
+
 from consensus.errors import ChangeUnderWay
 from consensus.raft import election, replication
 from consensus.raft.changes import next_configuration
@@ -52,6 +54,8 @@ def _check_can_change(state: RaftState) -> None:
 
 
 def _append(state: RaftState, configuration: Configuration) -> int:
+    if state.config.reusable_ids:
+        configuration = attrs.evolve(configuration, removed=())
     replication.append(state, [(EntryKind.CONFIGURATION, configuration.encode())])
     replication.add_new_members(state)
     return state.log.last_index

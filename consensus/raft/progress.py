@@ -151,3 +151,8 @@ class SeenProposals:
             numbers.discard(oldest)
             self._floor[sender] = max(self._floor.get(sender, -1), oldest)
         return True
+
+    def forget(self, sender: NodeId) -> None:
+        """Accept all numbers of a sender again."""
+        for known in (self._recent, self._numbers, self._floor):
+            known.pop(sender, None)
