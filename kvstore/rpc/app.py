@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final
 
 from consensus.serve.http1 import App
@@ -10,6 +10,9 @@ from kvstore.rpc.gateway import Gateway
 from kvstore.rpc.grpc_asgi import GrpcApp
 from kvstore.rpc.http import NOSNIFF, TEXT, Header, HttpEndpoints, Receive, Send, respond
 from kvstore.rpc.websocket import serve_websocket
+
+CorsApp = Callable[[dict[str, Any], Receive, Send, tuple[Header, ...]], Awaitable[None]]
+"""An ASGI application that adds the given CORS headers to its response."""
 
 GRPC: Final = b"application/grpc"
 GATEWAY_PREFIXES: Final = ("/v3/", "/v3beta/")
@@ -32,7 +35,7 @@ class RequestRouter:
     """Passes each request to one of the applications.
 
     Args:
-        grpc, gateway, http: None if the port does not serve it.
+        grpc, gateway, http, v2: None if the port does not serve it.
         cors: origins that browsers may call from, or "*".
         hosts: accepted host names of http:// requests, or "*". https:// requests are not limited,
             as in etcd: a certificate protects them from DNS rebinding.
@@ -46,6 +49,7 @@ class RequestRouter:
         gateway: Gateway | None,
         http: HttpEndpoints | None,
         *,
+        v2: CorsApp | None = None,
         cors: frozenset[str] = frozenset("*"),
         hosts: frozenset[str] = frozenset("*"),
         mounts: Mapping[str, App] | None = None,
@@ -54,6 +58,7 @@ class RequestRouter:
         self._grpc = grpc
         self._gateway = gateway
         self._http = http
+        self._v2 = v2
         self._cors = cors
         self._hosts = frozenset(host_name(host) for host in hosts)
 
@@ -89,6 +94,8 @@ class RequestRouter:
             await respond(send, 200, b"", TEXT, cors_headers)
         elif self._gateway is not None and scope["path"].startswith(GATEWAY_PREFIXES):
             await self._gateway(scope, receive, send, cors_headers)
+        elif self._v2 is not None and scope["path"].startswith("/v2/"):
+            await self._v2(scope, receive, send, cors_headers)
         else:
             await self._http(scope, send, cors_headers)
 

@@ -31,6 +31,7 @@ from kvstore.rpc.watch import WatchService
 from kvstore.server.config import ServerConfig
 from kvstore.server.loopmonitor import LoopMonitor
 from kvstore.server.metrics import ServerCollector, metrics_page
+from kvstore.v2http.app import V2App
 from kvstore.watch import WatchHub
 
 
@@ -68,6 +69,7 @@ class Services:
         self._gateway = (
             Gateway(registry, config.max_request_bytes, self._status_of) if config.gateway else None
         )
+        self._v2 = V2App(context, registry, hub, self._status_of) if config.enable_v2 else None
         self.metrics = ServerCollector(context, registry, self.grpc.traffic, monitor, hub, tasks)
         http = HttpEndpoints(context, metrics_page(self.metrics), tasks)
         self.metrics_app = RequestRouter(None, None, http, cors=config.cors)
@@ -76,6 +78,7 @@ class Services:
             None if config.http_urls else self.grpc,
             self._gateway,
             http,
+            v2=self._v2,
             cors=config.cors,
             hosts=config.host_whitelist,
             mounts=mounts,
@@ -95,4 +98,6 @@ class Services:
         self._passwords.close()
         if self._gateway is not None:
             self._gateway.close()
+        if self._v2 is not None:
+            self._v2.close()
         self.grpc.close()

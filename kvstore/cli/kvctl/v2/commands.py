@@ -8,17 +8,22 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, TypeVar
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
 from kvstore.cli.kvctl.failures import Failure
 from kvstore.cli.kvctl.kv import Bytes
 from kvstore.cli.kvctl.settings import settings_of
+from kvstore.cli.kvctl.v2.errors import IsADirectory, V2Failure
+from kvstore.v2.errors import V2Error
+from kvstore.v2.paths import normalized, to_text
 
 if TYPE_CHECKING:
-    from kvstore.cli.kvctl.v2.tree import Tree
-    from kvstore.client import KeyValue
+    from kvstore.client import AsyncClient
+    from kvstore.v2.nodes import Event
+    from kvstore.v2.tree import Tree
 
 R = TypeVar("R")
 
@@ -27,10 +32,8 @@ def key_of(args: tuple[bytes, ...]) -> bytes:
     """Return the key argument."""
     if not args:
         raise Failure("key required")
-    from kvstore.cli.kvctl.v2.tree import cleaned
-
     if os.environ.get("ETCDCTL_API") == "2":
-        return cleaned(args[0])
+        return normalized(args[0])
     return args[0].rstrip(b"/") or b"/"
 
 
@@ -48,9 +51,24 @@ def value_of(args: tuple[bytes, ...]) -> bytes:
 
 def with_tree(ctx: click.Context, work: Callable[[Tree], Awaitable[R]]) -> R:
     """Run a coroutine with a ``Tree``."""
-    from kvstore.cli.kvctl.v2.tree import Tree
+    from kvstore.v2.tree import Tree
 
-    return settings_of(ctx).run(lambda client: work(Tree(client)))
+    try:
+        return settings_of(ctx).run(lambda client: work(Tree(partial(_invoke, client))))
+    except V2Error as error:
+        raise V2Failure(error) from None
+
+
+async def _invoke(client: AsyncClient, request: Any) -> Any:
+    from kvstore.client import rpcs
+
+    methods: dict[str, rpcs.Rpc[Any, Any]] = {
+        "RangeRequest": rpcs.RANGE,
+        "TxnRequest": rpcs.TXN,
+        "LeaseGrantRequest": rpcs.LEASE_GRANT,
+        "LeaseRevokeRequest": rpcs.LEASE_REVOKE,
+    }
+    return await client.connection.call(methods[request.DESCRIPTOR.name], request)
 
 
 def write_line(data: bytes) -> None:
@@ -59,12 +77,12 @@ def write_line(data: bytes) -> None:
     sys.stdout.buffer.flush()
 
 
-def show_removed(kv: KeyValue | None, compared: bool = False) -> None:
+def show_removed(event: Event, compared: bool = False) -> None:
     """Print the previous value of a removed file."""
     if compared:
         write_line(b"")
-    elif kv is not None:
-        write_line(b"PrevNode.Value: " + kv.value)
+    elif event.previous is not None and event.previous.value is not None:
+        write_line(b"PrevNode.Value: " + event.previous.value)
 
 
 _ttl = click.option("--ttl", default=0, help="Time to live in seconds [unlimited].")
@@ -91,8 +109,13 @@ def set_key(
       kvctl set /sessions/1 alive --ttl 60
       kvctl set -- /key -value-with-a-dash
     """
+    from kvstore.v2.tree import Expected
+
     key, value = key_of(args), value_of(args)
-    with_tree(ctx, lambda tree: tree.set(key, value, ttl, swap_with_value, swap_with_index))
+    if expected := Expected(swap_with_value, swap_with_index):
+        with_tree(ctx, lambda tree: tree.update(key, value, ttl, expected))
+    else:
+        with_tree(ctx, lambda tree: tree.set(key, value, ttl))
     write_line(value)
 
 
@@ -111,7 +134,10 @@ def get(ctx: click.Context, args: tuple[bytes, ...], quorum: bool, sort: bool) -
       kvctl get /config/title
     """
     key = key_of(args)
-    write_line(with_tree(ctx, lambda tree: tree.get(key)).value)
+    value = with_tree(ctx, lambda tree: tree.get(key)).node.value
+    if value is None:
+        raise IsADirectory(to_text(key))
+    write_line(value)
 
 
 @click.command(short_help="Store a value at a new key")
@@ -131,9 +157,9 @@ def mk(ctx: click.Context, args: tuple[bytes, ...], ttl: int, in_order: bool) ->
     """
     key, value = key_of(args), value_of(args)
     if in_order:
-        with_tree(ctx, lambda tree: tree.make_in_order(key, value, ttl))
+        with_tree(ctx, lambda tree: tree.create_in_order(key, value, ttl))
     else:
-        with_tree(ctx, lambda tree: tree.make(key, value, ttl))
+        with_tree(ctx, lambda tree: tree.create(key, value, ttl))
     write_line(value)
 
 
@@ -175,17 +201,13 @@ def rm(
       kvctl rm /config/title
       kvctl rm -r /config
     """
-    key = key_of(args)
+    from kvstore.v2.tree import Expected
 
-    async def remove(tree: Tree) -> KeyValue | None:
-        if recursive:
-            return await tree.remove_tree(key)
-        if directory:
-            return await tree.remove_empty(key)
-        return await tree.remove(key, with_value, with_index)
-
-    compared = with_value is not None or with_index != 0
-    show_removed(with_tree(ctx, remove), compared and not (recursive or directory))
+    key, expected = key_of(args), Expected(with_value, with_index)
+    if recursive or directory:
+        show_removed(with_tree(ctx, lambda tree: tree.remove_directory(key, recursive=recursive)))
+    else:
+        show_removed(with_tree(ctx, lambda tree: tree.remove(key, expected)), bool(expected))
 
 
 @click.command(short_help="List a directory")
@@ -213,5 +235,8 @@ def ls(
       kvctl ls -r -p /config
     """
     key = key_of(args or (b"/",))
-    for name in with_tree(ctx, lambda tree: tree.names(key, recursive, slashes)):
-        write_line(name)
+    found = with_tree(
+        ctx, lambda tree: tree.get(key, children=True, recursive=recursive, values=False)
+    ).node
+    for node in found.descendants() if found.is_directory else (found,):
+        write_line(node.key + b"/" if slashes and node.is_directory else node.key)

@@ -27,7 +27,7 @@ def mkdir(ctx: click.Context, args: tuple[bytes, ...], ttl: int) -> None:
       kvctl mkdir /config
     """
     key = key_of(args)
-    with_tree(ctx, lambda tree: tree.make_directory(key, ttl))
+    with_tree(ctx, lambda tree: tree.create(key, None, ttl))
 
 
 @click.command(short_help="Create a directory, or set its time to live")
@@ -37,7 +37,7 @@ def mkdir(ctx: click.Context, args: tuple[bytes, ...], ttl: int) -> None:
 def setdir(ctx: click.Context, args: tuple[bytes, ...], ttl: int) -> None:
     """Create the directory KEY, or change its time to live."""
     key = key_of(args)
-    with_tree(ctx, lambda tree: tree.make_directory(key, ttl, anew=False))
+    with_tree(ctx, lambda tree: tree.set(key, None, ttl))
 
 
 @click.command(short_help="Set a directory's time to live")
@@ -61,4 +61,4 @@ def rmdir(ctx: click.Context, args: tuple[bytes, ...]) -> None:
       kvctl rmdir /config
     """
     key = key_of(args)
-    show_removed(with_tree(ctx, lambda tree: tree.remove_empty(key)))
+    show_removed(with_tree(ctx, lambda tree: tree.remove_directory(key, recursive=False)))

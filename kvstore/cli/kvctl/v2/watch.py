@@ -15,6 +15,7 @@ from kvstore.cli.kvctl.kv import Bytes
 from kvstore.cli.kvctl.programs import AFTER_DASHES, DashedCommand, run_program
 from kvstore.cli.kvctl.settings import Settings, settings_of
 from kvstore.cli.kvctl.v2.commands import key_of, write_line
+from kvstore.v2.paths import marker, range_end
 
 if TYPE_CHECKING:
     from kvstore.client import AsyncClient, Event
@@ -40,14 +41,12 @@ async def _follow(
     start_revision: int,
     program: list[str],
 ) -> None:
-    from kvstore.cli.kvctl.v2.tree import below
-
     # One watch covers the key and its directory; other keys in between are skipped.
-    end = below(key)[:-1] + b"0" if recursive else None
+    end = range_end(key) if recursive else None
     watched = client.watch(key, end, start_revision=start_revision, prev_kv=True)
     async for event in watched:
         name = event.kv.key
-        if name != key and not name.startswith(below(key)):
+        if name != key and not name.startswith(marker(key)):
             continue
         if name.endswith(b"/") and name != b"/":
             continue  # the marker of a directory, for which v2 prints nothing

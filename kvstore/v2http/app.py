@@ -1,0 +1,117 @@
+"""The ASGI application for /v2/: routes requests and reports their errors."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Any, Final
+
+from kvstore import errors as v3
+from kvstore.errors import Code, EtcdError, Status
+from kvstore.rpc.context import ServerContext
+from kvstore.rpc.gateway import HTTP_CODES
+from kvstore.rpc.http import Header, Receive, Send
+from kvstore.rpc.jsonbody import ClientDisconnected
+from kvstore.rpc.registry import Handler, Kind, Registry
+from kvstore.rpc.status import StatusOf, handler_status
+from kvstore.v2 import errors
+from kvstore.v2.errors import V2Error
+from kvstore.v2.paths import to_text
+from kvstore.v2http.basicauth import BasicAuth
+from kvstore.v2http.keys import serve_keys
+from kvstore.v2http.members import serve_machines, serve_members, serve_stats
+from kvstore.v2http.options import PREFIX
+from kvstore.v2http.request import HttpError, Request
+from kvstore.watch import WatchHub
+
+NO_ACCESS: Final = (v3.USER_EMPTY, v3.AUTH_FAILED, v3.INVALID_AUTH_TOKEN, v3.PERMISSION_DENIED)
+CLIENT_ERRORS: Final = (Code.INVALID_ARGUMENT, Code.OUT_OF_RANGE, Code.RESOURCE_EXHAUSTED)
+
+
+class V2App:
+    """Serves the v2 API with the v3 methods of ``registry``."""
+
+    def __init__(
+        self, context: ServerContext, registry: Registry, hub: WatchHub, status_of: StatusOf
+    ) -> None:
+        self._context = context
+        self._handlers: Mapping[type, Handler] = {
+            method.request: method.handler
+            for method in registry.methods.values()
+            if method.kind is Kind.UNARY
+        }
+        self._hub = hub
+        self._status_of = status_of
+        self._basic_auth = BasicAuth()
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._closing = False
+
+    def close(self) -> None:
+        """Cancel all requests, and refuse new ones."""
+        self._closing = True
+        for task in tuple(self._tasks):
+            task.cancel()
+
+    async def __call__(
+        self, scope: dict[str, Any], receive: Receive, send: Send, headers: tuple[Header, ...]
+    ) -> None:
+        """Serve one request; ``headers`` are added to the response."""
+        request = Request(self._context, self._handlers, scope, receive, send, headers)
+        task = asyncio.current_task()
+        assert task is not None
+        self._tasks.add(task)
+        try:
+            await self._route(request)
+        except ClientDisconnected:
+            pass
+        except V2Error as error:
+            await _send_error(request, error)
+        except HttpError as error:
+            await request.respond(error.status, {"message": str(error)})
+        except asyncio.CancelledError:
+            if not self._closing:
+                raise
+            await _send_status(request, v3.SERVER_STOPPED)
+        except Exception as error:
+            await _send_status(request, handler_status(error, "/v2", self._status_of))
+        finally:
+            self._tasks.discard(task)
+
+    async def _route(self, request: Request) -> None:
+        if self._closing:
+            raise EtcdError(v3.SERVER_STOPPED)
+        await self._basic_auth.log_in(request)
+        section, _, name = to_text(request.path).removeprefix("/v2/").partition("/")
+        match section:
+            case "keys":
+                await serve_keys(request, self._hub)
+            case "members":
+                await serve_members(request, name)
+            case "machines":
+                await serve_machines(request)
+            case "stats":
+                await serve_stats(request, name)
+            case "auth":
+                raise HttpError(404, "users and roles are those of the v3 API: use ETCDCTL_API=3")
+            case _:
+                raise HttpError(404, "Not found")
+
+
+async def _send_status(request: Request, status: Status) -> None:
+    """Report an error of the v3 API."""
+    if request.streaming:
+        await request.end_stream()
+    elif status in NO_ACCESS:
+        await _send_error(request, V2Error(errors.UNAUTHORIZED, "Insufficient credentials"))
+    elif request.path.startswith(PREFIX):
+        code = errors.INVALID_FIELD if status.code in CLIENT_ERRORS else errors.RAFT_INTERNAL
+        await _send_error(request, V2Error(code, status.message))
+    else:
+        http_status = 409 if status == v3.PEER_URL_EXISTS else HTTP_CODES.get(status.code, 500)
+        await request.respond(http_status, {"message": status.message})
+
+
+async def _send_error(request: Request, error: V2Error) -> None:
+    number, text, http_status = error.code
+    body = {"errorCode": number, "message": text, "cause": error.cause, "index": error.index}
+    await request.respond(http_status, body, error.index)
