@@ -8,6 +8,8 @@ from consensus.errors import DataDamaged
 from consensus.runtime.supervisor import TaskSupervisor
 from consensus.serve.http1 import App
 from kvstore.auth.passwords import Passwords
+from kvstore.console.app import Console
+from kvstore.console.remote import RemoteMembers
 from kvstore.errors import Status
 from kvstore.rpc.app import RequestRouter
 from kvstore.rpc.auth import AuthService
@@ -74,6 +76,15 @@ class Services:
         http = HttpEndpoints(context, metrics_page(self.metrics), tasks)
         self.metrics_app = RequestRouter(None, None, http, cors=config.cors)
         mounts: dict[str, App] = {}
+        self._console = Console(
+            registry,
+            config.max_request_bytes,
+            self._status_of,
+            RemoteMembers(config.client_tls, [config.peer_tls.trusted_ca]),
+            read_only=config.ui == "read-only",
+        )
+        if config.ui != "off":
+            mounts["/ui"] = self._console
         self.http_app = RequestRouter(
             None if config.http_urls else self.grpc,
             self._gateway,
@@ -96,6 +107,7 @@ class Services:
     def close(self) -> None:
         """End all calls and refuse new ones."""
         self._passwords.close()
+        self._console.close()
         if self._gateway is not None:
             self._gateway.close()
         if self._v2 is not None:
