@@ -3,4 +3,4 @@
 from typing import Final
 
 #: The etcd release whose API and behaviour kvstore follows. Clients parse it: dotted integers only.
-ETCD_VERSION: Final = "3.6.5"
+ETCD_VERSION: Final = "3.7.4"

@@ -12,9 +12,9 @@ from typing import Final
 from consensus import __version__
 from kvstore import ETCD_VERSION as ETCD_VERSION
 
-CLUSTER_VERSION: Final = "3.6.0"
-STORAGE_VERSION: Final = "3.6.0"
-PREVIOUS_CLUSTER_VERSION: Final = "3.5.0"
+CLUSTER_VERSION: Final = "3.7.0"
+STORAGE_VERSION: Final = "3.7.0"
+PREVIOUS_CLUSTER_VERSION: Final = "3.6.0"
 """The only valid target of a downgrade."""
 
 USERS_FEATURE_LEVEL: Final = 2

@@ -67,6 +67,8 @@ class ServerContext:
         self.is_learner = False
         self.proposals_failed = 0
         self.learners_promoted = 0
+        self.health_successes = 0
+        self.health_failures = 0
         self._auth = machine.auth
 
     def observe(self, status: EngineStatus) -> None:

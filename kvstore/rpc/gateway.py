@@ -300,6 +300,7 @@ class Gateway:
             method.stats.finish(Code.CANCELED)
         except asyncio.CancelledError:
             if not self._closing:
+                method.stats.finish(Code.CANCELED)
                 raise
             await self._fail(method, call, SERVER_STOPPED)
         except Exception as error:

@@ -61,7 +61,7 @@ class HttpEndpoints:
     def __init__(
         self,
         context: ServerContext,
-        metrics: Callable[[], tuple[bytes, bytes]],
+        metrics: Callable[[], Awaitable[tuple[bytes, bytes]]],
         tasks: TaskSupervisor,
     ) -> None:
         self._context = context
@@ -94,6 +94,8 @@ class HttpEndpoints:
             await respond(send, 405, b"Method Not Allowed\n", TEXT, (allow, NOSNIFF, *headers))
         elif path == "/health":
             reason = await self._health_problem(query)
+            self._context.health_successes += not reason
+            self._context.health_failures += bool(reason)
             body = compact_json({"health": "false" if reason else "true", "reason": reason})
             await respond(send, 503 if reason else 200, body, TEXT, headers)
         elif path == "/version":
@@ -103,7 +105,7 @@ class HttpEndpoints:
         elif path == "/debug/vars":
             await respond(send, 200, compact_json(self._variables()), JSON, headers)
         elif path == "/metrics":
-            page, content_type = self._metrics()
+            page, content_type = await self._metrics()
             await respond(send, 200, page, content_type, headers)
         else:
             await self._probe(send, path, query, headers)

@@ -12,16 +12,17 @@ from typing import Final
 from consensus.types import Consistency
 from kvstore.errors import Code, EtcdError, Status
 from kvstore.mvcc.backend import lmdb_errors
+from kvstore.mvcc.fields import BytesField
 from kvstore.mvcc.ranges import check_revision
-from kvstore.mvcc.records import decode_head
 from kvstore.mvcc.store import Store, scan_end
 from kvstore.mvcc.validate import validate_range
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.rpc.context import ServerContext
 from kvstore.rpc.registry import Stream
 
-CHUNK_BYTES: Final = 512 * 1024
-"""Size at which a chunk ends; it also ends with the time slice of its scan."""
+CHUNK_KEYS: Final = 512
+"""Most keys of a chunk; it has fewer if their values exceed about 1 MiB."""
+_KVS: Final = BytesField(pb.RangeResponse.KVS_FIELD_NUMBER)
 SORTED: Final = Status(Code.UNIMPLEMENTED, "RangeStream does not support custom sort orders")
 FILTERED: Final = Status(Code.UNIMPLEMENTED, "RangeStream does not support revision filters")
 
@@ -44,7 +45,7 @@ async def range_stream(context: ServerContext, stream: Stream[pb.RangeRequest]) 
 
 
 def _unsupported(request: pb.RangeRequest) -> Status | None:
-    if request.sort_order == request.DESCEND or (request.sort_order and request.sort_target):
+    if request.sort_order == request.DESCEND or request.sort_target:
         return SORTED
     modified = request.min_mod_revision or request.max_mod_revision
     created = request.min_create_revision or request.max_create_revision
@@ -87,24 +88,18 @@ def _read_chunk(
 
     Returns whether the range has ended; otherwise ``request.key`` becomes the next key to read.
     """
-    revision, key, kvs, size = request.revision, request.key, chunk.kvs, 0
+    revision = request.revision
     if refusal := check_revision(store, revision):
         raise EtcdError(refusal)
-    for item in store.heads(key, scan_end(request.range_end)):
-        if item is None:
-            break
-        key = item[0]
-        payload = store.payload_at(decode_head(*item), revision)
-        if payload is None:
-            continue
-        pair = kvs.add()
-        pair.MergeFromString(payload)
-        if request.keys_only:
-            pair.ClearField("value")
-        size += len(payload)
-        if size >= CHUNK_BYTES or len(kvs) == limit:
-            break
-    else:
+    batches = store.head_batches(request.key, scan_end(request.range_end), revision, CHUNK_KEYS)
+    batch = next((batch for batch in batches if batch is not None and batch[0]), None)
+    if batch is None:
         return True
-    request.key = key + b"\0"
+    names = store.record_names(*batch, revision)
+    payloads = store.payloads(names[:limit] if limit > 0 else names) if names else []
+    chunk.MergeFromString(_KVS.encode(payloads))
+    if request.keys_only:
+        for pair in chunk.kvs:
+            pair.ClearField("value")
+    request.key = (chunk.kvs[-1].key if len(payloads) < len(names) else batch[0][-1]) + b"\0"
     return False

@@ -24,6 +24,7 @@ from google.protobuf.descriptor import ServiceDescriptor
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
+from consensus.runtime.stats import Durations
 from kvstore.auth import authenticator
 from kvstore.errors import Code, Status
 
@@ -71,6 +72,7 @@ class MethodStats:
     received: int = 0
     sent: int = 0
     handled: dict[Code, int] = attrs.field(factory=dict)
+    durations: Durations | None = None
 
     def finish(self, code: Code) -> None:
         """Count a finished call."""

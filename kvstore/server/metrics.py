@@ -6,13 +6,15 @@ requests do not pay for labels or locks.
 
 from __future__ import annotations
 
-import math
+import asyncio
+import itertools
 import os
 import resource
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
+import attrs
 from prometheus_client import CollectorRegistry, ProcessCollector
 from prometheus_client.core import (
     CounterMetricFamily,
@@ -24,16 +26,17 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 from prometheus_client.registry import Collector
 
 from consensus.runtime.logoutput import lost_log_lines
-from consensus.runtime.stats import DURATION_BOUNDS_S, Durations
+from consensus.runtime.stats import Durations
 from consensus.runtime.supervisor import TaskSupervisor
 from consensus.types import EngineStatus, NodeId
 from kvstore.apply.quota import DEFAULT_QUOTA_BYTES
 from kvstore.errors import Code
 from kvstore.rpc.context import ServerContext
+from kvstore.rpc.downgrade import cluster_version
 from kvstore.rpc.grpc_asgi import Traffic
 from kvstore.rpc.registry import Registry
 from kvstore.server.loopmonitor import LoopMonitor
-from kvstore.version import CLUSTER_VERSION, ETCD_VERSION
+from kvstore.version import ETCD_VERSION
 from kvstore.watch import WatchHub
 
 HELP: Final = {
@@ -48,6 +51,10 @@ HELP: Final = {
     "etcd_server_proposals_applied_total": "The total number of consensus proposals applied.",
     "etcd_server_proposals_pending": "The current number of pending proposals to commit.",
     "etcd_server_proposals_failed": "The total number of failed proposals seen.",
+    "etcd_server_health_success": "Requests to /health that have succeeded.",
+    "etcd_server_health_failures": "Requests to /health that have failed.",
+    "etcd_server_slow_apply": "Batches of commands that took more than 100 ms to apply.",
+    "etcd_server_heartbeat_send_failures": "Heartbeats that the leader has sent too late.",
     "etcd_server_id": "Server or member ID in hexadecimal format. 1 for 'server_id'.",
     "etcd_server_version": (
         "Which version is running. 1 for 'server_version' label with current version."
@@ -62,6 +69,10 @@ HELP: Final = {
     "etcd_network_peer_sent_bytes": "The total number of bytes sent to peers.",
     "etcd_network_peer_sent_failures": "The total number of send failures to peers.",
     "etcd_network_peer_received_bytes": "The total number of bytes received from peers.",
+    "etcd_network_active_peers": "Whether this member is connected to a peer.",
+    "etcd_network_disconnected_peers": "How often the connection to a peer was lost.",
+    "etcd_network_peer_round_trip_time_seconds": "Round trip times to peers.",
+    "etcd_debugging_mvcc_keys_total": "The number of keys at the current revision.",
     "etcd_server_quota_backend_bytes": "Current backend storage quota size in bytes.",
     "etcd_mvcc_db_total_size_in_bytes": (
         "Total size of the underlying database physically allocated in bytes."
@@ -84,6 +95,7 @@ HELP: Final = {
     "grpc_server_started": "Total number of RPCs started on the server.",
     "grpc_server_msg_received": "Total number of RPC stream messages received on the server.",
     "grpc_server_msg_sent": "Total number of gRPC stream messages sent by the server.",
+    "grpc_server_handling_seconds": "Durations of RPCs.",
     "grpc_server_handled": (
         "Total number of RPCs completed on the server, regardless of success or failure."
     ),
@@ -109,6 +121,8 @@ HELP: Final = {
 }
 
 CODE_NAMES: Final = {code: code.name.title().replace("_", "") for code in Code} | {Code.OK: "OK"}
+SAMPLES_PER_ITERATION: Final = 200
+"""Samples of a large metric that one event loop iteration formats."""
 FD_DIRECTORY: Final = Path("/proc/self/fd")
 
 
@@ -159,14 +173,18 @@ class ServerCollector(Collector):
         yield gauge("etcd_server_is_learner", context.is_learner)
         yield gauge("etcd_server_learner_promote_successes", context.learners_promoted)
         yield counter("etcd_server_leader_changes_seen", self._leader_changes)
-        # etcd has these three as gauges, or as counters without the suffix of OpenMetrics.
+        # etcd has these five as gauges, or as counters without the suffix of OpenMetrics.
         yield gauge("etcd_server_proposals_committed_total", engine.commit_index)
         yield gauge("etcd_server_proposals_applied_total", status.applied_index)
         yield gauge("etcd_server_proposals_pending", status.pending_proposals)
+        yield gauge("etcd_server_health_success", context.health_successes)
+        yield gauge("etcd_server_health_failures", context.health_failures)
+        yield counter("etcd_server_slow_apply", context.machine.slow_applies)
         yield counter("etcd_server_proposals_failed", context.proposals_failed)
         yield label("etcd_server_id", "server_id", f"{context.identity.member_id:x}")
         yield label("etcd_server_version", "server_version", ETCD_VERSION)
-        yield label("etcd_cluster_version", "cluster_version", CLUSTER_VERSION)
+        cluster = cluster_version(context).rpartition(".")[0]
+        yield label("etcd_cluster_version", "cluster_version", cluster)
 
     def _disk(self) -> Iterator[Metric]:
         syncs = self._context.node.engine.stats().log_syncs
@@ -176,14 +194,22 @@ class ServerCollector(Collector):
         yield histogram("etcd_disk_backend_commit_duration_seconds", commits)
 
     def _peers(self) -> Iterator[Metric]:
+        stats, local = self._context.node.engine.stats(), f"{self._context.identity.member_id:x}"
         sent = counters("etcd_network_peer_sent_bytes", ["To"])
         failed = counters("etcd_network_peer_sent_failures", ["To"])
         received = counters("etcd_network_peer_received_bytes", ["From"])
-        for node, traffic in self._context.node.engine.stats().peers.items():
+        active = gauges("etcd_network_active_peers", ["Local", "Remote"])
+        disconnected = counters("etcd_network_disconnected_peers", ["Local", "Remote"])
+        round_trips = histograms("etcd_network_peer_round_trip_time_seconds", ["To"])
+        for node, traffic in stats.peers.items():
             sent.add_metric([node], traffic.sent_bytes)
             failed.add_metric([node], traffic.send_failures)
             received.add_metric([node], traffic.received_bytes)
-        yield from (sent, failed, received)
+            active.add_metric([local, node], traffic.connected)
+            disconnected.add_metric([local, node], traffic.disconnects)
+            add_durations(round_trips, [node], traffic.round_trips)
+        yield from (sent, failed, received, active, disconnected, round_trips)
+        yield counter("etcd_server_heartbeat_send_failures", stats.late_heartbeats)
 
     def _store(self) -> Iterator[Metric]:
         machine = self._context.machine
@@ -193,6 +219,7 @@ class ServerCollector(Collector):
         yield gauge("etcd_mvcc_db_total_size_in_use_in_bytes", machine.db_size_in_use)
         yield gauge("etcd_debugging_mvcc_current_revision", store.current_revision)
         yield gauge("etcd_debugging_mvcc_compact_revision", store.compact_revision)
+        yield gauge("etcd_debugging_mvcc_keys_total", store.key_count)
         yield counter("etcd_mvcc_put", store.operations.puts)
         yield counter("etcd_mvcc_delete", store.operations.deletes)
         yield counter("etcd_mvcc_range", store.operations.ranges)
@@ -211,14 +238,19 @@ class ServerCollector(Collector):
         received = counters("grpc_server_msg_received", names)
         sent = counters("grpc_server_msg_sent", names)
         handled = counters("grpc_server_handled", [*names, "grpc_code"])
+        durations = histograms("grpc_server_handling_seconds", names)
         for method in self._registry.methods.values():
             labels = [method.kind.value, method.service, method.name]
             started.add_metric(labels, method.stats.started)
             received.add_metric(labels, method.stats.received)
             sent.add_metric(labels, method.stats.sent)
-            for code, count in method.stats.handled.items():
-                handled.add_metric([*labels, CODE_NAMES[code]], count)
+            for code, name in CODE_NAMES.items():  # Zeros too: a rate needs an earlier sample.
+                handled.add_metric([*labels, name], method.stats.handled.get(code, 0))
+            if method.stats.durations is not None:
+                add_durations(durations, labels, method.stats.durations)
         yield from (started, received, sent, handled)
+        if durations.samples:
+            yield durations
         yield counter("etcd_network_client_grpc_received_bytes", self._traffic.received_bytes)
         yield counter("etcd_network_client_grpc_sent_bytes", self._traffic.sent_bytes)
 
@@ -229,8 +261,7 @@ class ServerCollector(Collector):
         yield gauge("raftyard_event_loop_gap_max_seconds", self._monitor.gap_max_s)
 
     def _background(self) -> Iterator[Metric]:
-        name = "raftyard_background_task_failing"
-        failing = GaugeMetricFamily(name, HELP[name], labels=["task"])
+        failing = gauges("raftyard_background_task_failing", ["task"])
         failures = counters("raftyard_background_task_failures", ["task"])
         for task, health in self._tasks.health.items():
             failing.add_metric([task], float(health.failures_in_a_row > 0))
@@ -242,6 +273,11 @@ class ServerCollector(Collector):
 def gauge(name: str, value: float) -> Metric:
     """Return a gauge without labels."""
     return GaugeMetricFamily(name, HELP[name], value=float(value))
+
+
+def gauges(name: str, labels: list[str]) -> GaugeMetricFamily:
+    """Return a gauge with labels, still without samples."""
+    return GaugeMetricFamily(name, HELP[name], labels=labels)
 
 
 def counter(name: str, value: float) -> Metric:
@@ -256,27 +292,56 @@ def counters(name: str, labels: list[str]) -> CounterMetricFamily:
 
 def histogram(name: str, durations: Durations) -> Metric:
     """Return a histogram of seconds."""
-    total, buckets = 0, []
-    for bound, count in zip((*DURATION_BOUNDS_S, math.inf), durations.counts, strict=True):
-        total += count
-        buckets.append(("+Inf" if bound == math.inf else f"{bound:g}", float(total)))
-    return HistogramMetricFamily(name, HELP[name], buckets=buckets, sum_value=durations.sum_s)
+    family = histograms(name, [])
+    add_durations(family, [], durations)
+    return family
+
+
+def histograms(name: str, labels: list[str]) -> HistogramMetricFamily:
+    """Return a histogram with labels, still without samples."""
+    return HistogramMetricFamily(name, HELP[name], labels=labels)
+
+
+def add_durations(family: HistogramMetricFamily, labels: list[str], durations: Durations) -> None:
+    """Add the samples for one set of label values."""
+    bounds = (*(f"{bound:g}" for bound in durations.bounds_s), "+Inf")
+    buckets = list(zip(bounds, itertools.accumulate(durations.counts), strict=True))
+    family.add_metric(labels, buckets, durations.sum_s)
 
 
 def label(name: str, key: str, value: str) -> Metric:
     """Return a gauge of 1 whose information is in a label."""
-    family = GaugeMetricFamily(name, HELP[name], labels=[key])
+    family = gauges(name, [key])
     family.add_metric([value], 1.0)
     return family
 
 
-def metrics_page(collector: Collector) -> Callable[[], tuple[bytes, bytes]]:
+@attrs.frozen
+class _Collected(Collector):
+    """A part of one metric, for ``generate_latest``."""
+
+    metric: Metric
+
+    def collect(self) -> Iterable[Metric]:
+        return (self.metric,)
+
+
+def metrics_page(collector: Collector) -> Callable[[], Awaitable[tuple[bytes, bytes]]]:
     """Return a function that returns the metrics page and its content type."""
     registry = CollectorRegistry(auto_describe=False)
     registry.register(collector)
     ProcessCollector(registry=registry)
 
-    def render() -> tuple[bytes, bytes]:
-        return generate_latest(registry), CONTENT_TYPE_LATEST.encode()
+    async def render() -> tuple[bytes, bytes]:
+        page = []
+        for metric in list(registry.collect()):
+            samples = metric.samples
+            for start in range(0, len(samples) or 1, SAMPLES_PER_ITERATION):
+                metric.samples = samples[start : start + SAMPLES_PER_ITERATION]
+                text = generate_latest(_Collected(metric))
+                page.append(text.split(b"\n", 2)[2] if start else text)  # HELP and TYPE only once
+                if len(samples) > SAMPLES_PER_ITERATION:
+                    await asyncio.sleep(0)
+        return b"".join(page), CONTENT_TYPE_LATEST.encode()
 
     return render

@@ -28,6 +28,7 @@ from kvstore.rpc.maintenance import MaintenanceService
 from kvstore.rpc.rangestream import range_stream
 from kvstore.rpc.registry import Registry
 from kvstore.rpc.status import status_of
+from kvstore.rpc.timing import timed
 from kvstore.rpc.wait_queue import WaitQueue
 from kvstore.rpc.watch import WatchService
 from kvstore.server.config import ServerConfig
@@ -66,7 +67,8 @@ class Services:
             *HealthService().methods(),
             *AuthService(context, self._passwords).methods(),
         )
-        registry = Registry(intercept(methods, context))
+        checked = intercept(methods, context)
+        registry = Registry(map(timed, checked) if config.extensive_metrics else checked)
         self.grpc = GrpcApp(registry, config.max_request_bytes, self._status_of)
         self._gateway = (
             Gateway(registry, config.max_request_bytes, self._status_of) if config.gateway else None

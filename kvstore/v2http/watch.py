@@ -42,6 +42,7 @@ async def serve_watch(request: Request, options: Options, hub: WatchHub) -> None
             await _send_events(request, options, stream)
     finally:
         disconnected.cancel()
+        stream.close()
     await request.end_stream()
 
 

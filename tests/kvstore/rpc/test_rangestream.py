@@ -18,7 +18,7 @@ from tests.kvstore.rpc.member import Member
 
 @pytest.fixture
 async def api(member: Member, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Api]:
-    monkeypatch.setattr(rangestream, "CHUNK_BYTES", 250)
+    monkeypatch.setattr(rangestream, "CHUNK_KEYS", 3)
     async with Api(member[1].base_url.netloc.decode()) as api:
         await api.txn(*(pb.PutRequest(key=b"k%d" % n, value=b"v" * 100) for n in range(10)))
         await api.txn(pb.DeleteRangeRequest(key=b"k9"), pb.PutRequest(key=b"k3"))
@@ -39,6 +39,14 @@ async def test_merged_chunks_equal_range(api: Api) -> None:
         assert merged == await api.call("KV/Range", request, pb.RangeResponse), request
         assert all(len(chunk.kvs) <= 4 for chunk in chunks)
         assert not any(chunk.HasField("header") for chunk in chunks[:-1])
+
+
+async def test_large_values_end_a_chunk(api: Api) -> None:
+    keys = [b"large%d" % number for number in range(4)]
+    for key in keys:
+        await api.put(key, b"v" * 1_100_000)
+    chunks = await chunks_of(api, pb.RangeRequest(key=b"l", range_end=b"m"))
+    assert [chunk.kvs[0].key for chunk in chunks if chunk.kvs] == keys
 
 
 async def test_refusals(api: Api) -> None:
