@@ -137,7 +137,7 @@ class Driver:
         self._confirmed_reads: list[tuple[int, ReadDone]] = []
         self._received: StoredMeta | None = None
         self._restore: Iterator[None] | None = None
-        self._held: list[LogEntry] = []
+        self._unapplied: list[LogEntry] = []
         self.incoming = IncomingSnapshots(self.snapshots, self.core, self.receive_snapshot)
         self.outgoing = OutgoingSnapshots(
             self.core, str(incarnation), self._freeze, self.command_index_at
@@ -195,7 +195,7 @@ class Driver:
             return  # called by the host from within ``pump``
         self._pumping = True
         try:
-            self.pending.advance()
+            self.pending.send_queued()
             if self._commit_notifier.is_due:
                 self.flush_commit_updates()
             while True:
@@ -351,7 +351,7 @@ class Driver:
             self._flush()
         if ready.committed:
             if self.restoring:
-                self._held += ready.committed
+                self._unapplied += ready.committed
             else:
                 self._apply(ready.committed)
         for request in ready.rejected_proposals:
@@ -402,19 +402,19 @@ class Driver:
             self.snapshots.verify_steps(snapshot),
             self._host.restore_steps(position, self.snapshots.contents(snapshot)),
         )
-        self._restore, self._held = self._restore_steps(steps, position), []
+        self._restore, self._unapplied = self._restore_steps(steps, position), []
         self.pending.fail_unknown()
 
     def _restore_steps(self, steps: Iterator[None], position: Position) -> Iterator[None]:
         """Restore the state machine, then apply the entries that were committed meanwhile."""
         yield from steps
         self._position = position
-        while self._held and not self._host.is_halted():
+        while self._unapplied and not self._host.is_halted():
             commands = count = 0
-            while count < len(self._held) and commands < HELD_APPLIED:
-                commands += entry_command_count(self._held[count])
+            while count < len(self._unapplied) and commands < HELD_APPLIED:
+                commands += entry_command_count(self._unapplied[count])
                 count += 1
-            entries, self._held = self._held[:count], self._held[count:]
+            entries, self._unapplied = self._unapplied[:count], self._unapplied[count:]
             self._apply(entries)
             yield
         self._restore = None

@@ -94,7 +94,7 @@ class RunningMember:
             driver.core, driver.incoming, driver.outgoing, self.transport, services
         )
         self._repairing = driver.core.repairing
-        self._announced: tuple[object, ...] = ()
+        self._published_status: tuple[object, ...] = ()
         forksafety.notify_in_children(driver)
 
     def _open_driver(self, data: DataDirectory) -> Driver:
@@ -188,7 +188,7 @@ class RunningMember:
             try:
                 self.driver.receive(message)
             except (InvariantViolated, InvalidConfiguration) as error:
-                self._halt(f"a message of {sender} cannot be: {error}")
+                self._halt(f"invalid message from {sender}: {error}")
                 return
             self.wake()
             return
@@ -249,21 +249,21 @@ class RunningMember:
                 self._leave()
                 return
             self.background.start_due()
-            if driver.pending.can_advance:
+            if driver.pending.can_send_queued:
                 self.wake()
             if driver.has_delayed:
                 if self._release_handle is None:
-                    self._release_handle = self._loop.call_later(DELAY_S, self._release)
+                    self._release_handle = self._loop.call_later(DELAY_S, self._release_delayed)
             elif self._release_handle is not None:
                 self._release_handle.cancel()
                 self._release_handle = None
-            self._announce()
+            self._publish_status()
         except (StorageError, InvariantViolated) as error:
             self._halt(str(error))
         except Exception as error:
             self._halt_unexpected(error)
 
-    def _release(self) -> None:
+    def _release_delayed(self) -> None:
         self._release_handle = None
         if not self.driver.closed:
             self.driver.release_delayed()
@@ -296,23 +296,23 @@ class RunningMember:
     def _spawn(self, work: Coroutine[None, None, None]) -> None:
         task = self._loop.create_task(work)
         self._tasks.add(task)
-        task.add_done_callback(self._finished)
+        task.add_done_callback(self._on_task_done)
 
-    def _finished(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
             log.error("a task of the engine failed", exc_info=error)
 
-    def _announce(self) -> None:
+    def _publish_status(self) -> None:
         core = self.driver.core
         if self._repairing and not core.repairing:
             log.info("repaired: this member has everything that is committed, and votes again")
         self._repairing = core.repairing
         now = (core.role, core.term, core.leader, core.configuration, core.transfer_target)
-        if now != self._announced:
-            if core.role is Role.LEADER and self._announced[:1] != (Role.LEADER,):
+        if now != self._published_status:
+            if core.role is Role.LEADER and self._published_status[:1] != (Role.LEADER,):
                 log.info("became leader", term=core.term)
-            self._announced = now
+            self._published_status = now
             self.leader_requests.leader_changed(core.leader)
             self.status_changed.set()
             self.status_changed = asyncio.Event()

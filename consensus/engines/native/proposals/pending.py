@@ -85,13 +85,13 @@ class PendingProposals:
                 self._queue_bytes += message.size
 
     @property
-    def can_advance(self) -> bool:
+    def can_send_queued(self) -> bool:
         """Whether ``Driver.pump`` must be called again: it sends a limited number of bytes."""
         return bool(self._queue) and self._may_send(self._queue[0].size)
 
-    def advance(self) -> None:
+    def send_queued(self) -> None:
         """Append or forward queued proposals, up to the limit of bytes in flight."""
-        while self.can_advance:
+        while self.can_send_queued:
             message = self._queue.popleft()
             self._queue_bytes -= message.size
             self._send(message)

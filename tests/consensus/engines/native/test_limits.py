@@ -98,7 +98,7 @@ def test_follower_forwards_large_commands_in_several_messages() -> None:
     dropped = member.host.outcomes
     assert len(dropped) == len(sent), "the new leader is sent what has waited, in order"
     assert all(isinstance(error, ProposalDropped) for error in dropped.values())
-    assert member.driver.pending.can_advance
+    assert member.driver.pending.can_send_queued
     member.driver.pump()
     again = [message for message in member.sent if isinstance(message, Propose)]
     assert {message.receiver for message in again} == {"c"}
