@@ -229,7 +229,7 @@ class Driver:
         self._wal.close()
 
     def forked(self) -> None:
-        """Take no part in a forked child: files and connections belong to the parent."""
+        """Disable the driver in a forked child: files and connections belong to the parent."""
         self.closed = True
 
     def command_index_at(self, log_index: int) -> int:
@@ -319,7 +319,7 @@ class Driver:
 
     def _meta_at(self, position: Position) -> StoredMeta:
         log_index = self._index_map.log_index_of(position.index)
-        check(self.command_index_at(log_index) == position.index, "a snapshot of half an entry")
+        check(self.command_index_at(log_index) == position.index, "a snapshot within a log entry")
         configuration = self.core.log.configuration_at(log_index)
         return StoredMeta(
             SnapshotMeta(log_index, position.term, configuration), position.index, position.clock_ms

@@ -28,8 +28,9 @@ from consensus.runtime import forksafety
 from consensus.runtime.stats import EngineStats
 from consensus.storage.directory import DataDirectory
 from consensus.transport import wire_pb2 as wire
-from consensus.transport.dialling import split_address
+from consensus.transport.dialling import check_address
 from consensus.transport.handshake import TransportConfig
+from consensus.transport.network import PeerNetwork
 from consensus.transport.streams import SnapshotSink
 from consensus.types import EngineStatus, MemberChange, NodeId, Proposal, Role
 
@@ -67,6 +68,8 @@ class NativeEngine(Engine):
         tls_client: TLS for outgoing connections; all members use TLS, or none.
         command_bytes_max: length of the longest command that this member proposes, at most
             ``COMMAND_BYTES_LIMIT``. Above the default, election timeouts must be longer too.
+        network: for members with several addresses or unix sockets, or only some with TLS;
+            replaces ``listen`` and ``dial``.
 
     Raises:
         ConfigError: ``node_id`` is not among the members, or a value is invalid.
@@ -96,11 +99,12 @@ class NativeEngine(Engine):
         tls_server: ssl.SSLContext | None = None,
         tls_client: ssl.SSLContext | None = None,
         command_bytes_max: int = COMMAND_BYTES_MAX,
+        network: PeerNetwork | None = None,
     ) -> None:
         if node_id not in members:
             raise ConfigError(f"{node_id!r} is not among the members: {', '.join(members)}")
         for address in (*members.values(), listen or members[node_id]):
-            split_address(address)
+            check_address(address)
         check_founders(cluster, members, contexts or {})
         if heartbeat_interval_ms < 1:
             raise ConfigError(f"heartbeat interval {heartbeat_interval_ms} ms must be at least 1")
@@ -137,6 +141,7 @@ class NativeEngine(Engine):
                 feature_level=feature_level,
                 tls_server=tls_server,
                 tls_client=tls_client,
+                network=network,
             ),
             bootstrap=Configuration() if join else Configuration.initial(members, contexts),
             directory=self.data_directory,

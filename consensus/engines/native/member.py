@@ -69,6 +69,7 @@ class RunningMember:
         self._loop = asyncio.get_running_loop()
         self._packer = EntryPacker()
         self._syncs = Durations()
+        self._late_heartbeats = 0
         self._tasks: set[asyncio.Task[None]] = set()
         self._pump_handle: asyncio.Handle | None = None
         self._release_handle: asyncio.TimerHandle | None = None
@@ -178,7 +179,7 @@ class RunningMember:
         )
 
     def stats(self) -> EngineStats:
-        return EngineStats(self._syncs, self.transport.traffic)
+        return EngineStats(self._syncs, self.transport.traffic, self._late_heartbeats)
 
     def received(self, sender: NodeId, envelope: wire.Envelope) -> None:
         if self.driver.closed:
@@ -275,6 +276,8 @@ class RunningMember:
         now = self._loop.time()
         tick_s = self._config.tick_s
         late = min(int((now - self._tick_due) / tick_s), LATE_TICKS_MAX)
+        if late >= self._config.core.heartbeat_ticks and self.driver.core.is_leader:
+            self._late_heartbeats += len(self.transport.traffic)
         self._tick_due = max(self._tick_due + tick_s, now)
         self._tick_handle = self._loop.call_at(self._tick_due, self._tick)
         try:
@@ -332,7 +335,7 @@ class RunningMember:
             return
         reason = (
             f"member {self._config.node_id} was removed from its group for good; "
-            f"{self._config.directory} is of no more use. To have this machine in the group again, "
+            f"{self._config.directory} is obsolete. To return this machine to the group, "
             "add it as a new member and start it with an empty directory"
         )
         self.driver.pending.drop_if_removed()
@@ -345,7 +348,7 @@ class RunningMember:
         self._final_status = attrs.evolve(
             self.status(), role=Role.FOLLOWER, leader=None, has_quorum=False
         )
-        self._close(Stopped("this member takes no part any more"))
+        self._close(Stopped("this member stopped replicating"))
 
     def _close(self, error: ConsensusError) -> None:
         for handle in (self._tick_handle, self._pump_handle, self._release_handle):

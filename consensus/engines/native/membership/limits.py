@@ -11,7 +11,7 @@ from typing import Final
 
 from consensus.errors import ChangeRefused, ConfigError, ConsensusError
 from consensus.raft.changes import MEMBERS_MAX
-from consensus.transport.dialling import split_address
+from consensus.transport.dialling import check_address
 from consensus.types import AddMember, MemberChange, NodeId, UpdateMember
 
 NAME_BYTES_MAX: Final = 1024
@@ -55,7 +55,7 @@ def check_changes(changes: Sequence[MemberChange]) -> None:
         if isinstance(change, AddMember | UpdateMember):
             _check_member(ChangeRefused, change.node_id, change.address, change.context or b"")
             try:
-                split_address(change.address)
+                check_address(change.address)
             except ConfigError as error:
                 raise ChangeRefused(f"the address of member {change.node_id!r}: {error}") from None
 

@@ -34,7 +34,7 @@ UNKNOWN_PEERS_MAX: Final = 16
 
 
 class Peers:
-    """The other members, and who they are to the transport (see ``PeerRegistry``).
+    """The addresses and identities of the other members (see ``PeerRegistry``).
 
     ``removed`` is called, perhaps more than once, when this member was removed from the group.
     """

@@ -141,7 +141,7 @@ class PendingProposals:
             if oldest.term >= term:
                 return
             self._end_forwarded(
-                request, ProposalDropped("the leader that it was sent to was replaced before")
+                request, ProposalDropped("the leader changed before the proposal was committed")
             )
 
     def reject(self, request: int) -> None:
@@ -167,7 +167,7 @@ class PendingProposals:
         self._drop_queue(ProposalDropped("this member needed a snapshot first"))
         appended, self._appended = self._appended, []
         for _, _, batch in appended:
-            self._drop_batch(batch, OutcomeUnknown("a snapshot took this log's place"))
+            self._drop_batch(batch, OutcomeUnknown("a snapshot replaced the log"))
         for request in list(self._forwarded):
             self._fail_forwarded(request)
 
@@ -232,7 +232,7 @@ class PendingProposals:
             if log_index > applied_index:
                 waiting.append(entry)
             elif not self._core.log.has(log_index, term):
-                self._drop_batch(batch, ProposalDropped("another leader's entry took its place"))
+                self._drop_batch(batch, ProposalDropped("another leader's entry replaced it"))
         self._appended = waiting
 
     def _fail_forwarded(self, request: int) -> None:

@@ -34,7 +34,7 @@ class SnapshotHeader:
 
     @property
     def content(self) -> tuple[bytes, StoredMeta]:
-        """What tells one snapshot from another, whichever leader sends it."""
+        """The identity of a snapshot, independent of its sender."""
         return self.id, self.meta
 
 
