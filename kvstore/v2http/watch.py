@@ -68,7 +68,7 @@ async def _events_of(request: Request, changes: Sequence[mvcc.Event]) -> list[Ev
     if len(changes) > 1 and all(change.type == change.DELETE for change in changes):
         index = changes[0].kv.mod_revision
         common = os.path.commonprefix([change.kv.key + b"/" for change in changes])  # noqa: RUF071
-        directory = common.rpartition(b"/")[0]
+        directory = (common or b"").rpartition(b"/")[0]
         rest = pb.RangeRequest(
             key=marker(directory), range_end=range_end(directory), revision=index, count_only=True
         )
