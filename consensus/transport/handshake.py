@@ -12,7 +12,7 @@ import attrs
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import WIRE_VERSION, BadFrame, pack
 from consensus.transport.dialling import connect, unreachable_reason
-from consensus.transport.network import PeerNetwork
+from consensus.transport.network import PeerNetwork, SharedPort
 from consensus.transport.streams import read_envelope
 from consensus.transport.tls import tls_error_reason
 from consensus.types import Member, NodeId
@@ -47,6 +47,7 @@ class TransportConfig:
         tls_server: TLS for incoming connections; None for plain TCP.
         tls_client: TLS for outgoing connections.
         network: replaces ``listen`` and the addresses of peers.
+        shared_port: replaces ``listen`` and the TLS contexts.
     """
 
     node_id: NodeId
@@ -58,6 +59,7 @@ class TransportConfig:
     tls_server: ssl.SSLContext | None = None
     tls_client: ssl.SSLContext | None = None
     network: PeerNetwork | None = None
+    shared_port: SharedPort | None = None
 
 
 class PeerRegistry(Protocol):

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 import attrs
@@ -36,3 +37,15 @@ class PeerNetwork(Protocol):
 
     def dialled(self, peer: NodeId, failure: str) -> None:
         """An attempt to connect has ended; ``failure`` is the reason, or empty after a success."""
+
+
+class SharedPort(Protocol):
+    """Opens and accepts a member's connections on a port that also serves other protocols."""
+
+    async def connect_peer(self, address: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        """Connect to a member; raise ``OSError`` if that fails or takes too long."""
+
+    def accept_peers(
+        self, accepted: Callable[[asyncio.StreamReader, asyncio.StreamWriter], None]
+    ) -> None:
+        """Pass incoming connections of members to ``accepted`` from now on."""

@@ -114,7 +114,10 @@ class PeerConnection:
         if endpoint.tls and tls is None:
             raise OSError("its URL requires TLS, and this member has no --peer-cert-file")
         timeout_s = DIAL_TIMEOUT_S if tls is None else TLS_DIAL_TIMEOUT_S
-        reader, writer = await connect(endpoint.address, tls, timeout_s)
+        if self._config.shared_port is None:
+            reader, writer = await connect(endpoint.address, tls, timeout_s)
+        else:
+            reader, writer = await self._config.shared_port.connect_peer(endpoint.address)
         forksafety.close_connection_in_children(writer.transport)
         config = self._config
         hello = wire.Hello(

@@ -83,6 +83,9 @@ class TcpTransport:
 
     async def start(self) -> None:
         """Listen for connections; raise ``ConfigError`` if the address cannot be used."""
+        if self._config.shared_port is not None:
+            self._config.shared_port.accept_peers(self._accepted)
+            return
         tls, network = self._config.tls_server, self._config.network
         if isinstance(tls, VerifyingContext):
             tls.on_refusal = partial(self._log_refusal, "")
