@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import os
 import tempfile
 from pathlib import Path
-from typing import Final
+from typing import IO, Final
 
 from consensus.errors import NotLeader, ProposalDropped, StorageError
 from consensus.types import Consistency
@@ -20,7 +21,7 @@ from kvstore.errors import (
     EtcdError,
     Status,
 )
-from kvstore.mvcc.snapshot_file import padding
+from kvstore.etcdsnapshot.saving import write_etcd_snapshot, write_stream_snapshot
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command
 from kvstore.rpc.context import ServerContext, run_steps
@@ -30,6 +31,12 @@ from kvstore.version import ETCD_VERSION, STORAGE_VERSION
 
 BLOB_BYTES: Final = 32 * 1024
 """Size of the parts of a snapshot (etcd's value)."""
+READ_BYTES: Final = 32 * BLOB_BYTES
+OLD_CLIENT_USER_AGENT: Final = b"grpc-python-asyncio/"
+"""The user agent of kvctl and the Python client of release 0.1.0; later ones begin with "raftyard".
+
+That kvctl cannot restore etcd's format, so it receives that of ``kvstore.mvcc.snapshot_file``.
+"""
 SNAPSHOTS_MAX: Final = 4
 """Concurrent snapshots, each of which needs a temporary file."""
 ALARM_NAMES: Final = {pb.NOSPACE: "NOSPACE", pb.CORRUPT: "CORRUPT"}
@@ -128,7 +135,7 @@ class MaintenanceService(Service):
         return await downgrade(self._context, request)
 
     async def snapshot(self, stream: Stream[pb.SnapshotRequest]) -> None:
-        """Send the current state of the store as a file (see ``kvstore.mvcc.snapshot_file``)."""
+        """Send the current state of the store as a snapshot file."""
         async for _ in stream:
             if self._snapshots >= SNAPSHOTS_MAX:
                 message = f"etcdserver: {SNAPSHOTS_MAX} snapshots are in progress; try later"
@@ -136,38 +143,42 @@ class MaintenanceService(Service):
             self._snapshots += 1
             try:
                 await self._send_snapshot(stream)
+            except OSError as error:
+                if isinstance(error, ConnectionError):
+                    raise
+                message = f"etcdserver: cannot write a snapshot in {self._directory}: {error}"
+                raise EtcdError(Status(Code.UNKNOWN, message)) from error
             finally:
                 self._snapshots -= 1
             return
 
     async def _send_snapshot(self, stream: Stream[pb.SnapshotRequest]) -> None:
         # Every response contains the number of remaining bytes, so the size must be known first.
-        with tempfile.TemporaryFile(dir=self._directory) as file:
-            header = self._context.header()
-            frozen = self._context.machine.snapshot()
-            try:
-                for chunk in frozen.chunks():
-                    file.write(chunk)
-                    await asyncio.sleep(0)
-            finally:
-                frozen.release()
-            file.write(padding(file.tell()))
-            remaining = file.tell()
-            file.seek(0)
-            digest = hashlib.sha256()
+        file = tempfile.TemporaryFile(dir=self._directory)  # noqa: SIM115 - closed in a thread
+        try:
+            is_old = stream.metadata.get(b"user-agent", b"").startswith(OLD_CLIENT_USER_AGENT)
+            write = write_stream_snapshot if is_old else write_etcd_snapshot
+            await write(self._context.machine.store, file)
+            await _send_file(stream, file)
+        finally:
+            await asyncio.shield(asyncio.to_thread(file.close))  # frees all blocks of the file
 
-            async def send(blob: bytes) -> None:
-                await stream.send(
-                    pb.SnapshotResponse(
-                        header=header,
-                        remaining_bytes=remaining,
-                        blob=blob,
-                        version=STORAGE_VERSION,
-                    )
-                )
 
-            while blob := file.read(BLOB_BYTES):
-                digest.update(blob)
-                remaining -= len(blob)
-                await send(blob)
-            await send(digest.digest())
+async def _send_file(stream: Stream[pb.SnapshotRequest], file: IO[bytes]) -> None:
+    """Send a file in parts, and then its SHA-256."""
+    remaining = file.seek(0, os.SEEK_END)
+    file.seek(0)
+    digest = hashlib.sha256()
+
+    async def send(blob: bytes) -> None:
+        await stream.send(
+            pb.SnapshotResponse(remaining_bytes=remaining, blob=blob, version=STORAGE_VERSION)
+        )
+
+    while piece := await asyncio.to_thread(file.read, READ_BYTES):
+        for offset in range(0, len(piece), BLOB_BYTES):
+            blob = piece[offset : offset + BLOB_BYTES]
+            digest.update(blob)
+            remaining -= len(blob)
+            await send(blob)
+    await send(digest.digest())

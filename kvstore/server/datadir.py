@@ -11,6 +11,7 @@ after a fatal error (``kvstore.server.previous_run``).
 from __future__ import annotations
 
 import json
+import shlex
 from pathlib import Path
 from typing import Final
 
@@ -36,6 +37,21 @@ def read_identity(path: Path) -> Identity | None:
         )
     except (OSError, ValueError, KeyError, TypeError):
         return None
+
+
+def refuse_etcd_directory(path: Path, name: str) -> None:
+    """Raise ``StorageError`` with the migration command if etcd wrote the data directory."""
+    found = {each.name for each in path.glob("member/*")}
+    if "identity.json" in found or not found & {"wal", "snap"}:
+        return
+    target = f"{path.absolute()}.kvstore"
+    command = ["kvctl", "snapshot", "restore", str(path), "--data-dir", target, "--name", name]
+    raise StorageError(
+        f"data directory {path} holds data of etcd itself. To migrate it, stop etcd, run "
+        f"`{shlex.join(command)}` with this member's --initial-cluster, "
+        "--initial-advertise-peer-urls and --initial-cluster-token, and start kvstore with the new "
+        "--data-dir. Restore all members of a cluster from the same directory or snapshot"
+    )
 
 
 class WrongEngine(StorageError):
@@ -64,6 +80,7 @@ class DataDirectory:
                 f"snapshot restore` again, or remove {path / RESTORE_PART} to begin without data"
             )
         try:
+            refuse_etcd_directory(path, identity.name)
             self._member.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
             self._lock = lock_file(
                 self._member / "lock",
@@ -118,11 +135,6 @@ class DataDirectory:
             "joined": identity.joined,
         }
         if not path.exists():
-            if (self._member / "wal").exists() or (self._member / "snap").exists():
-                raise StorageError(
-                    f"data directory {self.path} holds data of etcd itself, which Raftyard cannot "
-                    "read; give another --data-dir"
-                )
             replace_text(path, json.dumps(ours, indent=1) + "\n")
             return
         try:

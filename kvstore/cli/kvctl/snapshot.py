@@ -31,6 +31,8 @@ def snapshot() -> None:
 def save(ctx: click.Context, args: tuple[str, ...]) -> None:
     """Save the state of one server to FILE and verify its hash.
 
+    Both kvctl and etcdutl can restore the file.
+
     \b
     Example:
       kvctl snapshot save backup.db --endpoints 10.0.1.10:2379
@@ -62,7 +64,7 @@ def save(ctx: click.Context, args: tuple[str, ...]) -> None:
 @click.argument("args", metavar="FILE", nargs=-1)
 @click.pass_context
 def status(ctx: click.Context, args: tuple[str, ...]) -> None:
-    """Verify a backup and show its hash, revision, stored versions of keys, and size.
+    """Verify a backup and show its hash, revision, number of keys, and size.
 
     \b
     Example:
@@ -102,7 +104,7 @@ def status(ctx: click.Context, args: tuple[str, ...]) -> None:
 @click.option(
     "--skip-hash-check",
     is_flag=True,
-    help="Accept a FILE without a valid hash, or a copy of a member's state.mdb.",
+    help="Accept a FILE without a valid hash, or a copy of a member's database.",
 )
 def restore(
     args: tuple[str, ...],
@@ -111,7 +113,9 @@ def restore(
     skip_hash_check: bool,
     **options: str,
 ) -> None:
-    """Create the data directory of one member of a new cluster from a backup of kvstore.
+    """Create the data directory of one member of a new cluster from a backup.
+
+    FILE is a snapshot of kvstore or etcd, or the data directory of a stopped etcd.
 
     Run this for each member with the same FILE, --initial-cluster and --initial-cluster-token, then
     start each member with the same flags. Use a new token if the old cluster still exists.

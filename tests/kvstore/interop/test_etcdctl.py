@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from kvstore.mvcc.snapshot_file import check_snapshot_file
+from kvstore.etcdsnapshot.database import summarize
 from tests.clusters import Cluster
 from tests.kvstore.interop.conftest import Etcdctl
 from tests.waiting import wait_until_sync
@@ -216,7 +216,7 @@ def test_snapshot_save(etcdctl: Etcdctl, tmp_path: Path) -> None:
     assert output == f"Snapshot saved at {path}\n"
     # As in etcd: pages of 512 bytes, followed by a SHA-256 of 32 bytes.
     assert path.stat().st_size % 512 == 32
-    assert check_snapshot_file(path) > 20 * 1000
+    assert summarize(path).size_bytes > 20 * 1000
 
 
 def test_alarms(etcdctl: Etcdctl) -> None:

@@ -33,7 +33,7 @@ def test_data_directories_that_cannot_be_used(tmp_path: Path) -> None:
     with pytest.raises(StorageError, match="cannot use data directory"):
         DataDirectory(tmp_path / "file/data", ours, engine="native")
     (tmp_path / "real/member/wal").mkdir(parents=True)
-    with pytest.raises(StorageError, match="holds data of etcd itself"):
+    with pytest.raises(StorageError, match=r"etcd itself.*`kvctl snapshot restore /.* --data-dir"):
         DataDirectory(tmp_path / "real", ours, engine="native")
 
 

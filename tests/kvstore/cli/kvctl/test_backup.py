@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import json
 import re
 from collections.abc import Iterator
@@ -45,7 +46,7 @@ def test_status_shows_what_is_in_it(original: Server, backup: Path) -> None:
     fields = kvctl(("get", "x", "-w", "fields"), here).stdout.decode()
     revision = int(fields.split('"Revision" : ')[1].split("\n")[0])
     simple = kvctl(("snapshot", "status", str(backup)), {})
-    assert re.fullmatch(rf"[0-9a-f]+, {revision}, 23, [0-9.]+ kB\n", simple.stdout.decode())
+    assert re.fullmatch(rf"[0-9a-f]+, {revision}, 20, [0-9.]+ kB\n", simple.stdout.decode())
     found = json.loads(kvctl(("snapshot", "status", str(backup), "-w", "json"), {}).stdout)
     assert found["revision"] == revision
     assert found["totalSize"] == backup.stat().st_size - 32
@@ -108,6 +109,7 @@ def test_bad_files_are_named(backup: Path, tmp_path: Path) -> None:
     for name, data, told in (
         ("cut", content[:-700], "not a whole snapshot"),
         ("damaged", bytes(damaged), "checksum does not match"),
+        ("packed", gzip.compress(content), "unpack it first"),
         ("empty", b"", "not a whole snapshot"),
     ):
         path = tmp_path / name
@@ -128,17 +130,6 @@ def test_a_wrong_cluster_is_refused(backup: Path) -> None:
         ("snapshot", "restore", str(backup), "--initial-cluster", "a=http://127.0.0.1:1"), {}
     )
     assert b"couldn't find local name" in wrong.stderr
-
-
-@pytest.mark.interop
-def test_etcds_own_backup_is_told_apart(tmp_path: Path) -> None:
-    with cluster("etcd", tmp_path) as (server,):
-        path = tmp_path / "etcd.db"
-        here = {"ETCDCTL_ENDPOINTS": server.endpoint, "ETCDCTL_API": "3"}
-        assert etcdctl(("snapshot", "save", str(path)), here).status == 0
-    output = kvctl(("snapshot", "status", str(path)), {})
-    assert output.status == 1
-    assert b"is a backup of etcd itself (a bbolt database)" in output.stderr
 
 
 @pytest.mark.interop

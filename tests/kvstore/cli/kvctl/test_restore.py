@@ -290,10 +290,10 @@ def test_a_backup_without_its_hash(
     assert restore(path, tmp_path / "data", "--skip-hash-check").status == 0
 
 
-def test_damaged_rows_are_never_restored(saved: tuple[Path, Path, int], tmp_path: Path) -> None:
-    """Without a hash each row still has its checksum."""
-    content = bytearray(saved[0].read_bytes())
-    content[content.index(b"/k/1", len(content) // 2)] ^= 1
+def test_damaged_rows_are_never_restored(tmp_path: Path) -> None:
+    """In the format of release 0.1.0, each row has a checksum besides the hash of the file."""
+    content = bytearray((Path(__file__).parents[3] / "upgrade/stored/backup.snap").read_bytes())
+    content[content.index(b"reader")] ^= 1
     path = tmp_path / "backup.db"
     path.write_bytes(content)
     output = restore(path, tmp_path / "data", "--skip-hash-check")

@@ -1,0 +1,1 @@
+"""Converts between the store and the snapshots and data directories of etcd."""

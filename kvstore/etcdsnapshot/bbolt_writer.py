@@ -1,0 +1,120 @@
+"""Writes a bbolt file from sorted keys in one pass, with one node per tree level in memory."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Generator, Iterable, Iterator, Mapping
+from typing import Final
+
+from kvstore.etcdsnapshot import bbolt
+from kvstore.etcdsnapshot.bbolt import BRANCH_ELEMENT, BUCKET_HEADER, LEAF_ELEMENT, PAGE_HEADER
+
+PAGE_BYTES: Final = 4096
+DATA_OFFSET: Final = bbolt.META_PAGES * PAGE_BYTES
+"""The position of the first page after the meta pages."""
+
+BRANCH_CHILDREN: Final = 118
+"""With etcd's revisions as keys, this many children fill a page."""
+ELEMENTS_MIN: Final = 2
+"""bbolt panics when it deletes a key below a branch with fewer children."""
+
+Item = tuple[bytes, bytes]
+_Child = tuple[bytes, int]
+"""The first key and the page ID of a node."""
+
+
+class Writer:
+    """Produces one file: first ``data_pages``, then the ``meta_pages`` that precede them."""
+
+    def __init__(self) -> None:
+        self._next_id = bbolt.META_PAGES
+        self._root = self._freelist = 0
+
+    def data_pages(self, buckets: Mapping[bytes, Iterable[Item]]) -> Iterator[bytes]:
+        """Yield the file from ``DATA_OFFSET`` on. The items of each bucket must be sorted."""
+        headers = []
+        for name in sorted(buckets):
+            root = yield from self._tree(buckets[name], 0)
+            headers.append((name, BUCKET_HEADER.pack(root, 0)))
+        self._root = yield from self._tree(headers, bbolt.BUCKET_FLAG)
+        self._freelist = self._next_id
+        yield self._node(bbolt.FREELIST_PAGE, [], [])
+
+    def meta_pages(self) -> bytes:
+        """Return the beginning of the file, once ``data_pages`` has ended."""
+        pages = b""
+        for page_id in range(bbolt.META_PAGES):
+            meta = bbolt.Meta(
+                magic=bbolt.MAGIC,
+                version=bbolt.VERSION,
+                page_bytes=PAGE_BYTES,
+                flags=0,
+                root=self._root,
+                sequence=0,
+                freelist=self._freelist,
+                pages=self._next_id,
+                transaction=page_id,
+            )
+            header = PAGE_HEADER.pack(page_id, bbolt.META_PAGE, 0, 0)
+            pages += (header + meta.encode()).ljust(PAGE_BYTES, b"\0")
+        return pages
+
+    def _tree(self, items: Iterable[Item], flags: int) -> Generator[bytes, None, int]:
+        """Yield the nodes of a tree, children first; return the page ID of its root."""
+        levels: dict[int, list[_Child]] = defaultdict(list)  # nodes that have no parent yet
+
+        def branch(level: int, count: int) -> bytes:
+            children, levels[level] = levels[level][:count], levels[level][count:]
+            levels[level + 1].append((children[0][0], self._next_id))
+            return self._branch(children)
+
+        for leaf in _split_into_leaves(items):
+            levels[0].append((leaf[0][0] if leaf else b"", self._next_id))
+            yield self._leaf(leaf, flags)
+            level = 0
+            while len(levels[level]) >= BRANCH_CHILDREN + ELEMENTS_MIN:
+                yield branch(level, BRANCH_CHILDREN)
+                level += 1
+        level = 0
+        while len(levels[level]) > 1:
+            yield branch(level, len(levels[level]))
+            level += 1
+        return levels[level][0][1]
+
+    def _leaf(self, items: list[Item], flags: int) -> bytes:
+        elements, data = [], []
+        distance = len(items) * LEAF_ELEMENT.size
+        for key, value in items:
+            elements.append(LEAF_ELEMENT.pack(flags, distance, len(key), len(value)))
+            data += [key, value]
+            distance += len(key) + len(value) - LEAF_ELEMENT.size
+        return self._node(bbolt.LEAF_PAGE, elements, data)
+
+    def _branch(self, children: list[_Child]) -> bytes:
+        elements = []
+        distance = len(children) * BRANCH_ELEMENT.size
+        for key, page_id in children:
+            elements.append(BRANCH_ELEMENT.pack(distance, len(key), page_id))
+            distance += len(key) - BRANCH_ELEMENT.size
+        return self._node(bbolt.BRANCH_PAGE, elements, [key for key, _ in children])
+
+    def _node(self, kind: int, elements: list[bytes], data: list[bytes]) -> bytes:
+        body = b"".join(elements + data)
+        overflow = (PAGE_HEADER.size + len(body) - 1) // PAGE_BYTES
+        header = PAGE_HEADER.pack(self._next_id, kind, len(elements), overflow)
+        self._next_id += 1 + overflow
+        return (header + body).ljust((1 + overflow) * PAGE_BYTES, b"\0")
+
+
+def _split_into_leaves(items: Iterable[Item]) -> Iterator[list[Item]]:
+    """End a leaf when the next item would begin a new page. There is at least one leaf."""
+    leaf: list[Item] = []
+    used = PAGE_HEADER.size
+    for item in items:
+        size = LEAF_ELEMENT.size + len(item[0]) + len(item[1])
+        if size > -used % PAGE_BYTES and len(leaf) >= ELEMENTS_MIN:
+            yield leaf
+            leaf, used = [], PAGE_HEADER.size
+        leaf.append(item)
+        used += size
+    yield leaf

@@ -1,0 +1,66 @@
+"""Writes the state of a running member to a file without blocking its event loop.
+
+The store is read in slices in the event loop; a thread writes the file.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterable
+from typing import IO, Final
+
+from consensus.errors import StorageError
+from kvstore.etcdsnapshot.bbolt_writer import DATA_OFFSET, Writer
+from kvstore.etcdsnapshot.exporting import export_pages
+from kvstore.mvcc.backend import lmdb_errors
+from kvstore.mvcc.snapshot import SNAPSHOT_AGE_MAX_S, StoreSnapshot
+from kvstore.mvcc.snapshot_file import padding
+from kvstore.mvcc.store import SLICE_S, Store
+
+WRITE_BYTES: Final = 2**20
+
+
+async def write_etcd_snapshot(store: Store, file: IO[bytes]) -> None:
+    """Write the current state as an etcd database; a snapshot is that and its SHA-256."""
+    writer = Writer()
+    snapshot = StoreSnapshot(store)
+    try:
+        file.seek(DATA_OFFSET)
+        with lmdb_errors(store.path):
+            await _write_pieces(export_pages(snapshot, writer), file)
+    finally:
+        snapshot.release()
+    file.seek(0)
+    await _write_pieces([writer.meta_pages()], file)
+
+
+async def write_stream_snapshot(store: Store, file: IO[bytes]) -> None:
+    """Write the current state in the format of ``mvcc.snapshot_file``, without the SHA-256."""
+    snapshot = StoreSnapshot(store)
+    try:
+        await _write_pieces(snapshot.chunks(), file)
+    finally:
+        snapshot.release()
+    await _write_pieces([padding(file.tell())], file)
+
+
+async def _write_pieces(pieces: Iterable[bytes], file: IO[bytes]) -> None:
+    buffer = bytearray()
+    began = resumed = time.monotonic()
+    for piece in pieces:
+        buffer += piece
+        if len(buffer) >= WRITE_BYTES:
+            await asyncio.to_thread(file.write, buffer)
+            buffer = bytearray()
+        elif time.monotonic() - resumed >= SLICE_S:
+            await asyncio.sleep(0)
+        else:
+            continue
+        resumed = time.monotonic()
+        if resumed - began > SNAPSHOT_AGE_MAX_S:
+            raise StorageError(
+                f"a snapshot was not written within {SNAPSHOT_AGE_MAX_S:.0f} s: check the disk"
+            )
+    await asyncio.to_thread(file.write, buffer)
+    await asyncio.to_thread(file.flush)
