@@ -20,17 +20,20 @@ class Authority:
     Args:
         directory: where the files go.
         name: names the authority, and its file.
+        parent: the authority that signs this one; None for a root.
     """
 
-    def __init__(self, directory: Path, name: str = "authority") -> None:
+    def __init__(
+        self, directory: Path, name: str = "authority", parent: Authority | None = None
+    ) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         self._directory = directory
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._name = _name_of(name)
         certificate = (
-            _builder(self._name, self._name, self._key.public_key())
+            _builder(self._name, (parent or self)._name, self._key.public_key())
             .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
-            .sign(self._key, hashes.SHA256())
+            .sign((parent or self)._key, hashes.SHA256())
         )
         self.file = directory / f"{name}.pem"
         """The authority's own certificate."""
@@ -64,6 +67,19 @@ class Authority:
             )
         )
         return cert_file, key_file
+
+    def revoke(self, *certificates: Path, der: bool = False) -> Path:
+        """Write the revocation list with exactly these certificates; return its file."""
+        now = datetime.now(UTC)
+        builder = x509.CertificateRevocationListBuilder(self._name, now - DAY, now + DAY)
+        for path in certificates:
+            serial = x509.load_pem_x509_certificate(path.read_bytes()).serial_number
+            entry = x509.RevokedCertificateBuilder(serial, now).build()
+            builder = builder.add_revoked_certificate(entry)
+        encoding = serialization.Encoding.DER if der else serialization.Encoding.PEM
+        file = self.file.with_suffix(".crl")
+        file.write_bytes(builder.sign(self._key, hashes.SHA256()).public_bytes(encoding))
+        return file
 
 
 def _builder(

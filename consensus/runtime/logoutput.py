@@ -138,14 +138,21 @@ def stream_output(
     return LogOutput(partial(_descriptor_writer, descriptor), notice)
 
 
-def file_output(path: str, notice: Callable[[int], str] = loss_notice) -> LogOutput:
-    """Return an output that appends to a file; raises ``OSError`` if it can never be opened."""
+def file_output(
+    path: str,
+    notice: Callable[[int], str] = loss_notice,
+    open_file: Callable[[], Writer] | None = None,
+) -> LogOutput:
+    """Return an output that appends to a file; raises ``OSError`` if it can never be opened.
+
+    ``open_file`` replaces the way in which the file is opened and written.
+    """
 
     def connect() -> Writer:
         flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC | os.O_NOCTTY | os.O_NONBLOCK
         return _owning_writer(os.open(path, flags, 0o666))
 
-    output = LogOutput(connect, notice)
+    output = LogOutput(open_file or connect, notice)
     try:
         output.connect()
     except OSError as error:

@@ -129,7 +129,7 @@ def _refusal(config: TransportConfig, envelope: wire.Envelope) -> str:
             f"{hello.sender} is of a group that began with {hello.origin}; this one began with "
             f"{config.origin}. If {hello.sender} or {config.node_id} was added to the other's "
             "group, delete the data directory of the one that was added, then start it with "
-            "--initial-cluster-state existing"
+            "--initial-cluster-state existing (in Python: join=True)"
         )
     if hello.group:
         return f"group {hello.group}; this member is of group 0"
@@ -137,7 +137,7 @@ def _refusal(config: TransportConfig, envelope: wire.Envelope) -> str:
         return (
             f"this is {config.node_id}, not {hello.receiver}. {hello.sender} has a wrong "
             f"address for {hello.receiver}: compare the URLs in --initial-cluster and "
-            "`member list` with each member's --listen-peer-urls"
+            "`member list` with each member's --listen-peer-urls (in Python: members= and listen=)"
         )
     return ""
 

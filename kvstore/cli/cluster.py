@@ -23,11 +23,12 @@ PEER_PORTS: Final = (2380, 22380, 32380)
 HOST: Final = "127.0.0.1"
 STOP_TIMEOUT_S: Final = 3.0
 COLORS: Final = ("cyan", "magenta", "yellow")
-LEVEL_COLORS: Final = {"warning": "yellow", "error": "red", "critical": "red"}
+LEVEL_COLORS: Final = {"warn": "yellow", "error": "red", "fatal": "red"}
 LINE_BYTES_MAX: Final = 1024 * 1024
 PR_SET_PDEATHSIG: Final = 1
 QUIET_FIELDS: Final = frozenset(
-    {"level", "ts", "msg", "name", "data_dir", "pid", "flags", "cluster_id", "engine", "members"}
+    {"level", "ts", "caller", "msg"}
+    | {"name", "data_dir", "pid", "flags", "cluster_id", "engine", "members"}
 )
 
 

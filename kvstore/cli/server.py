@@ -58,7 +58,7 @@ def run(arguments: Sequence[str]) -> int:
             sys.stdout.write(help_text())
             return 0
         config = make_config(settings)
-        configure_logs(config.log_level, config.log_format, config.log_outputs)
+        configure_logs(config.log_level, config.log_format, config.log_outputs, config.log_rotation)
     except UsageError as error:
         print_failure(f"{error}\nRun `kvstore --help` for all flags.")
         return EXIT_USAGE
@@ -153,7 +153,7 @@ async def _serve_once(
             server = await starting
             systemd.ready("Serving clients")
             return await _until_over(server, stopping)
-        log.info("stopping before the start was over", signal=stopping.result())
+        log.info("stopping during startup", signal=stopping.result())
         starting.cancel()
         await asyncio.wait({starting})
     except WrongEngine as error:
@@ -164,7 +164,7 @@ async def _serve_once(
         return EXIT_FAILED
     except ConsensusError as error:
         if runner.wants_restart:
-            log.error("this member has stopped to keep its promises", reason=str(error))
+            log.error("this member has stopped to protect its data", reason=str(error))
             return None
         print_failure(f"cannot start: {error}")
         return EXIT_FAILED
@@ -190,7 +190,7 @@ async def _until_over(server: Server, stopping: asyncio.Future[str]) -> int | No
         if server.node.status().removed:
             log.warning("this member was removed from its cluster", reason=halted.result())
             return 0
-        log.error("this member has stopped to keep its promises", reason=halted.result())
+        log.error("this member has stopped to protect its data", reason=halted.result())
         return None if server.node.wants_restart else EXIT_FAILED
     finally:
         halted.cancel()

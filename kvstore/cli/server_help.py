@@ -6,9 +6,11 @@ from typing import Final
 
 from kvstore.flags.definitions import (
     CLUSTERING,
+    DISCOVERY,
     FLAGS,
     LOGGING,
     MEMBER,
+    OLD_NAMES,
     RAFTYARD,
     SECURITY,
     USED,
@@ -48,8 +50,7 @@ same names) flags and environment are ignored.
 """
 
 OUTRO: Final = """\
-Every other flag of etcd is known too. Those without effect here are accepted with a warning,
-those that would weaken a promise are refused with the reason.
+All other flags of etcd are accepted, with a warning that says why they have no effect.
 
 Exit status: 0 stopped on request, 1 wrong setting or failure, 2 wrong command line.
 """
@@ -58,7 +59,7 @@ Exit status: 0 stopped on request, 1 wrong setting or failure, 2 wrong command l
 def help_text() -> str:
     """Return the help text."""
     parts = [INTRO]
-    for group in (RAFTYARD, MEMBER, CLUSTERING, SECURITY, LOGGING):
+    for group in (RAFTYARD, MEMBER, CLUSTERING, DISCOVERY, SECURITY, LOGGING):
         lines = [f"{group}:"]
         for flag in USED:
             if flag.group != group or not flag.help:
@@ -67,9 +68,9 @@ def help_text() -> str:
             lines.append(f"  --{flag.name}\n        {flag.help}{default}")
         parts.append("\n".join(lines) + "\n")
     ignored = sorted(name for name, flag in FLAGS.items() if flag.support is Support.NO_EFFECT)
-    refused = sorted(name for name, flag in FLAGS.items() if flag.support is Support.REFUSED)
     parts.append(f"Accepted without effect:\n{_wrap(ignored)}")
-    parts.append(f"Refused:\n{_wrap(refused)}")
+    older = sorted(flag.name for flag in USED if flag.name in OLD_NAMES)
+    parts.append(f"Older names of the flags above:\n{_wrap(older)}")
     return "\n".join([*parts, OUTRO])
 
 

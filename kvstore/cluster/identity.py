@@ -30,6 +30,11 @@ def member_id(peer_urls: Iterable[str], token: str, added_s: int | None = None) 
     return _hash(("".join(sorted(peer_urls)) + token + added).encode())
 
 
+def compute_cluster_id(member_ids: Iterable[int]) -> int:
+    """Return the ID of a cluster with these initial members."""
+    return _hash(b"".join(id.to_bytes(8, "big") for id in sorted(member_ids)))
+
+
 def to_node_id(member_id: int) -> NodeId:
     """Return the node ID that engines use for a member."""
     return f"{member_id:x}"
@@ -59,7 +64,7 @@ class Identity:
     name: str
     initial_members: Mapping[int, InitialMember]
     joined: bool = False
-    """Whether this member was added to a running cluster: its IDs do not follow from settings."""
+    """Whether the IDs do not follow from the settings, as for a member that was added later."""
 
     @property
     def node_id(self) -> NodeId:
@@ -88,11 +93,10 @@ def compute_identity(
     for member, urls in initial_cluster.items():
         texts = tuple(sorted(url.text for url in urls))
         id = member_id(texts, token)
-        members[id] = InitialMember(id, member, texts, urls[0].address)
+        members[id] = InitialMember(id, member, texts, urls[0].peer_address)
         if member == name:
             own_id = id
-    cluster_id = _hash(b"".join(id.to_bytes(8, "big") for id in sorted(members)))
-    return Identity(cluster_id, own_id, name, members)
+    return Identity(compute_cluster_id(members), own_id, name, members)
 
 
 def encode_context(cluster_id: int, peer_urls: Iterable[str]) -> bytes:

@@ -23,12 +23,16 @@ SECTION_FLAGS: Final[Mapping[tuple[str, str], str]] = {
     ("peer-transport-security", "allowed-hostname"): "peer-cert-allowed-hostname",
     ("socket-options", "reuse-port"): "socket-reuse-port",
     ("socket-options", "reuse-address"): "socket-reuse-address",
+    ("discovery-config", "username"): "discovery-user",
 }
 """Settings in sections whose flags have other names."""
 SECTIONS: Final = frozenset(section for section, _ in SECTION_FLAGS)
 DISCOVERY_SECTION: Final = "discovery-config"
+DISCOVERY_PARTS: Final = frozenset({"client", "secure", "auth"})
+"""Sections inside of ``DISCOVERY_SECTION``."""
 FREE_TEXT: Final = frozenset({"name", "initial-cluster-token"})
 """Settings that may have the values ``null`` and ``~``; other settings are then not set."""
+UNKNOWN_MAX: Final = 100
 SHORTEST_NS: Final = 1_000_000
 """A shorter duration without a unit causes a warning."""
 
@@ -47,6 +51,7 @@ class _Reader:
     def __init__(self, path: Path, warnings: list[str]) -> None:
         self._path = path
         self._warnings = warnings
+        self._unknown = 0
         self.settings: dict[str, RawSetting] = {}
 
     def _error(self, node: Node, text: str) -> ConfigError:
@@ -56,30 +61,34 @@ class _Reader:
         """Add a setting or a section."""
         if name in SECTIONS:
             self._add_section(name, node)
-        elif name == DISCOVERY_SECTION:
-            if not is_null(node):
-                reason = FLAGS["discovery-endpoints"].reason
-                raise self._error(node, f"{name} is not supported: {reason}")
         elif name in FLAGS:
             self._add_setting(name, node)
         else:
             _, separator, suggestion = unknown_flag(name, KNOWN).partition(";")
-            raise self._error(node, f"unknown setting {shorten(name)}{separator}{suggestion}")
+            self._warn_unknown(node, shorten(name), separator + suggestion)
 
-    def _add_section(self, section: str, node: Node) -> None:
+    def _warn_unknown(self, node: Node, name: str, suggestion: str = "") -> None:
+        self._unknown += 1
+        if self._unknown > UNKNOWN_MAX:
+            raise self._error(
+                node, f"more than {UNKNOWN_MAX} unknown settings; is it the right file?"
+            )
+        self._warnings.append(
+            f"{self._path}, line {line_of(node)}: unknown setting {name} has no effect{suggestion}"
+        )
+
+    def _add_section(self, section: str, node: Node, parents: tuple[str, ...] = ()) -> None:
         if is_null(node):
             return
         if not isinstance(node, MappingNode):
             raise self._error(node, f"{section} must hold `name: value` lines")
         for field, value in node.value.items():
-            name = SECTION_FLAGS.get((section, field))
-            if name is None and section in SECURITY_SECTIONS:
-                name = f"{SECURITY_SECTIONS[section]}{field}"
-                if name in FLAGS and FLAGS[name].group != SECURITY:
-                    name = None
-            if name not in FLAGS:
-                raise self._error(value, f"{section}: unknown setting {shorten(field)}")
-            if value.value or not isinstance(value, ScalarNode):
+            name = _flag_in_section(section, field)
+            if section == DISCOVERY_SECTION and field in DISCOVERY_PARTS and field not in parents:
+                self._add_section(section, value, (*parents, field))
+            elif name is None or (parents and field == "token"):  # that of "auth" is another one
+                self._warn_unknown(value, ".".join((section, *parents, shorten(field))))
+            elif value.value or not isinstance(value, ScalarNode):
                 self._add_setting(name, value)
 
     def _add_setting(self, name: str, node: Node) -> None:
@@ -109,6 +118,20 @@ class _Reader:
             return None
         text: str = node.value
         return text
+
+
+def _flag_in_section(section: str, field: str) -> str | None:
+    """Return the flag of a setting in a section; None if it is unknown."""
+    if (section, field) in SECTION_FLAGS:
+        return SECTION_FLAGS[section, field]
+    if section == DISCOVERY_SECTION and f"discovery-{field}" in FLAGS:
+        return f"discovery-{field}"
+    if section in SECURITY_SECTIONS:
+        prefix = SECURITY_SECTIONS[section]
+        flag = FLAGS.get(prefix + field.removeprefix(prefix))
+        if flag is not None and flag.group == SECURITY:
+            return flag.name
+    return None
 
 
 def _nanoseconds(text: str) -> int | None:

@@ -1,14 +1,13 @@
-"""All flags of etcd 3.6, older ones that are still in use, and Raftyard's own.
+"""All flags of etcd 3.4 to 3.7, older ones that are still in use, and Raftyard's own.
 
-A flag is supported, accepted without effect (with a warning that says why that is safe), or refused
-(if ignoring it would break something that the user relies on).
+A flag is supported, or accepted with a warning that says why it has no effect. Flags that restrict
+access or encryption are all supported.
 """
 
 from __future__ import annotations
 
 import enum
 from collections.abc import Callable, Iterable
-from functools import partial
 from typing import Any, Final
 
 import attrs
@@ -21,12 +20,11 @@ class Support(enum.Enum):
 
     USED = "used"
     NO_EFFECT = "no effect"
-    REFUSED = "refused"
 
 
 @attrs.frozen(slots=True)
 class Flag:
-    """One flag; ``reason`` says why it has no effect or is refused."""
+    """One flag; ``reason`` says why it has no effect."""
 
     name: str
     default: Any
@@ -95,6 +93,7 @@ _SIGNED: Final = (
 
 MEMBER: Final = "Member"
 CLUSTERING: Final = "Clustering"
+DISCOVERY: Final = "Discovery (instead of --initial-cluster)"
 SECURITY: Final = "Security"
 LOGGING: Final = "Logging and monitoring"
 RAFTYARD: Final = "Raftyard's own"
@@ -105,7 +104,7 @@ _USED: Final[dict[str, dict[str, tuple[Any, str]]]] = {
         "data-dir": ("", "directory for all data (default NAME.etcd)"),
         "listen-client-urls": ("http://localhost:2379", "gRPC, JSON, HTTP addresses, with commas"),
         "listen-client-http-urls": ("", "separate addresses for JSON and HTTP, apart from gRPC"),
-        "listen-peer-urls": ("http://localhost:2380", "address for the other members"),
+        "listen-peer-urls": ("http://localhost:2380", "addresses for the other members"),
         "snapshot-count": (10_000, "commands between two snapshots"),
         "heartbeat-interval": (100, "interval of the leader's heartbeats, in milliseconds"),
         "election-timeout": (1000, "time without a leader before an election, in milliseconds"),
@@ -120,7 +119,7 @@ _USED: Final[dict[str, dict[str, tuple[Any, str]]]] = {
         "config-file": ("", "YAML file; then flags and environment are ignored"),
     },
     CLUSTERING: {
-        "initial-advertise-peer-urls": ("http://localhost:2380", "this member's peer address"),
+        "initial-advertise-peer-urls": ("http://localhost:2380", "this member's peer addresses"),
         "advertise-client-urls": ("http://localhost:2379", "this member's addresses for clients"),
         "initial-cluster": ("", "all members: NAME=PEER_URL,NAME=PEER_URL,... (default: this one)"),
         "initial-cluster-state": ("new", "new, or existing to join a running cluster (member add)"),
@@ -130,8 +129,25 @@ _USED: Final[dict[str, dict[str, tuple[Any, str]]]] = {
         "strict-reconfig-check": (True, "refuse member changes that could cost the majority"),
         "pre-vote": (True, "start an election only if a majority would vote for this member"),
         "max-learners": (1, "most learners in the cluster"),
-        "experimental-max-learners": (1, ""),
         "force-new-cluster": (False, "continue alone with the existing data after a lost majority"),
+    },
+    DISCOVERY: {
+        "discovery-srv": ("", "domain whose SRV records name the members"),
+        "discovery-srv-name": ("", "suffix of the SRV service, for several clusters in a domain"),
+        "discovery-endpoints": ("", "endpoints of a cluster in which the members register"),
+        "discovery-token": ("", "name under which they register there"),
+        "discovery-dial-timeout": (2.0, "time to connect to the discovery service"),
+        "discovery-request-timeout": (5.0, "time for one request to it"),
+        "discovery-insecure-transport": (True, "allow connections to it without TLS"),
+        "discovery-insecure-skip-tls-verify": (False, "accept any certificate from it"),
+        "discovery-cacert": ("", "certificate authorities of the discovery service"),
+        "discovery-server-name": ("", "name in its certificate, if not the endpoint's host"),
+        "discovery-cert": ("", "client certificate for the discovery service"),
+        "discovery-key": ("", "private key of --discovery-cert"),
+        "discovery-user": ("", "USER or USER:PASSWORD for the discovery service"),
+        "discovery-password": ("", "password of --discovery-user"),
+        "discovery": ("", "URL of a discovery service with the v2 API"),
+        "discovery-proxy": ("", "HTTP proxy for --discovery"),
     },
     SECURITY: {
         "cors": ("*", "origins that browsers may call from, or *"),
@@ -140,6 +156,11 @@ _USED: Final[dict[str, dict[str, tuple[Any, str]]]] = {
         "key-file": ("", "private key of --cert-file"),
         "trusted-ca-file": ("", "certificate authorities of the clients"),
         "client-cert-auth": (False, "require a trusted certificate (implied by --trusted-ca-file)"),
+        "client-cert-allowed-cn": ("", "common names of accepted clients, with commas"),
+        "client-cert-allowed-hostname": ("", "a client's certificate must be for one of these"),
+        "client-crl-file": ("", "revoked certificates of clients (PEM or DER)"),
+        "auto-tls": (False, "create a self-signed certificate for the client port"),
+        "self-signed-cert-validity": (1, "years for which self-signed certificates are valid"),
         "cipher-suites": ("", "TLS 1.2 cipher suites (Go's names, with commas); 1.3 has its own"),
         "tls-min-version": ("", "TLS1.2 (the default) or TLS1.3"),
         "tls-max-version": ("", "TLS1.2 or TLS1.3 (the default)"),
@@ -157,15 +178,30 @@ _USED: Final[dict[str, dict[str, tuple[Any, str]]]] = {
             False,
             "the same for members (implied by --peer-trusted-ca-file)",
         ),
+        "peer-client-cert-file": ("", "another certificate for connections to members"),
+        "peer-client-key-file": ("", "private key of --peer-client-cert-file"),
+        "peer-cert-allowed-cn": ("", "common names of accepted members, with commas"),
+        "peer-cert-allowed-hostname": ("", "a member's certificate must be for one of these"),
+        "peer-crl-file": ("", "revoked certificates of members (PEM or DER)"),
+        "peer-auto-tls": (False, "create a self-signed certificate, and accept any from members"),
+        "peer-skip-client-san-verification": (
+            True,
+            "false: a member must connect from an address that its certificate names",
+        ),
     },
     LOGGING: {
         "log-level": ("info", "debug, info, warn, error, panic or fatal"),
         "log-format": ("auto", "json, console, or auto: console on a terminal"),
         "log-outputs": ("default", "stdout, stderr, default (stderr) or files, with commas"),
+        "debug": (False, "the same as --log-level debug"),
+        "enable-log-rotation": (False, "rotate the files of --log-outputs"),
+        "log-rotation-config-json": (
+            '{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}',
+            "size of a file in MiB; days and number of old files to keep (0: all)",
+        ),
         "listen-metrics-urls": ("", "additional addresses for /metrics and /health only"),
         "metrics": ("basic", "basic, or extensive for histograms of call durations"),
         "watch-progress-notify-interval": (600.0, "interval of requested progress notifications"),
-        "experimental-watch-progress-notify-interval": (600.0, ""),
     },
     RAFTYARD: {
         "version": (False, "print the version and exit"),
@@ -187,6 +223,16 @@ _USED: Final[dict[str, dict[str, tuple[Any, str]]]] = {
 }
 """(default, help) by group and name; a flag without help is another name of a listed one."""
 
+OLD_NAMES: Final = {
+    "ca-file": "trusted-ca-file",
+    "peer-ca-file": "peer-trusted-ca-file",
+    "log-output": "log-outputs",
+    "experimental-max-learners": "max-learners",
+    "experimental-peer-skip-client-san-verification": "peer-skip-client-san-verification",
+    "experimental-watch-progress-notify-interval": "watch-progress-notify-interval",
+}
+"""The current name of each renamed flag. It takes precedence if both are given."""
+
 
 def _kind(name: str, default: Any) -> str:
     return "int" if name.removeprefix("experimental-") in _SIGNED else _KINDS[type(default)]
@@ -197,7 +243,6 @@ def _no_effect(
     reason: str,
     *defaults: tuple[Any, str],
     experimental: bool = False,
-    support: Support = Support.NO_EFFECT,
 ) -> Iterable[Flag]:
     """Yield flags without effect, from pairs of a default and the names of all flags with it.
 
@@ -206,24 +251,28 @@ def _no_effect(
     for default, names in defaults:
         for name in names.split():
             for each in (name, f"experimental-{name}") if experimental else (name,):
-                yield Flag(each, default, _kind(name, default), group, "", support, reason)
+                yield Flag(
+                    each, default, _kind(name, default), group, "", Support.NO_EFFECT, reason
+                )
 
-
-_refused = partial(_no_effect, support=Support.REFUSED)
 
 _OWN_STORE: Final = "it tunes a part of etcd's storage that Raftyard does not have"
-_NOT_IMPLEMENTED: Final = "Raftyard does not have this yet"
 
-USED: Final = tuple(
-    Flag(name, default, _kind(name, default), group, help)
+_CURRENT: Final = {
+    name: Flag(name, default, _kind(name, default), group, help)
     for group, flags in _USED.items()
     for name, (default, help) in flags.items()
+}
+USED: Final = (
+    *_CURRENT.values(),
+    *(attrs.evolve(_CURRENT[new], name=old, help="") for old, new in OLD_NAMES.items()),
 )
 _OTHERS: Final = (
+    *_no_effect(MEMBER, "the log is always in --data-dir", ("", "wal-dir")),
     *_no_effect(
         MEMBER,
         _OWN_STORE,
-        ("", "wal-dir experimental-backend-bbolt-freelist-type"),
+        ("", "experimental-backend-bbolt-freelist-type"),
         ("map", "backend-bbolt-freelist-type"),
         (5, "max-snapshots max-wals"),
         (0.0, "backend-batch-interval"),
@@ -246,10 +295,25 @@ _OTHERS: Final = (
     ),
     *_no_effect(
         MEMBER,
-        "the engine controls it",
+        "the engine decides when a starting member campaigns",
         (True, "initial-election-tick-advance"),
-        ("", "feature-gates"),
+    ),
+    *_no_effect(MEMBER, "the gates select parts of etcd's implementation", ("", "feature-gates")),
+    *_no_effect(
+        MEMBER,
+        "ports can always be bound again after a stop, and are never shared with another process",
         (False, "socket-reuse-address socket-reuse-port"),
+    ),
+    *_no_effect(
+        MEMBER,
+        "systemd is notified when the member is ready, or after it has waited for a few seconds",
+        (5.0, "experimental-wait-cluster-ready-timeout"),
+    ),
+    *_no_effect(
+        DISCOVERY,
+        "discovery uses short requests, each with --discovery-request-timeout",
+        (2.0, "discovery-keepalive-time"),
+        (6.0, "discovery-keepalive-timeout"),
     ),
     *_no_effect(
         MEMBER,
@@ -258,14 +322,13 @@ _OTHERS: Final = (
     ),
     *_no_effect(
         CLUSTERING,
-        "Raftyard has no v2 store and no proxy",
+        "Raftyard has no separate v2 store and no proxy mode",
         ("not-yet", "v2-deprecation"),
         ("off", "proxy"),
         (5000, "proxy-failure-wait proxy-write-timeout"),
         (30000, "proxy-refresh-interval"),
         (1000, "proxy-dial-timeout"),
         (0, "proxy-read-timeout"),
-        ("", "discovery-proxy"),
         ("proxy", "discovery-fallback"),
     ),
     *_no_effect(
@@ -276,85 +339,60 @@ _OTHERS: Final = (
     *_no_effect(CLUSTERING, "the engine controls when it syncs", (False, "unsafe-no-fsync")),
     *_no_effect(
         LOGGING,
-        "logs are written by structlog, always with level and time",
+        "there is one logger, which has one level and writes every line",
         ("zap", "logger"),
-        (False, "debug enable-log-rotation disable-log-sampling"),
-        ("", "log-package-levels log-output log-rotation-config-json"),
+        (False, "disable-log-sampling"),
+        ("", "log-package-levels"),
     ),
     *_no_effect(
-        LOGGING,
-        _NOT_IMPLEMENTED,
-        (False, "enable-pprof experimental-enable-lease-checkpoint"),
+        LOGGING, "pprof is for Go programs; py-spy profiles kvstore", (False, "enable-pprof")
+    ),
+    *_no_effect(
+        MEMBER,
+        "remaining times are not replicated: a new leader gives each lease its full time again",
+        (False, "experimental-enable-lease-checkpoint"),
         (False, "experimental-enable-lease-checkpoint-persist"),
+    ),
+    *_no_effect(
+        MEMBER,
+        _OWN_STORE,
         (False, "experimental-stop-grpc-service-on-defrag"),
         (True, "experimental-txn-mode-write-with-shared-buffer"),
     ),
     *_no_effect(
         LOGGING,
-        _NOT_IMPLEMENTED,
+        "slow commands are logged with a fixed limit; --metrics extensive measures requests",
         (0.1, "warning-apply-duration"),
         (0.3, "warning-unary-request-duration"),
-        (False, "enable-distributed-tracing compact-hash-check-enabled initial-corrupt-check"),
-        ("", "distributed-tracing-address distributed-tracing-service-name"),
-        ("", "distributed-tracing-instance-id"),
-        (0, "distributed-tracing-sampling-rate"),
-        (0.0, "corrupt-check-time"),
-        (60.0, "compact-hash-check-time"),
-        (5.0, "downgrade-check-time"),
         experimental=True,
     ),
     *_no_effect(
-        SECURITY, "the server does not create certificates", (1, "self-signed-cert-validity")
+        LOGGING,
+        "kvstore exports no traces",
+        (False, "enable-distributed-tracing"),
+        ("", "distributed-tracing-address distributed-tracing-service-name"),
+        ("", "distributed-tracing-instance-id"),
+        (0, "distributed-tracing-sampling-rate"),
+        experimental=True,
+    ),
+    *_no_effect(
+        MEMBER,
+        "each member verifies its own checksums; `kvctl endpoint hashkv` compares members",
+        (False, "compact-hash-check-enabled initial-corrupt-check"),
+        (0.0, "corrupt-check-time"),
+        (60.0, "compact-hash-check-time"),
+        experimental=True,
+    ),
+    *_no_effect(
+        CLUSTERING,
+        "members learn each other's release when they connect",
+        (5.0, "downgrade-check-time"),
+        experimental=True,
     ),
     *_no_effect(
         SECURITY,
         "the JSON gateway is part of the server and makes no connections",
         ("", "client-cert-file client-key-file"),
-    ),
-    *_no_effect(
-        SECURITY,
-        "the names in a connecting member's certificate are not compared with its address",
-        (False, "peer-skip-client-san-verification"),
-        experimental=True,
-    ),
-    *_refused(
-        SECURITY,
-        "a self-signed certificate proves no identity; create an authority and a certificate "
-        "(--cert-file, --key-file)",
-        (False, "auto-tls"),
-    ),
-    *_refused(
-        SECURITY,
-        "every certificate signed by --trusted-ca-file is accepted: sign clients only",
-        ("", "ca-file client-crl-file client-cert-allowed-cn client-cert-allowed-hostname"),
-    ),
-    *_refused(
-        SECURITY,
-        "a member has one certificate for outgoing and incoming connections: set --peer-cert-file "
-        "and --peer-key-file",
-        ("", "peer-client-cert-file peer-client-key-file"),
-    ),
-    *_refused(
-        SECURITY,
-        "a self-signed certificate proves no identity; create an authority and a certificate "
-        "for each member (--peer-trusted-ca-file, --peer-cert-file, --peer-key-file)",
-        (False, "peer-auto-tls"),
-    ),
-    *_refused(
-        SECURITY,
-        "every certificate signed by --peer-trusted-ca-file is accepted: sign members only",
-        ("", "peer-ca-file peer-cert-allowed-cn peer-cert-allowed-hostname peer-crl-file"),
-    ),
-    *_refused(
-        CLUSTERING,
-        "discovery is not implemented; name the members with --initial-cluster",
-        ("", "discovery discovery-srv discovery-srv-name discovery-token discovery-endpoints"),
-        ("", "discovery-cert discovery-key discovery-cacert discovery-user discovery-password"),
-        (2.0, "discovery-dial-timeout discovery-keepalive-time"),
-        (5.0, "discovery-request-timeout"),
-        (6.0, "discovery-keepalive-timeout"),
-        (True, "discovery-insecure-transport"),
-        (False, "discovery-insecure-skip-tls-verify"),
     ),
 )
 _OBSOLETE: Final = (

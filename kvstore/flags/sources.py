@@ -14,11 +14,13 @@ from typing import Any, Final
 import attrs
 
 from consensus.errors import ConfigError
-from kvstore.flags.definitions import FLAGS, KNOWN, RawSetting, Support
+from kvstore.flags.definitions import FLAGS, KNOWN, OLD_NAMES, RawSetting, Support
 from kvstore.flags.golang import UsageError, is_octal, parse_flags, shorten
 
 ENVIRONMENT_PREFIX: Final = "ETCD_"
 ENVIRONMENT_OTHERS: Final = frozenset({"ETCD_UNSUPPORTED_ARCH"})
+SECRET: Final = re.compile("PASS|SECRET|TOKEN|KEY|USER")
+"""Parts of the names of variables whose values are not logged."""
 MESSAGE_MAX: Final = 2_000
 FLAG_IN_TEXT: Final = re.compile(r"--([a-z0-9-]+)")
 
@@ -39,6 +41,14 @@ class Settings:
 
     def __getitem__(self, name: str) -> Any:
         return self.values[name] if name in self.values else FLAGS[name].default
+
+    def or_default(self, name: str) -> Any:
+        """Return a setting for which 0 or an empty text means the default."""
+        return self[name] or FLAGS[name].default
+
+    def names(self, name: str) -> tuple[str, ...]:
+        """Return the parts of a comma-separated list without empty ones."""
+        return tuple(part.strip() for part in self[name].split(",") if part.strip())
 
     def with_origin(self, error: ConfigError) -> ConfigError:
         """Add the origin of the first flag in the text of an error."""
@@ -85,7 +95,8 @@ def _from_environment(environment: Mapping[str, str], warnings: list[str]) -> di
             if text.strip():
                 found[name] = RawSetting(text, variable)
         else:
-            warnings.append(f"unrecognized environment variable {variable}={shorten(text)}")
+            shown = "..." if SECRET.search(variable.upper()) else shorten(text)
+            warnings.append(f"unrecognized environment variable {variable}={shown}")
     return found
 
 
@@ -107,14 +118,16 @@ def _parse_all(settings: Mapping[str, RawSetting], warnings: list[str]) -> Setti
                 f"{where}"
             )
         if flag.kind == "string" and len(value) > 1 and value[0] == value[-1] and value[0] in "\"'":
+            shown = "..." if name in ("discovery-user", "discovery-password") else shorten(value)
             warnings.append(
-                f"--{name}={shorten(value)} has quotation marks, which belong to the value: a "
+                f"--{name}={shown} has quotation marks, which belong to the value: a "
                 f"shell removes them, docker's --env-file does not{where}"
             )
         if flag.support is Support.USED:
             values[name] = value
         elif value != flag.default:
-            if flag.support is Support.REFUSED:
-                raise ConfigError(f"--{name} is not supported: {flag.reason}{where}")
             warnings.append(f"--{name} has no effect: {flag.reason}")
+    for old, new in OLD_NAMES.items():
+        if old in values and values.get(new, "") == "":
+            values[new] = values[old]
     return Settings(values, tuple(warnings), origins)

@@ -24,10 +24,25 @@ class Url:
     port: int
 
     @property
+    def secure(self) -> bool:
+        """Whether connections use TLS."""
+        return self.scheme in ("https", "unixs")
+
+    @property
+    def is_unix(self) -> bool:
+        """Whether it names a unix socket."""
+        return self.scheme in ("unix", "unixs")
+
+    @property
+    def peer_address(self) -> str:
+        """The address in the format of engines."""
+        return f"unix://{self.address}" if self.is_unix else self.address
+
+    @property
     def address(self) -> str:
         """``host:port``, with brackets for IPv6, or the path of a unix:// socket."""
-        if self.scheme == "unix":
-            return self.text.removeprefix("unix://")
+        if self.is_unix:
+            return self.text.partition(":")[2].removeprefix("//")
         host = f"[{self.host}]" if ":" in self.host else self.host
         return f"{host}:{self.port}"
 
@@ -47,12 +62,11 @@ def parse_url(text: str, flag: str) -> Url:
             f"{wrong}URL scheme must be http, https, unix, or unixs: {text}"
             + ("" if parts.scheme and "://" in text else f" (did you mean http://{text}?)")
         )
-    if parts.scheme == "unixs":
-        raise ConfigError(f"{wrong}{text}: there is no TLS on unix sockets here; use unix://")
-    if parts.scheme == "unix":
-        if not text.removeprefix("unix://"):
+    if parts.scheme in ("unix", "unixs"):
+        url = Url(text, parts.scheme, "", 0)
+        if not url.address:
             raise ConfigError(f"{wrong}{text} has no path to a socket")
-        return Url(text, "unix", "", 0)
+        return url
     listens = flag.startswith("listen-")
     host = parts.hostname or (EVERY_ADDRESS if listens else "")  # as in Go
     if not host or port is None:
@@ -61,14 +75,15 @@ def parse_url(text: str, flag: str) -> Url:
         raise ConfigError(f"{wrong}URL must not contain a path: {text}")
     if parts.username is not None:
         raise ConfigError(f"{wrong}URL must not contain a user name: {text}")
-    if listens and host != "localhost" and not _is_ip_address(host):
+    if listens and host != "localhost" and not is_ip_address(host):
         raise ConfigError(
             f"{wrong}expected IP in URL for binding ({text}); names belong into the advertise flags"
         )
     return Url(text.rstrip("/"), parts.scheme, host, port)
 
 
-def _is_ip_address(host: str) -> bool:
+def is_ip_address(host: str) -> bool:
+    """Whether a host is an IPv4 or IPv6 address, and not a name."""
     try:
         ipaddress.ip_address(host)
     except ValueError:
@@ -77,14 +92,9 @@ def _is_ip_address(host: str) -> bool:
 
 
 def parse_urls(text: str, flag: str) -> tuple[Url, ...]:
-    """Parse a comma-separated list of one or more different URLs; see ``parse_url``."""
+    """Parse a comma-separated list of one or more URLs, and drop repetitions; see ``parse_url``."""
     parts = [part.strip() for part in text.split(",")]
     urls = tuple(parse_url(part, flag) for part in parts if part)
     if not urls:
         raise ConfigError(f"--{flag}: expected at least one URL, got {text!r}")
-    seen: set[str] = set()
-    for url in urls:
-        if url.address in seen:
-            raise ConfigError(f"--{flag}: {url.text} is given twice")
-        seen.add(url.address)
-    return urls
+    return tuple({(url.scheme, url.address): url for url in urls}.values())

@@ -55,9 +55,9 @@ class TlsListener:
         self._ready: deque[TlsConnection] = deque()
         self._closed = False
 
-    def accept(self) -> asyncio.Protocol:
-        """Return the protocol for a new connection (a factory for ``loop.create_server``)."""
-        return TlsConnection(self)
+    def accept(self, *, optional: bool = False) -> asyncio.Protocol:
+        """Return the protocol for a new connection; ``optional``: it may also do without TLS."""
+        return TlsConnection(self, optional)
 
     def close(self) -> None:
         """Abort all handshakes and refuse new ones."""
@@ -96,11 +96,12 @@ class TlsListener:
 class TlsConnection(asyncio.Protocol, asyncio.Transport):
     """A connection: the protocol of the socket's transport, and the transport of ``_protocol``."""
 
-    def __init__(self, listener: TlsListener) -> None:
+    def __init__(self, listener: TlsListener, optional: bool = False) -> None:
         super().__init__()
         self.peer: Any = None
         """Address of the client."""
         self._listener = listener
+        self._optional = optional
         self._socket: asyncio.Transport
         self._timer: asyncio.TimerHandle | None = None
         self._refused = False
@@ -133,7 +134,7 @@ class TlsConnection(asyncio.Protocol, asyncio.Transport):
             return
         if self._ssl is None:
             if data[0] != TLS_HANDSHAKE:
-                self._refuse(bad_request(USE_HTTPS), "it does not speak TLS")
+                self._without_tls(data)
                 return
             self._ssl = self._listener.context.wrap_bio(
                 self._incoming, self._outgoing, server_side=True
@@ -182,7 +183,7 @@ class TlsConnection(asyncio.Protocol, asyncio.Transport):
             self._socket.resume_reading()
             return
         except ssl.SSLError as error:
-            # OpenSSL has written the alert for the client.
+            # The alert for the client, if it was OpenSSL that refused it.
             self._refuse(self._outgoing.read(), tls_error_reason(error))
             return
         self._flush()
@@ -191,6 +192,17 @@ class TlsConnection(asyncio.Protocol, asyncio.Transport):
         self._protocol = self._listener.new_protocol()
         self._protocol.connection_made(self)
         self._decrypt(session, self._protocol)
+
+    def _without_tls(self, data: bytes) -> None:
+        """Hand the socket to the protocol if TLS is optional; refuse the client otherwise."""
+        if not self._optional:
+            self._refuse(bad_request(USE_HTTPS), "it does not speak TLS")
+            return
+        self._end_handshake()
+        protocol = self._listener.new_protocol()
+        self._socket.set_protocol(protocol)
+        protocol.connection_made(self._socket)
+        protocol.data_received(data)
 
     def _refuse(self, response: bytes, reason: str) -> None:
         """Send the client a reason, and leave the connection open until the timeout.

@@ -10,7 +10,6 @@ import time
 from collections.abc import Iterable, Sequence
 from itertools import count
 from typing import Any
-from urllib.parse import urlsplit
 
 from consensus.errors import ConfigError, MemberExists, MemberWasRemoved, Removed
 from consensus.types import (
@@ -54,7 +53,7 @@ class ClusterService(Service):
         for added_s in count(int(time.time())):
             # etcd's formula for the ID of a new member uses the time instead of the cluster token.
             id = member_id(texts, "", added_s)
-            add = AddMember(to_node_id(id), urls[0].address, request.isLearner, member_context)
+            add = AddMember(to_node_id(id), urls[0].peer_address, request.isLearner, member_context)
             try:
                 await self._change(add)
                 break
@@ -87,7 +86,9 @@ class ClusterService(Service):
         if members.pop(request.ID, None) is not None:
             self._check_unused(texts, members.values())
         member_context = encode_context(self._context.identity.cluster_id, texts)
-        await self._change(UpdateMember(to_node_id(request.ID), urls[0].address, member_context))
+        await self._change(
+            UpdateMember(to_node_id(request.ID), urls[0].peer_address, member_context)
+        )
         return pb.MemberUpdateResponse(**self._header_and_members())
 
     async def member_promote(
@@ -99,16 +100,11 @@ class ClusterService(Service):
         return pb.MemberPromoteResponse(**self._header_and_members())
 
     def _parse_urls(self, texts: Sequence[str]) -> tuple[Url, ...]:
-        """Return peer URLs; raise ``EtcdError`` if one is invalid, or differs in its use of TLS."""
+        """Return peer URLs; raise ``EtcdError`` if one is invalid."""
         try:
-            urls = parse_urls(",".join(texts), "peer-urls")
+            return parse_urls(",".join(texts), "peer-urls")
         except ConfigError as error:
             raise EtcdError(MEMBER_BAD_URLS) from error
-        initial_members = self._context.identity.initial_members.values()
-        schemes = {urlsplit(url).scheme for founder in initial_members for url in founder.peer_urls}
-        if not {url.scheme for url in urls} <= schemes:
-            raise EtcdError(MEMBER_BAD_URLS)
-        return urls
 
     def _check_unused(self, urls: Sequence[str], members: Iterable[MemberInfo]) -> None:
         """Raise ``EtcdError`` if a member has one of the URLs, which the engine cannot see."""

@@ -8,21 +8,31 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import attrs
 
 from consensus.engine import COMMAND_BYTES_LIMIT, COMMAND_BYTES_MAX
 from consensus.errors import ConfigError
-from consensus.runtime.ciphers import tls_limits
-from consensus.runtime.tls import TlsFiles, check_peer_urls
+from consensus.runtime.tls import TlsFiles
 from kvstore.apply.quota import DEFAULT_QUOTA_BYTES
 from kvstore.auth.passwords import COST_MAX, COST_MIN
 from kvstore.auth.signed import OPTIONS as TOKEN_OPTIONS
 from kvstore.flags.definitions import FLAGS
-from kvstore.flags.golang import parse_duration_s
+from kvstore.flags.golang import DURATION, parse_duration_s
+from kvstore.flags.members import Members, parse_members, same_addresses
 from kvstore.flags.sources import Settings, read_settings
 from kvstore.flags.urls import Url, parse_urls
+from kvstore.server.discovery.settings import Discovery, SrvDiscovery, read_discovery
+from kvstore.server.logrotation import Rotation, parse_rotation
+from kvstore.server.logs import STDERR, STDOUT
+from kvstore.server.tls.settings import (
+    PREFIXES,
+    is_automatic,
+    read_dialling,
+    read_limits,
+    read_port,
+)
 
 ENGINES: Final = ("native", "pysyncobj", "local")
 ELECTION_TIMEOUT_MAX_MS: Final = 50_000
@@ -99,6 +109,29 @@ class ServerConfig:
     """The mode of the web console: "on", "read-only" or "off"."""
     enable_v2: bool = False
     extensive_metrics: bool = False
+    log_rotation: Rotation | None = None
+    discovery: Discovery | None = None
+    """If set, ``initial_cluster`` has only this member until the others are discovered."""
+    cluster_token_given: bool = False
+    peer_client_tls: TlsFiles | None = None
+    """For connections to peers, if it differs from ``peer_tls``."""
+    verify_peer_source: bool = False
+    self_signed: frozenset[str] = frozenset()
+    """The ports ("client", "peer") whose certificates the member creates."""
+    self_signed_years: int = 1
+
+    @property
+    def id_token(self) -> str:
+        """The token from which the IDs of initial members are computed."""
+        if self.discovery is None or isinstance(self.discovery, SrvDiscovery):
+            return self.cluster_token
+        return self.discovery.token
+
+    @property
+    def other_peer_urls(self) -> list[Url]:
+        """The URLs of the other members in ``initial_cluster``."""
+        members = self.initial_cluster.items()
+        return [url for name, urls in members if name != self.name for url in urls]
 
     @property
     def request_timeout_s(self) -> float:
@@ -141,31 +174,31 @@ def _make_config(settings: Settings, offline: bool) -> ServerConfig:
                 f"--listen-client-http-urls: {url.text} is among --listen-client-urls too; "
                 "give HTTP a port of its own"
             )
-    if "listen-client-urls" in settings and "advertise-client-urls" not in settings:
+    if settings.values.get("listen-client-urls") and "advertise-client-urls" not in settings:
         raise ConfigError(
             "--advertise-client-urls is required when --listen-client-urls is set explicitly"
         )
     advertised = _urls(settings, "advertise-client-urls")
-    if len(peer_urls) > 1:
-        raise ConfigError(
-            f"--listen-peer-urls: this engine listens on one address, got {len(peer_urls)}"
-        )
     if "listen-peer-urls" not in settings and "initial-advertise-peer-urls" in settings:
         warnings.append(
             f"--initial-advertise-peer-urls is {settings['initial-advertise-peer-urls']}, and this "
             f"member listens for others on {peer_urls[0].text}: give --listen-peer-urls as well"
         )
     _check_timing(settings)
-    initial_cluster = _initial_cluster(settings, name)
+    data_dir = Path(settings["data-dir"] or f"{name}.etcd")
+    discovery = read_discovery(settings, warnings)
+    is_restart = not offline and os.path.isdir(data_dir / "member")
+    initial_cluster = _initial_cluster(settings, name, is_restart)
     engine = _one_of(settings, "engine", ENGINES)
-    limits = tls_limits(
-        settings["tls-min-version"], settings["tls-max-version"], _names(settings["cipher-suites"])
-    )
-    client_tls = attrs.evolve(TlsFiles.of(settings), limits=limits)
-    peer_tls = attrs.evolve(TlsFiles.of(settings, "peer-"), limits=limits)
+    client_tls = peer_tls = TlsFiles()
     if not offline:
-        _check_client_tls(client_tls, (*client_urls, *http_urls, *metrics_urls))
-        _check_peer_tls(peer_tls, engine, peer_urls, initial_cluster)
+        _check_peer_urls(engine, peer_urls, initial_cluster, discovery)
+        limits = read_limits(settings, warnings)
+        # Metrics without TLS are usual, and give no access to the data.
+        served = (*client_urls, *http_urls, *(url for url in metrics_urls if url.secure))
+        client_tls = read_port(settings, "client", served, data_dir, limits, warnings)
+        peer_tls = read_port(settings, "peer", peer_urls, data_dir, limits, warnings)
+        _check_own_scheme(peer_urls, _urls(settings, "initial-advertise-peer-urls"), warnings)
     if engine == "local" and len(initial_cluster) > 1:
         raise ConfigError("--engine local is for one member; --initial-cluster names several")
     if engine != "native" and settings["force-new-cluster"]:
@@ -173,30 +206,9 @@ def _make_config(settings: Settings, offline: bool) -> ServerConfig:
     quota_bytes = settings["quota-backend-bytes"]
     if quota_bytes > QUOTA_ADVISED_MAX_BYTES:
         warnings.append(f"--quota-backend-bytes={quota_bytes} is more than the advised 8 GiB")
-    progress_interval_s = _newer_or_experimental(settings, "watch-progress-notify-interval")
-    if progress_interval_s < PROGRESS_INTERVAL_MIN_S:
-        raise ConfigError("--watch-progress-notify-interval must be at least 100ms")
-    if not COST_MIN <= settings["bcrypt-cost"] <= COST_MAX:
-        raise ConfigError(
-            f"--bcrypt-cost={settings['bcrypt-cost']} must be from {COST_MIN} to {COST_MAX}"
-        )
-    for flag in ("auth-token-ttl", "max-request-bytes", "max-txn-ops", "max-concurrent-streams"):
-        if settings[flag] == 0:
-            raise ConfigError(f"--{flag} must be at least 1")
-    request_limit = COMMAND_BYTES_MAX if engine == "pysyncobj" else COMMAND_BYTES_LIMIT
-    if settings["max-request-bytes"] > request_limit:
-        raise ConfigError(
-            f"--max-request-bytes={settings['max-request-bytes']} must be at most {request_limit}: "
-            f"--engine {engine} replicates no longer commands"
-        )
-    if settings["max-request-bytes"] > REQUEST_ADVISED_MAX_BYTES:
-        warnings.append(
-            f"--max-request-bytes={settings['max-request-bytes']} is more than the advised "
-            f"{REQUEST_ADVISED_MAX_BYTES}: longer requests can cost the cluster its leader"
-        )
     return ServerConfig(
         name=name,
-        data_dir=Path(settings["data-dir"] or f"{name}.etcd"),
+        data_dir=data_dir,
         client_urls=client_urls,
         http_urls=http_urls,
         peer_urls=peer_urls,
@@ -214,58 +226,95 @@ def _make_config(settings: Settings, offline: bool) -> ServerConfig:
         peer_tls=peer_tls,
         heartbeat_interval_ms=settings["heartbeat-interval"],
         election_timeout_ms=settings["election-timeout"],
-        snapshot_count=settings["snapshot-count"] or FLAGS["snapshot-count"].default,
+        snapshot_count=settings.or_default("snapshot-count"),
         pre_vote=settings["pre-vote"],
         strict_reconfig_check=settings["strict-reconfig-check"],
-        learners_max=_newer_or_experimental(settings, "max-learners"),
+        learners_max=settings["max-learners"],
         quota_bytes=quota_bytes or DEFAULT_QUOTA_BYTES,
-        max_txn_ops=settings["max-txn-ops"],
-        max_request_bytes=settings["max-request-bytes"],
-        max_concurrent_streams=min(settings["max-concurrent-streams"], 2**32 - 1),
+        max_txn_ops=settings.or_default("max-txn-ops"),
+        max_request_bytes=_request_bytes(settings, engine, warnings),
+        max_concurrent_streams=min(settings.or_default("max-concurrent-streams"), 2**32 - 1),
         keepalive_interval_s=_keepalive_interval_s(settings),
         keepalive_timeout_s=settings["grpc-keepalive-timeout"],
         gateway=settings["enable-grpc-gateway"],
-        cors=_origins(settings["cors"]),
-        host_whitelist=frozenset(_names(settings["host-whitelist"])) or frozenset("*"),
-        auto_compaction=_auto_compaction(settings),
-        progress_notify_interval_s=progress_interval_s,
-        auth_token=_auth_token(settings["auth-token"]),
-        auth_token_ttl_s=settings["auth-token-ttl"],
-        bcrypt_cost=settings["bcrypt-cost"],
-        log_level=_one_of(settings, "log-level", LOG_LEVELS),
+        cors=frozenset(part.rstrip("/") for part in settings.names("cors")) or frozenset("*"),
+        host_whitelist=frozenset(settings.names("host-whitelist")) or frozenset("*"),
+        auto_compaction=_auto_compaction(settings, warnings),
+        progress_notify_interval_s=_progress_interval_s(settings, warnings),
+        auth_token=_auth_token(settings.or_default("auth-token"), warnings),
+        auth_token_ttl_s=settings.or_default("auth-token-ttl"),
+        bcrypt_cost=_bcrypt_cost(settings, warnings),
+        log_level="debug" if settings["debug"] else _one_of(settings, "log-level", LOG_LEVELS),
         log_format=_one_of(settings, "log-format", ("auto", "json", "console")),
-        log_outputs=_names(settings["log-outputs"]),
-        warnings=tuple(warnings),
+        log_outputs=settings.names("log-outputs"),
         ui=_one_of(settings, "ui", ("on", "read-only", "off")),
         enable_v2=settings["enable-v2"],
         extensive_metrics=_one_of(settings, "metrics", ("basic", "extensive")) == "extensive",
+        log_rotation=_log_rotation(settings, warnings),
+        discovery=discovery,
+        cluster_token_given="initial-cluster-token" in settings,
+        peer_client_tls=read_dialling(settings, peer_tls),
+        verify_peer_source=not settings["peer-skip-client-san-verification"],
+        self_signed=frozenset(port for port in PREFIXES if is_automatic(settings, port)),
+        self_signed_years=settings.or_default("self-signed-cert-validity"),
+        warnings=tuple(warnings),  # last: the calls above add to them
     )
 
 
 def _urls(settings: Settings, flag: str, *, optional: bool = False) -> tuple[Url, ...]:
-    text = settings[flag]
+    text = settings.or_default(flag)
     return () if optional and not text else parse_urls(text, flag)
 
 
-def _newer_or_experimental(settings: Settings, name: str) -> Any:
-    """Return the value of a flag that etcd also has with the prefix "experimental-"."""
-    return settings[name if name in settings else f"experimental-{name}"]
-
-
 def _one_of(settings: Settings, name: str, allowed: Sequence[str]) -> str:
-    value: str = settings[name].lower()
+    value: str = settings.or_default(name).lower()
     if value not in allowed:
         raise ConfigError(f"--{name}: unexpected value {value!r}; one of {', '.join(allowed)}")
     return value
 
 
-def _names(text: str) -> tuple[str, ...]:
-    """Return the parts of a comma-separated list without empty ones."""
-    return tuple(part.strip() for part in text.split(",") if part.strip())
+def _progress_interval_s(settings: Settings, warnings: list[str]) -> float:
+    interval_s: float = settings["watch-progress-notify-interval"]
+    if interval_s <= 0:
+        return float(FLAGS["watch-progress-notify-interval"].default)
+    if interval_s < PROGRESS_INTERVAL_MIN_S:
+        warnings.append("--watch-progress-notify-interval is raised to its minimum, 100ms")
+    return max(interval_s, PROGRESS_INTERVAL_MIN_S)
 
 
-def _origins(text: str) -> frozenset[str]:
-    return frozenset(part.rstrip("/") for part in _names(text)) or frozenset("*")
+def _bcrypt_cost(settings: Settings, warnings: list[str]) -> int:
+    cost: int = settings["bcrypt-cost"]
+    if COST_MIN <= cost <= COST_MAX:
+        return cost
+    default: int = FLAGS["bcrypt-cost"].default
+    warnings.append(f"--bcrypt-cost={cost} is not from {COST_MIN} to {COST_MAX}: {default} is used")
+    return default
+
+
+def _request_bytes(settings: Settings, engine: str, warnings: list[str]) -> int:
+    wanted: int = settings.or_default("max-request-bytes")
+    limit = COMMAND_BYTES_MAX if engine == "pysyncobj" else COMMAND_BYTES_LIMIT
+    if wanted > limit:
+        warnings.append(
+            f"--max-request-bytes={wanted} is lowered to {limit}, the limit of --engine {engine}"
+        )
+    if wanted > REQUEST_ADVISED_MAX_BYTES:
+        warnings.append(
+            f"--max-request-bytes={wanted} is more than the advised {REQUEST_ADVISED_MAX_BYTES}: "
+            "longer requests can cost the cluster its leader"
+        )
+    return min(wanted, limit)
+
+
+def _log_rotation(settings: Settings, warnings: list[str]) -> Rotation | None:
+    options = "log-rotation-config-json"
+    if not settings["enable-log-rotation"]:
+        if settings.or_default(options) != FLAGS[options].default:
+            warnings.append(f"--{options} has no effect without --enable-log-rotation")
+        return None
+    if set(settings.names("log-outputs")) <= STDERR | STDOUT:
+        warnings.append("--enable-log-rotation has no effect: --log-outputs names no file")
+    return parse_rotation(settings[options], warnings)
 
 
 def _keepalive_interval_s(settings: Settings) -> float:
@@ -293,39 +342,20 @@ def _check_timing(settings: Settings) -> None:
         )
 
 
-def _initial_cluster(settings: Settings, name: str) -> dict[str, tuple[Url, ...]]:
+def _initial_cluster(settings: Settings, name: str, is_restart: bool) -> Members:
     """Return the peer URLs of each member by its name."""
     advertised = _urls(settings, "initial-advertise-peer-urls")
     text = settings["initial-cluster"]
     if not text:
         return {name: advertised}
-    pairs: dict[str, list[str]] = {}
-    for part in text.split(","):
-        if not part.strip():
-            continue
-        member, equals, url = part.strip().partition("=")
-        if not equals or not member or not url:
-            raise ConfigError(f"--initial-cluster: expected NAME=PEER_URL, got {part.strip()!r}")
-        pairs.setdefault(member, []).append(url)
-    members = {
-        member: parse_urls(",".join(urls), "initial-cluster") for member, urls in pairs.items()
-    }
-    owners: dict[str, str] = {}
-    for member, urls in members.items():
-        for url in urls:
-            if url.address in owners:
-                raise ConfigError(
-                    f"--initial-cluster: {url.text} belongs to both {owners[url.address]} and "
-                    f"{member}"
-                )
-            owners[url.address] = member
+    members = parse_members(text, "initial-cluster")
     if name not in members:
         raise ConfigError(
             f"couldn't find local name {name!r} in the initial cluster configuration "
             f"(--initial-cluster names {', '.join(members)}; set --name to one of them)"
         )
-    ours = {url.address for url in members[name]}
-    if ours != {url.address for url in advertised}:
+    # After the first start, `member update` changes the URLs.
+    if not is_restart and not same_addresses(members[name], advertised):
         raise ConfigError(
             f"--initial-cluster has {name}={','.join(url.text for url in members[name])} but "
             f"--initial-advertise-peer-urls is {','.join(url.text for url in advertised)}; they "
@@ -334,62 +364,72 @@ def _initial_cluster(settings: Settings, name: str) -> dict[str, tuple[Url, ...]
     return members
 
 
-def _check_client_tls(files: TlsFiles, listen: Sequence[Url]) -> None:
-    """Check that there are certificates exactly if clients use https://."""
-    secure = [url for url in listen if url.scheme == "https"]
-    if secure and (files.cert is None or files.key is None):
-        raise ConfigError(
-            "TLS key/cert (--cert-file, --key-file) must be provided for client url "
-            f"{secure[0].text} with HTTPS scheme"
-        )
-    if not secure and not files.empty:
-        raise ConfigError(
-            f"certificates for clients are given ({', '.join(files.flags)}), but none of the "
-            f"client URLs is an https:// URL: nothing would be encrypted on {listen[0].text}"
-        )
-
-
-def _check_peer_tls(
-    files: TlsFiles, engine: str, listen: Sequence[Url], members: Mapping[str, tuple[Url, ...]]
+def _check_peer_urls(
+    engine: str, listen: Sequence[Url], members: Members, discovery: Discovery | None
 ) -> None:
-    """Check the engine and the certificates against the schemes of the members' URLs."""
-    urls = [*listen, *(url for each in members.values() for url in each)]
-    secure = [url for url in urls if url.scheme == "https"]
-    if engine != "native" and secure and len(secure) == len(urls):
-        raise ConfigError(f"--engine {engine} has no TLS between members: {secure[0].text}")
-    check_peer_urls(files, [url.text for url in urls])
+    """Check that the engine can use the peer URLs."""
+    if len({url.address for url in listen}) < len(listen):
+        raise ConfigError("--listen-peer-urls: URLs with and without TLS need different ports")
+    if engine == "native":
+        return
+    if discovery is not None:
+        raise ConfigError(f"--engine {engine} has no discovery: use --initial-cluster")
+    if len(listen) > 1:
+        raise ConfigError(f"--listen-peer-urls: --engine {engine} listens on one address only")
+    for url in (*listen, *(url for urls in members.values() for url in urls)):
+        if url.secure or (url.is_unix and engine != "local"):
+            missing = "TLS" if url.secure else "unix sockets"
+            raise ConfigError(f"--engine {engine} has no {missing} between members: {url.text}")
 
 
-def _auth_token(text: str) -> dict[str, str] | None:
+def _check_own_scheme(listen: Sequence[Url], own: Sequence[Url], warnings: list[str]) -> None:
+    """Warn of advertised URLs that work only behind a proxy which adds or removes TLS."""
+    warnings.extend(
+        f"--initial-advertise-peer-urls has {url.text}, but --listen-peer-urls has no URL "
+        f"{'with' if url.secure else 'without'} TLS"
+        for url in own
+        if all(each.secure != url.secure for each in listen)
+    )
+
+
+def _auth_token(text: str, warnings: list[str]) -> dict[str, str] | None:
     """Return the options of signed tokens, or None for simple tokens."""
     kind, *options = text.split(",")
     if kind == "simple":
         if options:
-            raise ConfigError(f"--auth-token={text}: simple tokens have no options")
+            warnings.append(f"--auth-token={text}: options have no effect on simple tokens")
         return None
     if kind != "jwt":
         raise ConfigError(f"--auth-token={text}: unexpected value {kind!r}; one of simple, jwt")
     found: dict[str, str] = {}
     for option in options:
         name, equals, value = option.partition("=")
-        if name not in TOKEN_OPTIONS or not equals or name in found:
+        if not equals or name in found:
             raise ConfigError(
                 f"--auth-token: jwt: expected each of {', '.join(TOKEN_OPTIONS)} once at most, as "
                 f"NAME=VALUE; got {option!r}"
             )
-        found[name] = value
+        if name in TOKEN_OPTIONS:
+            found[name] = value
+        else:
+            warnings.append(
+                f"--auth-token: jwt: {name!r} has no effect; known are {', '.join(TOKEN_OPTIONS)}"
+            )
     return found
 
 
-def _auto_compaction(settings: Settings) -> AutoCompaction:
+def _auto_compaction(settings: Settings, warnings: list[str]) -> AutoCompaction:
     mode = _one_of(settings, "auto-compaction-mode", ("periodic", "revision"))
-    text: str = settings["auto-compaction-retention"]
+    text: str = settings.or_default("auto-compaction-retention")
     wrong = f"--auto-compaction-retention={text} is wrong for mode {mode}: "
     if mode == "revision":
-        if not text.isdigit():
+        if text != "0" and DURATION.fullmatch(text):
+            warnings.append(f"{wrong}nothing is compacted; give a number of revisions")
+            return AutoCompaction(mode)
+        if not text.isdecimal():
             raise ConfigError(f"{wrong}expected a number of revisions")
         return AutoCompaction(mode, retention_revisions=int(text))
-    if text.isdigit():
+    if text.isdecimal():
         return AutoCompaction(mode, retention_s=int(text) * 3600.0)
     try:
         retention_s = parse_duration_s(text)

@@ -13,6 +13,7 @@ from typing import Final
 from consensus.engine import COMMAND_BYTES_MAX, Engine
 from consensus.errors import ConfigError
 from consensus.runtime.certificates import Certificates
+from consensus.transport.network import PeerNetwork
 from consensus.transport.peerdial import PEER_DIAL_VARIABLE, read_peer_dial
 from kvstore.cluster.identity import Identity
 from kvstore.server.config import ServerConfig
@@ -23,7 +24,11 @@ CHANGES_MEMBERS: Final = frozenset({"native"})
 
 
 def build_engine(
-    config: ServerConfig, identity: Identity, directory: Path, certificates: Certificates
+    config: ServerConfig,
+    identity: Identity,
+    directory: Path,
+    certificates: Certificates,
+    network: PeerNetwork | None = None,
 ) -> Engine:
     """Return the engine, not yet started; ``directory`` is for its log."""
     if config.engine == "local":
@@ -50,7 +55,8 @@ def build_engine(
             directory,
             cluster=config.cluster_token,
             origin=f"{identity.cluster_id:x}",
-            listen=config.peer_urls[0].address,
+            listen=config.peer_urls[0].peer_address,
+            network=network,
             election_timeout_ms=config.election_timeout_ms,
             heartbeat_interval_ms=config.heartbeat_interval_ms,
             snapshot_entries=max(2, config.snapshot_count),

@@ -9,23 +9,27 @@ peer URLs. At later starts its data directory has the IDs.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+import ssl
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 import attrs
 
 from consensus.errors import ConfigError
 from consensus.runtime.logs import get_logger
-from consensus.runtime.tls import client_context
-from consensus.transport.handshake import ask_members
 from consensus.types import Member
 from kvstore.cluster.identity import (
     Identity,
     InitialMember,
+    compute_cluster_id,
     compute_identity,
     decode_context,
     to_member_id,
 )
+from kvstore.flags.definitions import FLAGS
+from kvstore.flags.members import same_addresses
+from kvstore.flags.urls import Url, parse_urls
+from kvstore.server.bootstrap import describe_cluster, stored_token
 from kvstore.server.config import ServerConfig
 from kvstore.server.datadir import read_identity
 from kvstore.server.engines import CHANGES_MEMBERS
@@ -35,19 +39,27 @@ log = get_logger(__name__)
 JOIN_TIMEOUT_S: Final = 10.0
 """Time for all members to apply the addition of this one."""
 
-REQUEST_TIMEOUT_S: Final = 2.0
 RETRY_S: Final = 0.2
 
 
-async def resolve_identity(config: ServerConfig) -> Identity:
-    """Return the identity of the member with these settings."""
-    computed = compute_identity(config.initial_cluster, config.name, config.cluster_token)
+async def resolve_identity(config: ServerConfig, tls: ssl.SSLContext | None = None) -> Identity:
+    """Return the identity of the member with these settings; ``tls`` is for peers."""
+    computed = compute_identity(config.initial_cluster, config.name, config.id_token)
     stored = read_identity(config.data_dir)
     if stored is None:
         if config.joins and config.engine in CHANGES_MEMBERS:
-            return await _join(config)
+            return await _join(config, tls)
         return computed
     may_differ = stored.joined or config.joins or config.force_new_cluster
+    if not may_differ and _outdates_settings(config, computed, stored):
+        if config.discovery is None:
+            log.warning(
+                "--initial-cluster and --initial-advertise-peer-urls have no effect: the data "
+                "directory belongs to a cluster that began with other values",
+                data_dir=str(config.data_dir),
+            )
+        # The engine must take the members from its log, and never from the settings.
+        may_differ, stored = True, attrs.evolve(stored, joined=True)
     if not may_differ or not _is_same_member(config, computed, stored):
         return computed
     members = computed.initial_members
@@ -55,6 +67,23 @@ async def resolve_identity(config: ServerConfig) -> Identity:
         own = attrs.evolve(members[computed.member_id], id=stored.member_id)
         members = {own.id: own}
     return attrs.evolve(stored, name=config.name, initial_members=members)
+
+
+def _outdates_settings(config: ServerConfig, computed: Identity, stored: Identity) -> bool:
+    """Whether the data directory overrides settings that have changed since the first start.
+
+    It does not if the member began alone and is now to found a larger cluster: each of its members
+    would continue alone, and accept writes.
+    """
+    began_alone = stored.cluster_id == compute_cluster_id([stored.member_id])
+    # Kubernetes' manual restores a backup without the member's flags, so with the default name.
+    is_unnamed = began_alone and stored.name == FLAGS["name"].default
+    return (
+        stored.cluster_id != computed.cluster_id
+        and (stored.name == config.name or is_unnamed)
+        and stored_token(config.data_dir) == config.cluster_token
+        and not (began_alone and len(config.initial_cluster) > 1)
+    )
 
 
 def _is_same_member(config: ServerConfig, computed: Identity, stored: Identity) -> bool:
@@ -70,30 +99,23 @@ def _is_same_member(config: ServerConfig, computed: Identity, stored: Identity) 
     return stored.member_id == computed.member_id
 
 
-async def _join(config: ServerConfig) -> Identity:
+async def _join(config: ServerConfig, tls: ssl.SSLContext | None) -> Identity:
     """Request the identity from the running members, again until they know this one."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + JOIN_TIMEOUT_S
-    addresses = [
-        url.address
-        for name, urls in config.initial_cluster.items()
-        if name != config.name
-        for url in urls
-    ]
-    if not addresses:
+    if not config.other_peer_urls:
         raise ConfigError(
             "--initial-cluster-state existing: --initial-cluster must name the running members too"
         )
-    tls = None if config.peer_tls.empty else client_context(config.peer_tls)
     logged: list[str] = []
     while True:
         problems = []
-        for address in addresses:
+        for url in config.other_peer_urls:
             try:
-                members = await ask_members(address, config.cluster_token, REQUEST_TIMEOUT_S, tls)
+                members = await describe_cluster(url, config.cluster_token, tls)
                 return _match_members(config, members)
             except (OSError, ConfigError) as error:
-                problems.append(f"{address}: {error}")
+                problems.append(f"{url.text}: {error}")
         if loop.time() > deadline:
             raise ConfigError(
                 "--initial-cluster-state existing: cannot join the cluster that --initial-cluster "
@@ -107,9 +129,7 @@ async def _join(config: ServerConfig) -> Identity:
 
 def _match_members(config: ServerConfig, members: Sequence[Member]) -> Identity:
     """Compare ``--initial-cluster`` with the members of the cluster, and find this one in it."""
-    names = {
-        frozenset(url.text for url in urls): name for name, urls in config.initial_cluster.items()
-    }
+    names = config.initial_cluster
     if len(members) != len(names):
         raise ConfigError(
             f"member count is unequal: the cluster has {len(members)} members and "
@@ -121,7 +141,7 @@ def _match_members(config: ServerConfig, members: Sequence[Member]) -> Identity:
         if not member.context:
             raise ConfigError("the cluster is of a release whose members cannot be joined")
         cluster_id, urls = decode_context(member.context)
-        name = names.get(frozenset(urls))
+        name = _name_of(urls, names)
         if name is None:
             raise ConfigError(
                 f"unmatched member while checking PeerURLs: {','.join(urls)} is a member, and "
@@ -131,4 +151,19 @@ def _match_members(config: ServerConfig, members: Sequence[Member]) -> Identity:
         initial_members[id] = InitialMember(id, name, urls, member.address)
         if name == config.name:
             own_id = id
+    if not own_id:
+        raise ConfigError(f"no member has the peer URLs of {config.name}")
     return Identity(cluster_id, own_id, config.name, initial_members, joined=True)
+
+
+def _name_of(texts: Sequence[str], members: Mapping[str, Sequence[Url]]) -> str | None:
+    """Return the member with these URLs, or else with URLs that resolve to the same addresses."""
+    wanted = parse_urls(",".join(texts), "peer-urls")
+    for name, urls in members.items():
+        if set(urls) == set(wanted):
+            return name
+    for name, urls in members.items():
+        same_schemes = {url.scheme for url in urls} == {url.scheme for url in wanted}
+        if same_schemes and same_addresses(urls, wanted):
+            return name
+    return None

@@ -11,7 +11,8 @@ import errno
 import os
 import socket
 import ssl
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -30,13 +31,14 @@ STOP_TIMEOUT_S: Final = 1.5
 
 
 def bind_urls(urls: Sequence[Url], flag: str) -> list[socket.socket]:
-    """Return listening sockets for the URLs of a flag."""
-    sockets: list[socket.socket] = []
+    """Return a listening socket for each URL of a flag; URLs with one address share it."""
+    sockets: dict[str, socket.socket] = {}
     try:
         for url in urls:
-            sockets.append(_bind(url, urls))
+            if url.address not in sockets:
+                sockets[url.address] = _bind(url, urls)
     except OSError as error:
-        for bound in sockets:
+        for bound in sockets.values():
             bound.close()
         reasons = {
             errno.EADDRINUSE: "the address is already in use by another process",
@@ -45,11 +47,11 @@ def bind_urls(urls: Sequence[Url], flag: str) -> list[socket.socket]:
         }
         reason = reasons.get(error.errno or 0, error.strerror or str(error))
         raise ConfigError(f"--{flag}: cannot listen on {url.text}: {reason}") from None
-    return sockets
+    return [sockets[url.address] for url in urls]
 
 
 def _bind(url: Url, urls: Sequence[Url]) -> socket.socket:
-    if url.scheme == "unix":
+    if url.is_unix:
         path = Path(url.address)
         bound = socket.socket(socket.AF_UNIX)
         try:
@@ -63,7 +65,7 @@ def _bind(url: Url, urls: Sequence[Url]) -> socket.socket:
             raise
         return bound
     # With http://[::]:2379,http://0.0.0.0:2379 each socket must serve its own family only.
-    shared = any(other is not url and other.port == url.port for other in urls)
+    shared = any(other.host != url.host and other.port == url.port for other in urls)
     return listen(url.host, url.port, backlog=BACKLOG, one_family=shared)
 
 
@@ -75,8 +77,9 @@ def _is_served(path: Path) -> bool:
 class Listeners:
     """Serves an ASGI application on listening sockets, and closes them at the end.
 
-    Connections to ``tls_sockets`` are encrypted with ``tls``. The limit of streams is for each
-    connection; for the keepalive see ``kvstore.http2.keepalive.Keepalive``.
+    Connections to ``tls_sockets`` are encrypted with ``tls``; a socket in both lists serves both
+    kinds of clients. The limit of streams is for each connection; for the keepalive see
+    ``kvstore.http2.keepalive.Keepalive``.
     """
 
     def __init__(
@@ -93,11 +96,14 @@ class Listeners:
         self._listener = ProtocolListener(
             app, max_concurrent_streams, keepalive_interval_s, keepalive_timeout_s
         )
-        self._accept = dict.fromkeys(sockets, self._listener.accept)
+        self._accept: dict[socket.socket, Callable[[], asyncio.Protocol]] = dict.fromkeys(
+            sockets, self._listener.accept
+        )
         self._tls_listener: TlsListener | None = None
         if tls is not None:
             self._tls_listener = TlsListener(tls, self._listener.accept, self._listener.refusals)
-            self._accept.update(dict.fromkeys(tls_sockets, self._tls_listener.accept))
+            for bound in tls_sockets:
+                self._accept[bound] = partial(self._tls_listener.accept, optional=bound in sockets)
         self._servers: list[asyncio.Server] = []
 
     async def start(self) -> None:

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import logging
+import os
 import sys
 from collections.abc import Callable, MutableMapping, Sequence
+from pathlib import Path
 from typing import Any, Final, TextIO
 
 import structlog
 
 from consensus.errors import ConfigError
 from consensus.runtime.logoutput import LogOutput, file_output, stream_output
+from kvstore.server.logrotation import RotatingFile, Rotation
 
 LEVELS: Final = {
     "debug": logging.DEBUG,
@@ -21,6 +24,11 @@ LEVELS: Final = {
     "panic": logging.CRITICAL,
     "fatal": logging.CRITICAL,
 }
+LEVEL_NAMES: Final = {"warning": "warn", "critical": "fatal"}
+"""etcd's names of levels, where they differ from Python's."""
+STDERR: Final = frozenset({"default", "stderr", "/dev/stderr", "systemd/journal"})
+STDOUT: Final = frozenset({"stdout", "/dev/stdout"})
+LOGGING_MODULES: Final = ("structlog", "consensus.runtime.logs")
 
 
 class Outputs:
@@ -29,17 +37,19 @@ class Outputs:
     ``notice`` returns the line that reports a number of lost lines.
     """
 
-    def __init__(self, names: Sequence[str], notice: Callable[[int], str]) -> None:
+    def __init__(
+        self, names: Sequence[str], notice: Callable[[int], str], rotation: Rotation | None = None
+    ) -> None:
         self._streams: list[TextIO | LogOutput] = []
         for name in names or ("default",):
             # /dev/stderr cannot be opened as a path if it is a socket or belongs to another user.
-            if name in ("default", "stderr", "/dev/stderr"):
+            if name in STDERR:
                 self._streams.append(stream_output(sys.stderr, notice))
-            elif name in ("stdout", "/dev/stdout"):
+            elif name in STDOUT:
                 self._streams.append(stream_output(sys.stdout, notice))
             else:
                 try:
-                    self._streams.append(file_output(name, notice))
+                    self._streams.append(_open_file(name, notice, rotation))
                 except OSError as error:
                     raise ConfigError(
                         f"--log-outputs: cannot write {name}: {error.strerror}"
@@ -57,7 +67,15 @@ class Outputs:
             stream.flush()
 
 
-def configure_logs(level: str, form: str, outputs: Sequence[str]) -> None:
+def _open_file(name: str, notice: Callable[[int], str], rotation: Rotation | None) -> LogOutput:
+    if rotation is None or (os.path.exists(name) and not os.path.isfile(name)):
+        return file_output(name, notice)
+    return file_output(name, notice, lambda: RotatingFile(Path(name), rotation).write)
+
+
+def configure_logs(
+    level: str, form: str, outputs: Sequence[str], rotation: Rotation | None = None
+) -> None:
     """Configure logging for the process by the flags ``--log-level``, ``-format``, ``-outputs``."""
     terminal = sys.stderr is not None and sys.stderr.isatty()
     if form == "auto":
@@ -70,7 +88,7 @@ def configure_logs(level: str, form: str, outputs: Sequence[str]) -> None:
         chain += [
             structlog.processors.format_exc_info,
             structlog.processors.EventRenamer("msg"),
-            _order_fields,
+            _etcd_fields,
             structlog.processors.JSONRenderer(),
         ]
     else:
@@ -92,7 +110,7 @@ def configure_logs(level: str, form: str, outputs: Sequence[str]) -> None:
             event = process(None, "warning", event)
         return str(event)
 
-    sink = Outputs(outputs, notice)
+    sink = Outputs(outputs, notice, rotation)
     structlog.configure(
         processors=chain,
         wrapper_class=structlog.make_filtering_bound_logger(LEVELS[level]),
@@ -103,7 +121,16 @@ def configure_logs(level: str, form: str, outputs: Sequence[str]) -> None:
     logging.basicConfig(level=logging.WARNING, stream=sink, force=True, format="%(message)s")
 
 
-def _order_fields(_: Any, __: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
-    """Put level, time and message first."""
-    head = {key: event.pop(key) for key in ("level", "ts", "msg") if key in event}
-    return {**head, **event}
+def _etcd_fields(_: Any, __: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
+    """Begin with the fields of etcd's lines: level, time, caller and message."""
+    level = event.pop("level")
+    head = {"level": LEVEL_NAMES.get(level, level), "ts": event.pop("ts"), "caller": _caller()}
+    return {**head, "msg": event.pop("msg"), **event}
+
+
+def _caller() -> str:
+    """Return "package/module.py:line" of the code that logs."""
+    frame = sys._getframe(2)
+    while frame.f_back and frame.f_globals.get("__name__", "").startswith(LOGGING_MODULES):
+        frame = frame.f_back
+    return f"{'/'.join(frame.f_code.co_filename.split('/')[-2:])}:{frame.f_lineno}"

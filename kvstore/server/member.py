@@ -102,10 +102,13 @@ class Server:
             compact=self._compact,
         )
 
-    async def start(self, on_waiting: Callable[[], None]) -> None:
+    async def start(
+        self, on_waiting: Callable[[], None], unreachable: Callable[[], list[str]] = list
+    ) -> None:
         """Start the node, and return when this member has applied all acknowledged commands.
 
-        ``on_waiting`` is called if there is no majority for some seconds.
+        ``on_waiting`` is called if there is no majority for some seconds. ``unreachable``
+        describes the peers without a connection, for the log.
         """
         self._started = True
         await self.node.start()
@@ -116,7 +119,7 @@ class Server:
         # A commit that failed cannot be repeated.
         start("store commits", self._run_machine, failures_max=1)
         start("log outputs", retry_outputs_forever)
-        await self._publish(on_waiting)
+        await self._publish(on_waiting, unreachable)
         # Only now, because tokens in entries that were applied again may have expired.
         self.machine.auth.listener = self.context.authenticator
         if self.config.auto_compaction.enabled:
@@ -171,7 +174,9 @@ class Server:
             self.machine.tick()
             await asyncio.sleep(COMPACTION_TICK_S if self.machine.compacting else IDLE_TICK_S)
 
-    async def _publish(self, on_waiting: Callable[[], None]) -> None:
+    async def _publish(
+        self, on_waiting: Callable[[], None], unreachable: Callable[[], list[str]]
+    ) -> None:
         """Replicate this member's name and client URLs, and return when they are applied here.
 
         The store then contains all commands that were acknowledged before the start.
@@ -183,6 +188,7 @@ class Server:
         )
         loop = asyncio.get_running_loop()
         notice_at = loop.time() + WAITING_NOTICE_S
+        reported: list[str] | None = None
         while True:
             try:
                 if attributes in self.machine.store.members():
@@ -196,14 +202,16 @@ class Server:
                 status = self.node.status()
                 if status.halted:
                     raise (Removed if status.removed else Halted)(status.halted) from error
-                if loop.time() > notice_at:
-                    notice_at = float("inf")
+                if loop.time() > notice_at and unreachable() != reported:
+                    if reported is None:
+                        on_waiting()
+                    reported = unreachable()
                     log.warning(
                         "waiting for a majority of the members",
                         members=[member.name for member in self.identity.initial_members.values()],
+                        unreachable=reported,
                         reason=str(error),
                     )
-                    on_waiting()
             await asyncio.sleep(RETRY_S)
 
     async def _transfer_leadership(self) -> None:

@@ -81,7 +81,8 @@ def _open(config: ServerConfig, directory: Path) -> KVStateMachine:
 
 def _replace(config: ServerConfig, directory: Path, damage: str) -> KVStateMachine:
     """Rename a damaged store and open an empty one, if another member has the data."""
-    if config.engine != "native" or len(config.initial_cluster) == 1:
+    is_alone = len(config.initial_cluster) == 1 and config.discovery is None
+    if config.engine != "native" or is_alone:
         raise DataDamaged(
             f"{damage.rstrip('.')}. No other member has its data: check the "
             "disk, and restore a snapshot, or point --data-dir at another directory. The damaged "

@@ -12,11 +12,11 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack
 from typing import Final
 
-from consensus.runtime.certificates import Certificates
 from consensus.runtime.logs import get_logger
 from kvstore.auth.signed import SignedTokens
 from kvstore.auth.tokens import SimpleTokens
-from kvstore.http2.listener import ALPN_PROTOCOLS
+from kvstore.server.bootstrap import complete_config
+from kvstore.server.certificates import load_certificates
 from kvstore.server.config import ServerConfig
 from kvstore.server.datadir import DataDirectory
 from kvstore.server.engines import build_engine
@@ -24,6 +24,7 @@ from kvstore.server.joining import resolve_identity
 from kvstore.server.listeners import Listeners, bind_urls
 from kvstore.server.member import Server
 from kvstore.server.opening import open_machine
+from kvstore.server.peers import PeerUrls
 from kvstore.server.previous_run import PreviousRun
 
 log = get_logger(__name__)
@@ -62,10 +63,7 @@ class ServerRunner:
             if config.auth_token is None
             else SignedTokens(config.auth_token)
         )
-        certificates = Certificates(
-            peers=config.peer_tls, clients=config.client_tls, client_protocols=ALPN_PROTOCOLS
-        )
-        identity = await resolve_identity(config)
+        certificates = load_certificates(config)
         ports = []
         for urls, flag in (
             (config.client_urls, "listen-client-urls"),
@@ -76,13 +74,16 @@ class ServerRunner:
             for bound in sockets:
                 cleanup.callback(bound.close)
             ports.append(list(zip(urls, sockets, strict=True)))
+        config = await complete_config(config, certificates.peers_out, self._on_waiting)
+        identity = await resolve_identity(config, certificates.peers_out)
         directory = DataDirectory(config.data_dir, identity, engine=config.engine)
         cleanup.callback(directory.close)
         previous_run = None
         if self._record_crashes:
             previous_run = PreviousRun(directory.previous_run)
             cleanup.callback(previous_run.close)
-        engine = build_engine(config, identity, directory.engine, certificates)
+        peers = PeerUrls(config, identity)
+        engine = build_engine(config, identity, directory.engine, certificates, peers)
         machine = await open_machine(config, directory.db, previous_run)
         self._server = server = Server(config, identity, machine, engine, tokens, certificates)
         listeners: list[Listeners] = []
@@ -94,15 +95,15 @@ class ServerRunner:
         cleanup.push_async_callback(server.stop)
         cleanup.push_async_callback(stop_listeners)
         cleanup.push_async_callback(server.end_calls)
-        await server.start(self._on_waiting)
+        await server.start(self._on_waiting, peers.unreachable)
         services = server.services
         apps = (services.client_app, services.http_app, services.metrics_app)
         for app, port in zip(apps, ports, strict=True):
             if port:
                 listening = Listeners(
                     app,
-                    [bound for url, bound in port if url.scheme != "https"],
-                    [bound for url, bound in port if url.scheme == "https"],
+                    [bound for url, bound in port if not url.secure],
+                    [bound for url, bound in port if url.secure],
                     certificates.clients,
                     max_concurrent_streams=config.max_concurrent_streams,
                     keepalive_interval_s=config.keepalive_interval_s,

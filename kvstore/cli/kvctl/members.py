@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
@@ -11,6 +12,7 @@ import click
 from kvstore.cli.kvctl.failures import BadArguments, Failure
 from kvstore.cli.kvctl.settings import settings_of
 from kvstore.errors import EtcdError
+from kvstore.flags.urls import is_ip_address, parse_url
 from kvstore.pb import etcdserverpb_pb2 as pb
 
 if TYPE_CHECKING:
@@ -72,6 +74,9 @@ def member_add(ctx: click.Context, args: tuple[str, ...], peer_urls: str, learne
     request = pb.MemberAddRequest(peerURLs=_checked(peer_urls), isLearner=learner)
     answer = settings.call("MEMBER_ADD", request)
     printer.member_add(args[0], answer)
+    if settings.write_out == "simple":
+        # Scripts evaluate standard output, which is therefore the same as that of etcdctl.
+        click.echo(_file_settings(args[0], answer), err=True)
     for other in answer.members:
         if other.name == args[0] and other.ID != answer.member.ID:
             click.echo(
@@ -80,6 +85,32 @@ def member_add(ctx: click.Context, args: tuple[str, ...], peer_urls: str, learne
                 "ETCD_INITIAL_CLUSTER",
                 err=True,
             )
+
+
+def _file_settings(name: str, answer: pb.MemberAddResponse) -> str:
+    """Return the settings of a new member in YAML."""
+    added = answer.member
+    settings = {
+        "name": name,
+        "initial-cluster": ",".join(
+            f"{name if each.ID == added.ID else each.name or format(each.ID, 'x')}={url}"
+            for each in answer.members
+            for url in each.peerURLs
+        ),
+        "initial-advertise-peer-urls": ",".join(added.peerURLs),
+        "initial-cluster-state": "existing",
+        "listen-peer-urls": ",".join(map(_listen_url, added.peerURLs)),
+    }
+    lines = (f"{key}: {json.dumps(text, ensure_ascii=False)}" for key, text in settings.items())
+    return "\n".join(["", "# Or in the file of --config-file, which ignores variables:", *lines])
+
+
+def _listen_url(advertised: str) -> str:
+    """Return a URL to listen on, which cannot have a host name."""
+    url = parse_url(advertised, "peer-urls")
+    if url.is_unix or url.host == "localhost" or is_ip_address(url.host):
+        return advertised
+    return f"{url.scheme}://0.0.0.0:{url.port}"
 
 
 @member.command("update")
@@ -143,6 +174,8 @@ def _checked(peer_urls: str) -> list[str]:
         parts = urlsplit(url)
         if parts.scheme not in ("http", "https", "unix", "unixs"):
             raise Failure(f"URL scheme must be http, https, unix, or unixs: {url}")
+        if parts.scheme in ("unix", "unixs"):
+            continue
         if not re.fullmatch(r"(\[.*\]|[^:]*):[^:]*", parts.netloc):
             raise Failure(f'URL address does not have the form "host:port": {url}')
         if parts.path:

@@ -200,10 +200,10 @@ def problem_in(line: str) -> str:
         fields: Mapping[str, object] = json.loads(line)
     except ValueError:
         return line if WORDS.search(line) else ""
-    if fields.get("level") not in ("warning", "error"):
+    if fields.get("level") not in ("warn", "warning", "error"):
         return ""
     text = str(fields.pop("msg", ""))
-    details = [str(value) for key, value in fields.items() if key not in ("level", "ts")]
+    details = [str(value) for key, value in fields.items() if key not in ("level", "ts", "caller")]
     said = ": ".join([text, *details])
     return said if WORDS.search(said) else ""
 

@@ -220,7 +220,6 @@ def test_a_duplicate_setting_causes_a_warning(path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("name: a\nnmae: b", "line 2: unknown setting nmae; did you mean --name"),
         ("name: a\nsnapshot-count: many", "'many' for --snapshot-count: .*whole number .*line 2"),
         (
             "\nlisten-client-urls: foo:1\nadvertise-client-urls: http://a:1",
@@ -228,15 +227,11 @@ def test_a_duplicate_setting_causes_a_warning(path: Path) -> None:
         ),
         ("name: a: b", "line 1 is not valid YAML: mapping values are not allowed here"),
         (" name: a\ndata-dir: b", "line 2 is not valid YAML: .* begin .* in the same column"),
-        ("snapshot-count: 1\ncert-file: x", r"--cert-file, .* nothing would .*line 2\)"),
-        ("log-level: info\ndiscovery: http://x", "--discovery is not supported: .*line 2"),
-        ("discovery-config: {token: x}", "discovery-config is not supported: discovery is not"),
         ("name: a\n---\nname: b", "line 2: a second document begins"),
         ("name: !vault x", "the tag !vault has no meaning here"),
         ("name: [[a]]", "name must be a list of single values"),
         ("pre-vote: [true]", "pre-vote must be one value"),
         ("name: ''", "--name must not be empty"),
-        ("client-transport-security: {data-dir: x}", "unknown setting data-dir"),
         ("name: \x01", r"line 1 is not valid YAML: it has the control character U\+0001"),
         ("? [a]\n: b", "a setting's name must be text"),
         ("<<: a", "<< takes a section"),
@@ -248,6 +243,25 @@ def test_wrong_files(path: Path, text: str, message: str) -> None:
         read(path, text)
     assert "\n" not in str(caught.value)
     assert "etcd.yml" in str(caught.value)
+
+
+def test_unknown_settings_cause_warnings(path: Path) -> None:
+    found = read(path, "name: a\nnmae: b\nclient-transport-security: {data-dir: x}")
+    assert found.data_dir == Path("a.etcd")
+    first, second = found.warnings
+    assert "line 2: unknown setting nmae has no effect; did you mean --name" in first
+    assert "line 3: unknown setting client-transport-security.data-dir has no effect" in second
+
+
+def test_the_discovery_section(path: Path) -> None:
+    found = read(
+        path,
+        "discovery-config:\n  token: t\n  client:\n    endpoints: [a:1, b:2]\n"
+        "    dial-timeout: 3s\n    secure: {cacert: ca}\n    auth: {username: u, password: p}\n",
+    )
+    flags = ("token=t", "endpoints=a:1,b:2", "dial-timeout=3s", "cacert=ca", "user=u:p")
+    assert found.discovery is not None
+    assert found == load_config([f"--discovery-{flag}" for flag in flags], {})
 
 
 def test_a_value_in_another_encoding(path: Path) -> None:
@@ -271,11 +285,23 @@ def test_a_value_in_another_encoding(path: Path) -> None:
         ),
         (
             "a0: &a0 [x]\n"
-            + "".join(f"a{n + 1}: &a{n + 1} [{f'*a{n},' * 9}]\n" for n in range(20)),
-            "unknown setting a0",
+            + "".join(f"a{n + 1}: &a{n + 1} [{f'*a{n},' * 9}]\n" for n in range(20))
+            + "cors: *a20",
+            "must be a list of single values",
         ),
+        ("".join(f"s{number}: 1\n" for number in range(2_000)), "more than 100 unknown settings"),
     ],
-    ids=["brackets", "lines", "indented", "bytes", "settings", "list", "merges", "aliases"],
+    ids=[
+        "brackets",
+        "lines",
+        "indented",
+        "bytes",
+        "settings",
+        "list",
+        "merges",
+        "aliases",
+        "unknown",
+    ],
 )
 def test_limits(path: Path, text: str, limit: str) -> None:
     began = time.process_time()

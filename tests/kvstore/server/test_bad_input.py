@@ -123,7 +123,7 @@ def test_a_taken_peer_or_metrics_port(tmp_path: Path) -> None:
             cwd=tmp_path,
         )
         assert refused.status == 1
-        assert f"cannot listen for peers on {address}: Address already in use" in complaint(refused)
+        assert f"--listen-peer-urls: cannot listen on http://{address}: the" in complaint(refused)
         refused = run(
             *(*SERVER, *clients, "--data-dir", "metrics", "--listen-peer-urls", peer),
             *("--initial-advertise-peer-urls", peer, "--initial-cluster", f"default={peer}"),
@@ -232,7 +232,7 @@ def test_a_damaged_value(stopped: Cluster, file_of: Callable[[str], Path]) -> No
     (last,) = [
         event["reason"]
         for event in map(json.loads, halted.stderr.splitlines())
-        if event["msg"] == "this member has stopped to keep its promises"
+        if event["msg"] == "this member has stopped to protect its data"
     ]
     assert "the store is damaged" in last
     assert "checksum mismatch" in last

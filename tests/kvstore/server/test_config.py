@@ -94,7 +94,6 @@ def test_wrong_command_lines(words: tuple[str, ...], text: str) -> None:
         (("--snapshot-count=-1",), "not negative"),
         (("--enable-grpc-gateway=maybe",), "expected true or false"),
         (("--watch-progress-notify-interval", "10"), "expected a duration"),
-        (("--watch-progress-notify-interval", "10ms"), "at least 100ms"),
         (("--heartbeat-interval", "0"), "--heartbeat-interval must be >0"),
         (("--election-timeout", "400"), r"election-timeout\[400ms\] should be at least as 5 times"),
         (("--election-timeout", "60000"), "too long, and should be set less than 50000ms"),
@@ -106,8 +105,6 @@ def test_wrong_command_lines(words: tuple[str, ...], text: str) -> None:
         ((*URLS[2:], "--listen-client-urls", "http://1.2.3.4:1/x"), "must not contain a path"),
         ((*URLS[2:], "--listen-client-urls", "https://1.2.3.4:1"), "must be provided for client"),
         ((*HTTPS_CLIENTS, "--cert-file", "x"), r"\(--cert-file, --key-file\) must be provided"),
-        ((*URLS[2:], "--listen-client-urls", "unixs:///x"), "there is no TLS on unix sockets"),
-        ((*URLS[2:], "--listen-client-urls", "http://1.2.3.4:1,http://1.2.3.4:1"), "given twice"),
         ((*URLS[2:], "--listen-client-urls", ","), "expected at least one URL"),
         (("--initial-cluster", "a=http://1.1.1.1:1"), "couldn't find local name 'default'"),
         (("--initial-cluster", "default"), "expected NAME=PEER_URL, got 'default'"),
@@ -122,36 +119,31 @@ def test_wrong_command_lines(words: tuple[str, ...], text: str) -> None:
         (("--initial-cluster-state", "old"), "unexpected value 'old'; one of new, existing"),
         (("--engine", "raft"), "one of native, pysyncobj, local"),
         (("--log-level", "loud"), "--log-level: unexpected value"),
-        (("--max-txn-ops", "0"), "must be at least 1"),
         (("--auto-compaction-retention", "often"), "expected hours, or a duration"),
         (
-            ("--auto-compaction-mode=revision", "--auto-compaction-retention=1h"),
+            ("--auto-compaction-mode=revision", "--auto-compaction-retention=many"),
             "expected a number of revisions",
         ),
-        (("--cert-file", "x.pem"), "none of the client URLs is an https:// URL"),
-        (("--auto-tls",), "--auto-tls is not supported: a self-signed certificate"),
-        (("--peer-cert-file", "x.pem"), "http://localhost:2380 is not an https:// URL"),
-        (("--peer-client-cert-auth",), "http://localhost:2380 is not an https:// URL"),
         (HTTPS_PEERS, "peer-key-file.* must be provided for peer url https://localhost:2380"),
         ((*HTTPS_PEERS, "--peer-cert-file", "x"), r"peer-cert-file, --peer-key-file\) must be"),
         ((*HTTPS_PEERS, *CERTIFICATE, "--engine", "pysyncobj"), "pysyncobj has no TLS between"),
-        (
-            (*HTTPS_PEERS, *CERTIFICATE, "--listen-peer-urls", "http://localhost:2380"),
-            "all be https:// or none of them: https://localhost:2380 is, http://localhost:2380",
-        ),
-        (("--peer-cert-allowed-cn", "x"), "sign members only"),
-        (("--discovery", "http://x"), "name the members with --initial-cluster"),
+        (("--client-cert-auth",), "--client-cert-auth cannot be enforced: no client URL uses TLS"),
+        (("--peer-client-cert-auth",), "cannot be enforced: no peer URL uses TLS"),
+        (("--peer-cert-allowed-cn", "x"), "--peer-cert-allowed-cn cannot be enforced"),
+        (("--client-crl-file", "/nonexistent"), "--client-crl-file: cannot read /nonexistent"),
+        (("--peer-crl-file", __file__), "--peer-crl-file: .* is no revocation list"),
+        (("--peer-crl-file", "/dev/zero"), "has more than 16777216 bytes"),
+        (("--listen-peer-urls", "http://[::1]:1,https://[::1]:1"), "need different ports"),
+        (("--discovery-srv=a", "--initial-cluster=a=b"), "multiple discovery or bootstrap flags"),
+        (("--discovery-token=a",), "both --discovery-token and --discovery-endpoints"),
+        (("--discovery-srv=a", "--engine=pysyncobj"), "pysyncobj has no discovery"),
         (
             ("--force-new-cluster", "--engine", "local"),
             "--force-new-cluster: --engine local cannot change its members",
         ),
         (("--auth-token", "basic"), "unexpected value 'basic'; one of simple, jwt"),
-        (("--auth-token", "simple,ttl=5s"), "simple tokens have no options"),
         (("--auth-token", "jwt,ttl"), "as NAME=VALUE; got 'ttl'"),
         (("--auth-token", "jwt,ttl=1s,ttl=2s"), "once at most"),
-        (("--auth-token", "jwt,key=x"), "expected each of sign-method, pub-key, priv-key, ttl"),
-        (("--auth-token-ttl", "0"), "--auth-token-ttl must be at least 1"),
-        (("--bcrypt-cost", "3"), "--bcrypt-cost=3 must be from 4 to 31"),
         (("--config-file", "/nonexistent.yml"), "cannot read /nonexistent.yml: No such file"),
     ],
 )
@@ -189,23 +181,16 @@ def test_support_of_every_flag() -> None:
         "duration": "7s",
         "ignored": "3",
     }
-    counted = dict.fromkeys(Support, 0)
     for name, flag in FLAGS.items():
-        counted[flag.support] += 1
         if flag.support is Support.USED:
             continue
         assert flag.reason
         value = "false" if flag.default is True else samples[flag.kind]
-        if flag.support is Support.NO_EFFECT:
-            (warning,) = config(f"--{name}={value}").warnings
-            assert warning == f"--{name} has no effect: {flag.reason}"
-        else:
-            with pytest.raises(ConfigError, match=f"^--{name} is not supported: "):
-                config(f"--{name}={value}")
+        (warning,) = config(f"--{name}={value}").warnings
+        assert warning == f"--{name} has no effect: {flag.reason}"
         default = str(flag.default).lower() if flag.kind == "bool" else None
         if default is not None:
             assert config(f"--{name}={default}").warnings == (), "its default changes nothing"
-    assert all(counted.values())
 
 
 def test_config_file(tmp_path: Path) -> None:
@@ -237,9 +222,6 @@ def test_config_file(tmp_path: Path) -> None:
     [
         ("name: [", "is not valid YAML"),
         ("- name", "must hold `name: value` lines"),
-        ("nmae: x", "unknown setting nmae; did you mean --name"),
-        ("peer-transport-security: {auto-tls: true}", "--peer-auto-tls is not supported"),
-        ("peer-transport-security: {cret-file: x}", "unknown setting cret-file"),
         ("peer-transport-security: x.pem", "must hold `name: value` lines"),
         ("name: {a: b}", "name must be one value"),
     ],
@@ -341,10 +323,52 @@ def test_certificates_for_clients(tmp_path: Path) -> None:
 def test_the_engine_limits_the_size_of_requests() -> None:
     assert config("--max-request-bytes=10485760").warnings == ()
     assert "advised 10485760" in config("--max-request-bytes=134217728").warnings[0]
-    with pytest.raises(ConfigError, match="134217729 must be at most 134217728"):
-        config("--max-request-bytes=134217729")
-    with pytest.raises(ConfigError, match="16777217 must be at most 16777216"):
-        config("--max-request-bytes=16777217", "--engine=pysyncobj")
+    assert config("--max-request-bytes=134217729").max_request_bytes == 134217728
+    found = config("--max-request-bytes=16777217", "--engine=pysyncobj")
+    assert "is lowered to 16777216" in found.warnings[0]
+
+
+@pytest.mark.parametrize(
+    ("words", "warning"),
+    [
+        ("--cert-file=x --key-file=y", "have no effect on http://localhost:2379"),
+        ("--bcrypt-cost=3", "10 is used"),
+        ("--auth-token=simple,ttl=5s", "options have no effect"),
+        ("--discovery-srv-name=x", "no effect without --discovery-srv"),
+        ("--log-rotation-config-json={}", "no effect without --enable-log-rotation"),
+        ("--watch-progress-notify-interval=0s --auth-token-ttl=0 --max-concurrent-streams=0", ""),
+        ("--auto-compaction-mode= --auto-compaction-retention= --listen-client-urls=", ""),
+        ("--listen-peer-urls=http://localhost:2380,http://localhost:2380", ""),
+    ],
+)
+def test_values_that_leave_the_defaults(words: str, warning: str) -> None:
+    found = config(*words.split())
+    assert attrs.evolve(found, warnings=()) == config()
+    assert [warning in each for each in found.warnings] == [True] * bool(warning)
+
+
+def test_values_that_are_corrected() -> None:
+    found = config(
+        "--watch-progress-notify-interval=1ms",
+        "--auth-token=jwt,ttl=1m,other=1",
+        "--cipher-suites=TLS_RSA_WITH_RC4_128_SHA,TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
+        *("--auto-compaction-mode=revision", "--auto-compaction-retention=1h"),
+    )
+    assert (found.progress_notify_interval_s, found.auth_token) == (0.1, {"ttl": "1m"})
+    assert found.client_tls.limits.ciphers == ("ECDHE-RSA-AES128-GCM-SHA256",)
+    assert not found.auto_compaction.enabled
+    assert len(found.warnings) == 4
+
+
+def test_old_names_have_their_effect() -> None:
+    found = config(*HTTPS_PEERS, *CERTIFICATE, "--peer-ca-file=ca", "--debug", "--log-output=x")
+    assert found.peer_tls.trusted_ca == Path("ca")
+    assert (found.log_level, found.log_outputs) == ("debug", ("x",))
+
+
+def test_the_own_url_may_be_listed_by_its_address() -> None:
+    (url,) = config("--initial-cluster=default=http://127.0.0.1:2380").initial_cluster["default"]
+    assert url.host == "127.0.0.1"
 
 
 def test_zero_has_etcds_meaning() -> None:

@@ -12,6 +12,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.clusters import Cluster, Program, healthy
 from tests.disks import fill, small_disk
 from tests.waiting import wait_until_sync
@@ -40,6 +42,20 @@ def notices(lines: Sequence[str]) -> list[int]:
     """Return the numbers of lost lines that were reported."""
     events = [json.loads(line) for line in lines if line.startswith("{")]
     return [event["lines"] for event in events if "log lines were lost" in event["msg"]]
+
+
+@pytest.mark.slow
+def test_rotation_and_the_fields_of_a_line(tmp_path: Path) -> None:
+    log, old = tmp_path / "member.log", b"\n" * 1024**2
+    log.write_bytes(old)
+    rotation = ("--enable-log-rotation", '--log-rotation-config-json={"maxsize": 1}')
+    with running(tmp_path, (f"--log-outputs={log}", *rotation, "--enable-pprof")):
+        (backup,) = tmp_path.glob("member-*.log")
+    assert backup.read_bytes() == old
+    first = json.loads(log.read_text().splitlines()[0])
+    assert list(first) == ["level", "ts", "caller", "msg"]
+    assert first["level"] == "warn"
+    assert first["caller"].startswith("cli/server.py:")
 
 
 def test_a_full_pipe(tmp_path: Path) -> None:

@@ -94,6 +94,8 @@ class Changes(Session):
     def run(self, step: tuple[str, ...]) -> tuple[bytes, bytes, int]:
         """Run one command; returns its comparable output, error line and status."""
         output, error, status = self.step(self.filled(step))
+        if status == 0 and step[:2] == ("member", "add"):
+            error = b""  # only kvctl prints the settings for a file
         # The order of members is that of their IDs, which differ.
         output = re.sub(
             rb'(ETCD_INITIAL_CLUSTER=")(.*)"',

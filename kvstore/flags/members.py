@@ -1,0 +1,57 @@
+"""Parses lists of members in the format of ``--initial-cluster``, and compares their URLs."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Sequence
+
+from consensus.errors import ConfigError
+from kvstore.flags.golang import shorten
+from kvstore.flags.urls import Url, is_ip_address, parse_urls
+
+Members = dict[str, tuple[Url, ...]]
+"""The peer URLs of each member, by its name."""
+
+
+def parse_members(text: str, flag: str) -> Members:
+    """Parse "NAME=URL,NAME=URL,..."; a member with several URLs occurs several times."""
+    pairs: dict[str, list[str]] = {}
+    for part in filter(None, map(str.strip, text.split(","))):
+        member, equals, url_text = part.partition("=")
+        if not equals or not member or not url_text:
+            raise ConfigError(f"--{flag}: expected NAME=PEER_URL, got {shorten(part)!r}")
+        pairs.setdefault(member, []).append(url_text)
+    members = {member: parse_urls(",".join(urls), flag) for member, urls in pairs.items()}
+    owners: dict[str, str] = {}
+    for member, urls in members.items():
+        for url in urls:
+            if (owner := owners.setdefault(url.address, member)) != member:
+                raise ConfigError(f"--{flag}: {url.text} belongs to both {owner} and {member}")
+    return members
+
+
+def same_address(first: Url, second: Url) -> bool:
+    """Whether two URLs have the same address, if necessary after resolving their host names."""
+    if first.address == second.address:
+        return True
+    if first.is_unix or second.is_unix or first.port != second.port:
+        return False
+    return not _resolve(first.host).isdisjoint(_resolve(second.host))
+
+
+def same_addresses(first: Sequence[Url], second: Sequence[Url]) -> bool:
+    """Whether two lists have the same addresses in any order; see ``same_address``."""
+    if {url.address for url in first} == {url.address for url in second}:
+        return True
+    return len(first) == len(second) and all(
+        any(same_address(url, other) for other in second) for url in first
+    )
+
+
+def _resolve(host: str) -> set[str]:
+    if is_ip_address(host):
+        return {host}
+    try:
+        return {str(found[4][0]) for found in socket.getaddrinfo(host, None)}
+    except (OSError, UnicodeError):
+        return set()

@@ -1,0 +1,1 @@
+"""TLS of a member: its settings, restrictions on certificates, and self-signed certificates."""

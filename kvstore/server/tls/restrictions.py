@@ -1,0 +1,90 @@
+"""Allowed names and revocation lists: conditions for certificates of a trusted authority."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+import attrs
+from cryptography import x509
+
+from consensus.errors import ConfigError
+from kvstore.server.tls.names import alternative_names, is_valid_for
+
+CRL_BYTES_MAX: Final = 16 * 1024**2
+PEM_START: Final = b"-----BEGIN X509 CRL-----"
+
+
+@attrs.frozen(slots=True)
+class Restrictions:
+    """The ``ChainCheck`` of a port ("client" or "peer"). Empty conditions allow all."""
+
+    port: str
+    common_names: tuple[str, ...]
+    hosts: tuple[str, ...]
+    crl: Path | None
+
+    def __attrs_post_init__(self) -> None:
+        self._revoked()
+
+    def __call__(self, chain: Sequence[bytes]) -> str:
+        """Return why the certificates are refused, also if they cannot be checked, or ""."""
+        if not chain:
+            return "there is none"
+        try:
+            certificates = [x509.load_der_x509_certificate(der) for der in chain]
+            return self._check_names(certificates[0]) or self._check_revocation(certificates)
+        except (ConfigError, ValueError, x509.InvalidVersion, x509.DuplicateExtension) as error:
+            return f"it cannot be checked: {error}"
+
+    def _check_names(self, certificate: x509.Certificate) -> str:
+        found = certificate.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
+        name = found[-1].value if found else ""
+        if self.common_names and name not in self.common_names:
+            return (
+                f"its common name {name!r} is not in "
+                f"--{self.port}-cert-allowed-cn={','.join(self.common_names)}"
+            )
+        if self.hosts and not any(is_valid_for(certificate, host) for host in self.hosts):
+            return (
+                f"it is for {', '.join(alternative_names(certificate)) or 'no host'}, not for "
+                f"--{self.port}-cert-allowed-hostname={','.join(self.hosts)}"
+            )
+        return ""
+
+    def _check_revocation(self, certificates: Sequence[x509.Certificate]) -> str:
+        revoked = self._revoked()
+        for certificate in certificates:
+            if certificate.serial_number in revoked:
+                return (
+                    f"{certificate.subject.rfc4514_string()} with serial number "
+                    f"{certificate.serial_number:x} is revoked in --{self.port}-crl-file {self.crl}"
+                )
+        return ""
+
+    def _revoked(self) -> frozenset[int]:
+        """Return the serial numbers that the file contains now."""
+        if self.crl is None:
+            return frozenset()
+        flag = f"--{self.port}-crl-file"
+        try:
+            with self.crl.open("rb") as file:
+                data = file.read(CRL_BYTES_MAX + 1)
+            if len(data) <= CRL_BYTES_MAX:
+                return _serial_numbers(data)
+        except OSError as error:
+            raise ConfigError(f"{flag}: cannot read {self.crl}: {error.strerror}") from None
+        except (ValueError, x509.InvalidVersion):
+            raise ConfigError(f"{flag}: {self.crl} is no revocation list (PEM or DER)") from None
+        raise ConfigError(f"{flag}: {self.crl} has more than {CRL_BYTES_MAX} bytes")
+
+
+@functools.lru_cache(maxsize=2)
+def _serial_numbers(data: bytes) -> frozenset[int]:
+    """Return the entries of one list in DER format, or of any number of lists in PEM format."""
+    lists = [x509.load_pem_x509_crl(PEM_START + part) for part in data.split(PEM_START)[1:]]
+    return frozenset(
+        entry.serial_number for each in lists or [x509.load_der_x509_crl(data)] for entry in each
+    )

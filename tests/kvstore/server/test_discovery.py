@@ -1,0 +1,173 @@
+"""Discovery with a DNS server on loopback, and with etcd and kvstore as the service."""
+
+from __future__ import annotations
+
+import socketserver
+import sys
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import dns.asyncresolver
+import dns.message
+import dns.rcode
+import dns.rrset
+import httpx
+import pytest
+
+from consensus.errors import ConfigError
+from kvstore.client import AsyncClient, Client, Tls
+from kvstore.server.bootstrap import complete_config
+from kvstore.server.config import load_config
+from tests.certificates import Authority
+from tests.clusters import Cluster, Program
+from tests.interop import require_etcd, require_program
+from tests.kvstore.rpc.member import running_member
+from tests.kvstore.server.processes import Processes, assert_one_cluster, https
+
+PLAIN, SECURE = "_etcd-server._tcp.cluster.test.", "_etcd-server-ssl._tcp.cluster.test."
+SIZE = "/_etcd/registry/token/_config/size"
+WITH_NAME_SERVER = """
+import dns.asyncresolver
+from kvstore.cli.server import main
+resolver = dns.asyncresolver.default_resolver = dns.asyncresolver.Resolver(configure=False)
+resolver.port, resolver.nameservers = {port}, ["127.0.0.1"]
+main()
+"""
+"""The server with another name server; resolv.conf cannot name a port."""
+
+
+class NameServer(socketserver.UDPServer):
+    """Answers with SRV records for localhost; ``ports`` has None for a name that fails."""
+
+    def __init__(self) -> None:
+        super().__init__(("127.0.0.1", 0), socketserver.BaseRequestHandler)
+        self.ports: dict[str, list[str] | None] = {}
+
+    def finish_request(self, request: Any, client_address: Any) -> None:
+        response = dns.message.make_response(dns.message.from_wire(request[0]))
+        name = str(response.question[0].name)
+        if ports := self.ports.get(name):
+            records = [f"0 0 {port} localhost." for port in ports]
+            response.answer.append(dns.rrset.from_text_list(name, 0, "IN", "SRV", records))
+        else:
+            response.set_rcode(dns.rcode.SERVFAIL if name in self.ports else dns.rcode.NXDOMAIN)
+        self.socket.sendto(response.to_wire(), client_address)
+
+
+@pytest.fixture
+def names(monkeypatch: pytest.MonkeyPatch) -> Iterator[NameServer]:
+    with NameServer() as server:
+        resolver = dns.asyncresolver.Resolver(configure=False)
+        resolver.port, resolver.nameservers = server.server_address[1], ["127.0.0.1"]
+        monkeypatch.setattr(dns.asyncresolver, "default_resolver", resolver)
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        yield server
+        server.shutdown()
+
+
+async def discover(tmp_path: Path, *flags: str) -> list[str]:
+    config = load_config([f"--data-dir={tmp_path / 'new'}", *flags], {})
+    return list((await complete_config(config, None, lambda: None)).initial_cluster)
+
+
+@pytest.mark.slow
+def test_srv_records_are_needed_only_for_the_first_start(
+    members: Processes, names: NameServer
+) -> None:
+    a, b, c = cluster = members("a", "b", "c")
+    c.peer = https(c.peer)
+    for service, hosts in (("server-blue", [a, b]), ("server-ssl-blue", [c])):
+        ports = [host.peer.rpartition(":")[2] for host in hosts]
+        names.ports[f"_etcd-{service}._tcp.cluster.test."] = ports
+    flags = ("--discovery-srv=cluster.test", "--discovery-srv-name=blue", "--peer-auto-tls")
+    for member in cluster:
+        member.command = (
+            sys.executable,
+            "-c",
+            WITH_NAME_SERVER.format(port=names.server_address[1]),
+        )
+        member.start(*flags)
+    assert_one_cluster(cluster)
+    names.ports.clear()
+    a.start(*flags)
+    assert_one_cluster(cluster)
+
+
+@pytest.mark.parametrize(
+    ("ports", "message"),
+    [
+        ({}, "no SRV records for _etcd-server-ssl._tcp.cluster.test or _etcd-server._tcp"),
+        ({PLAIN: ["1"]}, "cannot find local member 'default' .* they have http://localhost:1,"),
+        ({SECURE: ["2380"]}, "they have https://localhost:2380, and .* is http://localhost:2380"),
+        ({PLAIN: ["2380"], SECURE: None}, "the query for _etcd-server-ssl.* failed"),
+    ],
+)
+async def test_wrong_srv_records(
+    tmp_path: Path, names: NameServer, ports: dict[str, list[str] | None], message: str
+) -> None:
+    names.ports = ports
+    with pytest.raises(ConfigError, match=message):
+        await discover(tmp_path, "--discovery-srv=cluster.test")
+
+
+@pytest.mark.slow
+@pytest.mark.interop
+@pytest.mark.parametrize("api", ["v2", "v3"])
+def test_etcd_as_the_service(members: Processes, tmp_path: Path, api: str) -> None:
+    command = (require_program("etcd"), "--enable-v2") if api == "v2" else (require_etcd(),)
+    with Cluster(Program("etcd", command), tmp_path, size=1) as service:
+        a, b, late = members("a", "b", "late")
+        (endpoint,) = service.endpoints
+        if api == "v2":
+            url = f"http://{endpoint}/v2/keys/discovery/token"
+            httpx.put(f"{url}/_config/size", data={"value": "2"}, timeout=60).raise_for_status()
+            flags = [f"--discovery={url}"]
+        else:
+            with Client(endpoint, timeout_s=60) as client:
+                client.put(SIZE, "2")
+            flags = [f"--discovery-endpoints={endpoint}", "--discovery-token=token"]
+        a.start(*flags)
+        a.wait_for("waiting for members to register")
+        late.start(*flags, "--name=a")
+        late.wait_for("found duplicate name")
+        a.start(*flags)
+        b.start(*flags)
+        assert_one_cluster([a, b])
+        late.start(*flags)
+        late.wait_for("cluster is full")
+    b.start(*flags)
+    assert_one_cluster([a, b])
+
+
+@pytest.mark.slow
+async def test_a_service_with_tls_and_users(tmp_path: Path) -> None:
+    authority = Authority(tmp_path)
+    cert, key = authority.sign("service")
+    files = (f"--cert-file={cert}", f"--key-file={key}", f"--trusted-ca-file={authority.file}")
+    tls = Tls(str(authority.file), str(cert), str(key))
+    async with (
+        running_member(tmp_path, *files, "--bcrypt-cost=4", scheme="https") as (_, address),
+        AsyncClient(address, tls=tls, timeout_s=60) as client,
+    ):
+        options = (
+            f"endpoints={address}",
+            "token=token",
+            f"cacert={authority.file}",
+            f"cert={cert}",
+            f"key={key}",
+        )
+        flags = [f"--discovery-{option}" for option in options]
+        with pytest.raises(ConfigError, match=f"size key not found: set {SIZE}"):
+            await discover(tmp_path, *flags)
+        await client.put(SIZE, "three")
+        with pytest.raises(ConfigError, match="size key is bad"):
+            await discover(tmp_path, *flags)
+        await client.put(SIZE, "1")
+        await client.user_add("root", "secret")
+        await client.user_grant_role("root", "root")
+        await client.auth_enable()
+        with pytest.raises(ConfigError, match="check --discovery-user"):
+            await discover(tmp_path, *flags, "--discovery-user=root:wrong")
+        assert await discover(tmp_path, *flags, "--discovery-user=root:secret") == ["default"]
