@@ -115,7 +115,7 @@ _USED: Final[dict[str, dict[str, tuple[Any, str]]]] = {
         "grpc-keepalive-interval": (7200.0, "idle time before a client is pinged; 0s: never"),
         "grpc-keepalive-timeout": (20.0, "time without an answer before the connection is closed"),
         "enable-grpc-gateway": (True, "serve the JSON gateway under /v3/"),
-        "enable-v2": (False, "serve etcd's v2 API under /v2/"),
+        "enable-v2": (True, "serve etcd's v2 API under /v2/; if not given, only with the gateway"),
         "config-file": ("", "YAML file; then flags and environment are ignored"),
     },
     CLUSTERING: {

@@ -248,7 +248,7 @@ def _make_config(settings: Settings, offline: bool) -> ServerConfig:
         log_format=_one_of(settings, "log-format", ("auto", "json", "console")),
         log_outputs=settings.names("log-outputs"),
         ui=_one_of(settings, "ui", ("on", "read-only", "off")),
-        enable_v2=settings["enable-v2"],
+        enable_v2=settings.values.get("enable-v2", settings["enable-grpc-gateway"]),
         extensive_metrics=_one_of(settings, "metrics", ("basic", "extensive")) == "extensive",
         log_rotation=_log_rotation(settings, warnings),
         discovery=discovery,

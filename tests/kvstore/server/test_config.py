@@ -67,7 +67,8 @@ def test_spellings_of_a_flag(words: tuple[str, ...]) -> None:
     ],
 )
 def test_booleans(words: tuple[str, ...], on: bool) -> None:
-    assert config(*words).gateway is on
+    assert config(*words).gateway is config(*words).enable_v2 is on
+    assert config(*words, "--enable-v2").enable_v2
 
 
 @pytest.mark.parametrize(
