@@ -102,6 +102,8 @@ def _after_fork_in_child() -> None:
 
 def _epoll_of(loop: Any) -> int:
     """Return the epoll descriptor of an event loop (asyncio or uvloop); -1 if it has none."""
+    if not hasattr(select, "epoll"):
+        return -1  # children do not inherit the kqueue of macOS
     if hasattr(loop, "_get_backend_id"):
         return int(loop._get_backend_id())
     selector = getattr(loop, "_selector", None)

@@ -1,4 +1,4 @@
-"""Durable replacement of small files, and locks on files."""
+"""Syncing on Linux and macOS, durable replacement of small files, and locks on files."""
 
 from __future__ import annotations
 
@@ -15,11 +15,43 @@ UNSUPPORTED: Final = frozenset({errno.EINVAL, errno.ENOTSUP})
 """Errors of a file system that does not support an operation."""
 
 
+def sync_data(descriptor: int) -> None:
+    """Make the contents and the size of a file durable."""
+    if hasattr(os, "fdatasync") and not hasattr(fcntl, "F_FULLFSYNC"):
+        os.fdatasync(descriptor)
+    else:
+        sync_file(descriptor)
+
+
+def sync_file(descriptor: int) -> None:
+    """Make a file durable with its metadata. On macOS, ``fsync`` leaves it in the drive's cache."""
+    if hasattr(fcntl, "F_FULLFSYNC"):
+        try:
+            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
+            return
+        except OSError as error:
+            if error.errno not in (*UNSUPPORTED, errno.ENOTTY):  # as on network file systems
+                raise
+    os.fsync(descriptor)
+
+
+def preallocate(descriptor: int, size: int) -> None:
+    """Extend a file with zeros, and reserve its blocks if the system can."""
+    if hasattr(os, "posix_fallocate"):
+        try:
+            os.posix_fallocate(descriptor, 0, size)
+            return
+        except OSError as error:
+            if error.errno not in UNSUPPORTED:  # musl reports it; glibc writes zeros itself
+                raise
+    os.ftruncate(descriptor, size)
+
+
 def sync_directory(path: Path) -> None:
     """Make new, renamed and removed names in a directory durable."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(descriptor)
+        sync_file(descriptor)
     except OSError as error:
         if error.errno not in UNSUPPORTED:  # SMB syncs names without being asked
             raise
@@ -33,7 +65,7 @@ def replace_text(path: Path, text: str) -> None:
     with temporary.open("w") as file:
         file.write(text)
         file.flush()
-        os.fsync(file.fileno())
+        sync_file(file.fileno())
     temporary.replace(path)
     sync_directory(path.parent)
 

@@ -16,7 +16,7 @@ from typing import Final
 
 from consensus.runtime import forksafety
 from consensus.runtime.stats import Durations
-from consensus.storage.durable import UNSUPPORTED, sync_directory
+from consensus.storage.durable import preallocate, sync_data, sync_directory, sync_file
 
 WRITE_AHEAD_BYTES: Final = 1024 * 1024
 """Number of zeros written after new data, into blocks that are only reserved."""
@@ -124,7 +124,7 @@ class RealFile(File):
 
     def sync(self) -> None:
         began = time.perf_counter()
-        os.fdatasync(self._fd)
+        sync_data(self._fd)
         if self._syncs is not None:
             self._syncs.observe(time.perf_counter() - began)
 
@@ -135,13 +135,8 @@ class RealFile(File):
         """Extend the file with reserved blocks, so that later syncs need not write metadata."""
         self._reserved_from = min(self._reserved_from, size)
         if size > self.size():
-            try:
-                os.posix_fallocate(self._fd, 0, size)
-            except OSError as error:
-                if error.errno not in UNSUPPORTED:  # musl reports it; glibc writes zeros itself
-                    raise
-                os.ftruncate(self._fd, size)
-            os.fsync(self._fd)
+            preallocate(self._fd, size)
+            sync_file(self._fd)
         else:
             os.ftruncate(self._fd, size)
 

@@ -43,6 +43,8 @@ from consensus.storage.segments import (
 )
 
 SEGMENT_BYTES: Final = 64 * 1024 * 1024
+FIRST_SEGMENTS_BYTES: Final = {1: 512 * 1024, 2: 8 * 1024 * 1024}
+"""Sizes of the first segments by number, so that a log with few entries takes little space."""
 
 
 class WriteAheadLog:
@@ -63,6 +65,7 @@ class WriteAheadLog:
         self._group_id = group_id
         self._segment_bytes = segment_bytes
         self._segments: list[Segment] = []
+        self._capacity = 0  # bytes that the last segment may hold
         self._failure = ""
         self._hard_state = HardState()
         self._last_index = 0
@@ -84,6 +87,7 @@ class WriteAheadLog:
             self._hard_state = recovered.hard_state
             self._last_index = recovered.last_index
             if self._segments:
+                self._capacity = min(self._segment_bytes, self._segments[-1].file.size())
                 self._sync_recovered(self._segments[-1], recovered.stored_term)
             else:
                 self._add_segment(1, encode(recovered.base))
@@ -95,7 +99,7 @@ class WriteAheadLog:
             return
         data = b"".join(map(encode, records))
         with self._handle_errors("writing"):
-            if size_with(self._segments[-1].end, len(data)) > self._segment_bytes:
+            if size_with(self._segments[-1].end, len(data)) > self._capacity:
                 self._add_segment(self._segments[-1].number + 1, b"", len(data))
             segment = self._segments[-1]
             failpoints.hit("wal.before_write")
@@ -201,7 +205,8 @@ class WriteAheadLog:
         initial = snapshot_record + encode(self._hard_state)
         end = BLOCK_BYTES + len(initial)
         segment = Segment(number, file, end)
-        file.resize(max(self._segment_bytes, size_with(end, batch_bytes)))
+        self._capacity = min(self._segment_bytes, FIRST_SEGMENTS_BYTES.get(number, SEGMENT_BYTES))
+        file.resize(max(self._capacity, size_with(end, batch_bytes)))
         previous_end = 0 if snapshot_record else self._segments[-1].end
         write_header(file, number, self._group_id, previous_end)
         file.write(BLOCK_BYTES, initial)

@@ -518,7 +518,7 @@ def test_zeros_are_written_ahead_in_a_reopened_log(
     pwrite = os.pwrite
 
     def note(descriptor: int, data: bytes, offset: int) -> int:
-        if len(data) == WRITE_AHEAD_BYTES and not any(data):
+        if len(data) > WRITE_AHEAD_BYTES // 4 and not any(data):  # up to the end of the segment
             ahead.append(offset)
         return pwrite(descriptor, data, offset)
 
