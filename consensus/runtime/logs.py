@@ -13,19 +13,27 @@ import os
 import sys
 from typing import Any, Final
 
-import structlog
-
 from consensus.runtime.logoutput import stream_output
 
 _STANDARD_FRAMES: Final = 3
 """Number of frames between the caller and ``logging``, so that records have the caller's line."""
 
 
-_DEFAULTS: Final = {
-    **structlog.get_config(),
-    "processors": [] if structlog.is_configured() else [*structlog.get_config()["processors"]],
-}
-"""structlog's defaults; without processors if the program had configured it before this import."""
+_structlog_defaults: Final[dict[str, Any]] = {}
+
+
+def _configured_structlog() -> Any:
+    """Return the module structlog if the program has imported and configured it, or None."""
+    structlog = sys.modules.get("structlog")
+    if structlog is None:
+        return None
+    if structlog.is_configured():
+        # ``is_configured`` stays true after ``capture_logs``, which restores the defaults.
+        return structlog if structlog.get_config() != _structlog_defaults else None
+    if not _structlog_defaults:
+        defaults = structlog.get_config()
+        _structlog_defaults.update(defaults, processors=[*defaults["processors"]])
+    return None
 
 
 class Logger:
@@ -35,7 +43,8 @@ class Logger:
 
     def __init__(self, name: str) -> None:
         self._standard = logging.getLogger(name)
-        self._structlog = structlog.get_logger(name)
+        self._structlog: Any = None
+        _configured_structlog()  # notes its defaults
 
     def debug(self, event: str, **fields: Any) -> None:
         self._log(logging.DEBUG, "debug", event, fields)
@@ -55,8 +64,9 @@ class Logger:
 
     def _log(self, level: int, method: str, event: str, fields: dict[str, Any]) -> None:
         try:
-            # ``is_configured`` stays true after ``capture_logs``, which restores the defaults.
-            if structlog.is_configured() and structlog.get_config() != _DEFAULTS:
+            if structlog := _configured_structlog():
+                if self._structlog is None:
+                    self._structlog = structlog.get_logger(self._standard.name)
                 getattr(self._structlog, method)(event, **fields)
             elif self._standard.isEnabledFor(level):
                 exc_info = fields.pop("exc_info", None)
@@ -108,6 +118,8 @@ def log_to_stdout() -> None:
 
     Tracebacks do not show local variables, which contain commands.
     """
+    import structlog
+
     colors = bool(os.environ.get("FORCE_COLOR") or sys.stdout.isatty())
     renderer = structlog.dev.ConsoleRenderer(
         colors=colors and not os.environ.get("NO_COLOR"),
