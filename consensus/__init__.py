@@ -1,7 +1,7 @@
 """Replicated state machines.
 
-Write a ``MethodMachine`` or ``StateMachine``, choose an engine, and run both in a ``Node``. See
-``examples/counter.py``.
+Write a ``MethodMachine`` and run it in a ``Replica``; see ``examples/four_machines.py``. ``Node``,
+``StateMachine`` and ``Engine`` are the layer below.
 """
 
 from consensus.engine import Capabilities, Engine, EngineHost, Fault
@@ -36,8 +36,11 @@ from consensus.errors import (
     Unsupported,
 )
 from consensus.handle import Handle
+from consensus.machines.machine_set import MachineSet
 from consensus.methods import MethodMachine, Refused, command, query
 from consensus.node.node import Node
+from consensus.proxies import proxy, with_options
+from consensus.replica import Replica
 from consensus.statemachine import BytesSnapshot, StateMachine, StateSnapshot
 from consensus.types import (
     AddMember,
@@ -87,6 +90,7 @@ __all__ = [
     "Handle",
     "InvalidCommand",
     "LearnerNotReady",
+    "MachineSet",
     "Member",
     "MemberChange",
     "MemberExists",
@@ -109,6 +113,7 @@ __all__ = [
     "Refused",
     "RemoveMember",
     "Removed",
+    "Replica",
     "Role",
     "StateMachine",
     "StateSnapshot",
@@ -119,5 +124,7 @@ __all__ = [
     "Unsupported",
     "UpdateMember",
     "command",
+    "proxy",
     "query",
+    "with_options",
 ]

@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import ssl
+import threading
 import time
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Any, Final
+from urllib.parse import urlsplit
 
 import httpx
 
@@ -20,6 +24,8 @@ from consensus.errors import (
 )
 from consensus.machines.results import raise_failure
 from consensus.node.node import CHANGE_TIMEOUT_S, PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
+from consensus.runtime.loopthread import LoopThread
+from consensus.runtime.tls import TlsFiles, client_context
 from consensus.serve.wire import (
     ANSWERED,
     APPLIED,
@@ -49,22 +55,45 @@ class Client:
     Example::
 
         async with Client(["10.0.0.1:2379", "10.0.0.2:2379", "10.0.0.3:2379"]) as client:
-            await client.propose(Counter.encode("add", amount=5))
-            await Handle(client, Counter).read()
+            await proxy(client, Counter).add.aio(5)
 
     Args:
-        endpoints: client addresses of the members, "host:port" or "http://host:port".
+        endpoints: client addresses of the members, "host:port" or URLs. Without a scheme,
+            TLS is used if a certificate is given.
+        cacert: file with the CA of the members' certificates; by default the system's CAs.
+        cert, key: files with this client's certificate and its private key.
 
     Raises:
-        ConfigError: there is no endpoint, or one is not an address.
+        ConfigError: there is no endpoint, one is not an address, or a file cannot be used.
     """
 
-    def __init__(self, endpoints: Sequence[str]) -> None:
-        if not endpoints:
+    def __init__(
+        self,
+        endpoints: Sequence[str],
+        *,
+        cacert: Path | str | None = None,
+        cert: Path | str | None = None,
+        key: Path | str | None = None,
+    ) -> None:
+        if isinstance(endpoints, str):
+            endpoints = endpoints.split(",")
+        cert, key, cacert = (Path(path) if path else None for path in (cert, key, cacert))
+        files = TlsFiles(cert=cert, key=key, trusted_ca=cacert, flags=("cert", "key", "cacert"))
+        self._endpoints = [
+            _url(each.strip(), not files.empty) for each in endpoints if each.strip()
+        ]
+        if not self._endpoints:
             raise ConfigError("a client needs at least one endpoint, host:port")
-        self._endpoints = [_url(endpoint) for endpoint in endpoints]
         self._current = 0
-        self._http = httpx.AsyncClient(trust_env=False)
+        self._has_cert = cert is not None
+        secure = any(endpoint.startswith("https:") for endpoint in self._endpoints)
+        self._tls = client_context(files) if secure else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._http = self._new_pool()
+        self._accepted_by: set[str] = set()
+        """https:// endpoints that have accepted this client's certificate."""
+
+    def _new_pool(self) -> httpx.AsyncClient:
+        return httpx.AsyncClient(trust_env=False, verify=self._tls)
 
     async def __aenter__(self) -> Client:
         return self
@@ -133,7 +162,7 @@ class Client:
             try:
                 response = await self._http.get(f"{endpoint}/status", timeout=timeout_s)
                 return dict(response.json())
-            except (httpx.HTTPError, ValueError) as error:
+            except (httpx.HTTPError, ssl.SSLError, ValueError) as error:
                 return {"error": _reason(error)}
 
         found = await asyncio.gather(*map(get, self._endpoints))
@@ -159,6 +188,8 @@ class Client:
         self, path: str, body: dict[str, Any], timeout_s: float, *, write: bool
     ) -> dict[str, Any]:
         endpoint = self._endpoints[self._current % len(self._endpoints)]
+        if endpoint.startswith("https:") and endpoint not in self._accepted_by:
+            await self._check_accepted(endpoint, timeout_s)
         try:
             http_response = await self._http.post(
                 endpoint + path,
@@ -169,7 +200,9 @@ class Client:
         except (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout) as error:
             # Nothing was sent.
             raise NotLeader(None, f"{endpoint} cannot be reached: {_reason(error)}") from None
-        except (httpx.HTTPError, ValueError) as error:
+        except (httpx.HTTPError, ssl.SSLError, ValueError) as error:
+            if write:  # it is not repeated, so the next call must choose another member
+                self._current += 1
             message = f"{endpoint} did not answer: {_reason(error)}"
             raise (OutcomeUnknown if write else ReadFailed)(message) from None
         if not isinstance(response, dict):
@@ -178,28 +211,65 @@ class Client:
             raise decode_error(response)
         return response
 
+    async def _check_accepted(self, endpoint: str, timeout_s: float) -> None:
+        """Make a request without an effect: TLS 1.3 refuses a client only after it has sent one."""
+        timeout = httpx.Timeout(timeout_s + RESPONSE_MARGIN_S, connect=CONNECT_TIMEOUT_S)
+        try:
+            await self._http.get(f"{endpoint}/status", timeout=timeout)
+        except (httpx.ConnectError, httpx.TimeoutException) as error:
+            raise NotLeader(None, f"{endpoint} cannot be reached: {_reason(error)}") from None
+        except (httpx.HTTPError, ssl.SSLError):
+            needed = "another" if self._has_cert else "a"
+            raise NotLeader(
+                None,
+                f"{endpoint} closed the connection; it may require {needed} client certificate "
+                "(cert and key)",
+            ) from None
+        self._accepted_by.add(endpoint)
+
 
 def _reason(error: Exception) -> str:
     return str(error) or type(error).__name__
 
 
-def _url(endpoint: str) -> str:
-    url = httpx.URL(endpoint if "://" in endpoint else f"http://{endpoint}")
-    if url.scheme != "http" or not url.host or url.port is None:
-        raise ConfigError(f"endpoint {endpoint!r} is not host:port")
-    return f"http://{url.netloc.decode()}"
+def _url(endpoint: str, tls: bool) -> str:
+    scheme = "https" if tls else "http"
+    try:
+        url = urlsplit(endpoint if "://" in endpoint else f"{scheme}://{endpoint}")
+        if url.scheme in (scheme, "https") and url.hostname and url.port:
+            return f"{url.scheme}://{url.netloc}"
+    except ValueError:
+        pass
+    raise ConfigError(f"endpoint {endpoint!r} is not host:port or {scheme}://host:port")
 
 
 class SyncClient(BlockingCaller):
-    """A ``Client`` with blocking calls, for programs without asyncio.
+    """A ``Client`` with blocking calls. It can be shared by threads, and works after ``fork``.
 
     Args:
-        endpoints: see ``Client``.
+        endpoints, cacert, cert, key: see ``Client``.
     """
 
-    def __init__(self, endpoints: Sequence[str]) -> None:
-        self._client = Client(endpoints)
+    def __init__(
+        self,
+        endpoints: Sequence[str],
+        *,
+        cacert: Path | str | None = None,
+        cert: Path | str | None = None,
+        key: Path | str | None = None,
+    ) -> None:
+        self._client = Client(endpoints, cacert=cacert, cert=cert, key=key)
+        self._fork_lock = threading.Lock()
         super().__init__(self._client, "raftyard client")
+
+    @property
+    def _thread(self) -> LoopThread:
+        if self._loop_thread.is_forked:
+            with self._fork_lock:
+                if self._loop_thread.is_forked:
+                    self._client._http = self._client._new_pool()
+                    self._loop_thread = LoopThread("raftyard client")
+        return self._loop_thread
 
     def __enter__(self) -> SyncClient:
         return self
@@ -209,9 +279,9 @@ class SyncClient(BlockingCaller):
 
     def close(self) -> None:
         """Close all connections. Safe to call twice."""
-        if not self._loop.is_closed():
+        if not self._thread.closed:
             self._run(self._client.close())
-            self._end_thread()
+            self._thread.close()
 
     def change_membership(
         self, changes: Sequence[MemberChange], timeout_s: float = CHANGE_TIMEOUT_S

@@ -91,6 +91,13 @@ class CommandTooLarge(ConsensusError, ValueError):
     """The command is longer than ``Engine.command_bytes_max``. It was not logged."""
 
 
+class Refused(Exception):
+    """Raise it in a command to refuse the command. The caller gets it; the members continue.
+
+    Raise it before any change of the state.
+    """
+
+
 class CommandFailed(ConsensusError):
     """A command of the state machine raised an exception. What it changed before that remains.
 

@@ -9,9 +9,11 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from consensus.errors import ProposalDropped
-from consensus.machines.results import raise_failure
-from consensus.methods import MethodMachine, Refused
+from consensus.machines.results import raise_error
+from consensus.machines.signatures import Method
+from consensus.methods import MethodMachine
 from consensus.node.node import PROPOSE_TIMEOUT_S
+from consensus.sync import AwaitableCaller, BlockingCaller
 from consensus.types import Caller, Consistency
 
 RETRY_S: Final = 0.02
@@ -19,7 +21,10 @@ RETRY_S: Final = 0.02
 
 
 class Handle:
-    """The commands and queries of a replicated machine as coroutines.
+    """The commands and queries of a replicated machine as coroutines, without static types.
+
+    Arguments arrive as described in ``MethodMachine.encode``. See ``proxy`` for typed and blocking
+    calls.
 
     Example::
 
@@ -30,58 +35,58 @@ class Handle:
     A command that was certainly not applied is proposed again until ``timeout_s`` has passed.
 
     Args:
-        caller: a ``Node``, ``Client`` or ``Session`` of such a machine.
+        caller: a ``Node``, ``Client``, ``Session``, ``SyncNode`` or ``SyncClient``.
         machine: the machine's class.
         consistency: consistency of queries.
         timeout_s: how long a call may take with all retries, in seconds.
 
     Raises (by each method, besides the errors of ``Node.propose`` and ``Node.query``):
         AttributeError: the machine has no such command or query.
-        TypeError: the arguments do not match the method, or cannot be encoded as JSON.
+        TypeError: the arguments do not match the method, or have an unsupported type.
         Refused: the command or query was refused; the message says why.
         CommandFailed: the command raised an exception; what it had changed before remains.
     """
 
     def __init__(
         self,
-        caller: Caller,
+        caller: Caller | BlockingCaller,
         machine: type[MethodMachine],
         *,
         consistency: Consistency = Consistency.LINEARIZABLE,
         timeout_s: float = PROPOSE_TIMEOUT_S,
     ) -> None:
-        self._caller = caller
+        self._caller: Caller = (
+            AwaitableCaller(caller) if isinstance(caller, BlockingCaller) else caller
+        )
         self._machine = machine
         self._consistency = consistency
         self._timeout_s = timeout_s
 
     def __getattr__(self, method: str) -> Callable[..., Awaitable[Any]]:
-        kind = self._machine.kind(method)
-        if kind is None:
+        found = self._machine._methods.get(method)
+        if found is None:
             raise AttributeError(f"{self._machine.__name__} has no command or query {method!r}")
-        return functools.partial(self._query if kind == "query" else self._command, method)
+        return functools.partial(self._call, found)
 
-    async def _query(self, method: str, /, **arguments: Any) -> Any:
-        request = self._machine.encode(method, **arguments)
-        return _checked(await self._caller.query(request, self._consistency, self._timeout_s))
-
-    async def _command(self, method: str, /, **arguments: Any) -> Any:
-        command = self._machine.encode(method, **arguments)
-        ends_s = time.monotonic() + self._timeout_s
-        left_s = self._timeout_s
-        while True:
-            try:
-                return _checked((await self._caller.propose(command, left_s)).result)
-            except ProposalDropped:
-                left_s = ends_s - time.monotonic() - RETRY_S
-                if left_s <= 0:
-                    raise
-            await asyncio.sleep(RETRY_S)
+    async def _call(self, method: Method, /, *args: Any, **named: Any) -> Any:
+        request = self._machine.encode(method.name, **method.name_arguments(args, named))
+        if method.mark.kind == "query":
+            result = await self._caller.query(request, self._consistency, self._timeout_s)
+        else:
+            result = await propose_with_retries(self._caller, request, self._timeout_s)
+        raise_error(result)
+        return result
 
 
-def _checked(result: Any) -> Any:
-    """Return a result, or raise the error for which it stands."""
-    raise_failure(result)
-    if isinstance(result, dict) and result.keys() == {"refused"}:
-        raise Refused(result["refused"])
-    return result
+async def propose_with_retries(caller: Caller, command: bytes, timeout_s: float) -> Any:
+    """Return the result of a command; propose it again while it was certainly not applied."""
+    ends_s = time.monotonic() + timeout_s
+    left_s = timeout_s
+    while True:
+        try:
+            return (await caller.propose(command, left_s)).result
+        except ProposalDropped:
+            left_s = ends_s - time.monotonic() - RETRY_S
+            if left_s <= 0:
+                raise
+        await asyncio.sleep(RETRY_S)

@@ -19,13 +19,12 @@ Rules for commands:
 
 - All members run the same commands and must arrive at the same state. A command reads the time from
   ``self.entry.clock_ms``, never from a clock, and draws no random numbers.
-- Calls are JSON, and so are their arguments. The member that proposes a command checks it against
-  the method's signature and its plain annotations (``int``, ``list[str]``, ``int | None``) before
-  it is logged. A logged call that the class does not know halts the member, because its state would
-  differ from what the log says.
-- The state is the instance's ``__dict__`` and must be JSON: keys are text, and there are no tuples
-  or sets. Otherwise there are no snapshots, and the log says why. ``dump_state`` and ``load_state``
-  can be overridden for other states.
+- The member that proposes a command checks it against the method's signature and its plain
+  annotations (``int``, ``list[str]``, ``int | None``) before it is logged. A logged call that the
+  class does not know halts the member, because its state would differ from what the log says.
+- The state is the instance's ``__dict__``. State, arguments and results consist of built-in types,
+  dates, dataclasses and enumerations (see ``consensus.machines.values``). ``dump_state`` and
+  ``load_state`` can be overridden for other states.
 - Attributes that are missing in a snapshot of an earlier release have the values of a new machine.
 """
 
@@ -33,21 +32,23 @@ from __future__ import annotations
 
 import functools
 import inspect
-import json
 import traceback
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from threading import get_ident
-from typing import Any, ClassVar, Self, TypeVar, overload
+from typing import Any, ClassVar, Concatenate, Self, overload
 
 from consensus.errors import InvalidCommand
+from consensus.errors import Refused as Refused
 from consensus.machines.calls import Call, decode_call
 from consensus.machines.calls import encode_call as encode_call
-from consensus.machines.json_reader import read_steps
-from consensus.machines.json_snapshot import BATCH_BYTES, JsonSnapshot
+from consensus.machines.decorator_types import Decorator, P, R, ReplicatedMethod
+from consensus.machines.json_reader import TAGGED_TRAILER, read_steps
+from consensus.machines.json_snapshot import JsonSnapshot
 from consensus.machines.results import (
     copy_result,
     depends_on_member,
+    encoded_result,
     failure_result,
     refusal_result,
 )
@@ -66,26 +67,17 @@ from consensus.types import Entry, Position
 
 log = get_logger(__name__)
 
-Function = TypeVar("Function", bound=Callable[..., Any])
+Function = Callable[..., Any]
 Names = str | Sequence[str]
 Renames = Mapping[str, str]
 
 _NO_THREAD = 0
 
 
-class Refused(Exception):
-    """Raise it in a command to refuse the command. The caller gets it; the members continue.
-
-    Raise it before any change of the state.
-    """
-
-
 @overload
-def command(function: Function, /) -> Function: ...
+def command(function: Callable[Concatenate[Any, P], R], /) -> ReplicatedMethod[P, R]: ...
 @overload
-def command(
-    *, renamed_from: Names = (), renamed_arguments: Renames | None = None
-) -> Callable[[Function], Function]: ...
+def command(*, renamed_from: Names = (), renamed_arguments: Renames | None = None) -> Decorator: ...
 def command(
     function: Function | None = None,
     /,
@@ -109,11 +101,9 @@ def command(
 
 
 @overload
-def query(function: Function, /) -> Function: ...
+def query(function: Callable[Concatenate[Any, P], R], /) -> ReplicatedMethod[P, R]: ...
 @overload
-def query(
-    *, renamed_from: Names = (), renamed_arguments: Renames | None = None
-) -> Callable[[Function], Function]: ...
+def query(*, renamed_from: Names = (), renamed_arguments: Renames | None = None) -> Decorator: ...
 def query(
     function: Function | None = None,
     /,
@@ -143,13 +133,14 @@ def _decorate(
         def method(self: Any, /, *args: Any, **options: Any) -> Any:
             if isinstance(self, MethodMachine):
                 if kind == "command":
-                    _check_direct_call(self, function)
+                    if self._raftyard_applying != get_ident():
+                        _check_direct_call(self, function)
                 elif self._raftyard_context is not None:
                     return _query_copy(self, functools.partial(function, self, *args, **options))
             return function(self, *args, **options)
 
         setattr(method, MARK, mark)
-        return method  # type: ignore[return-value]
+        return method
 
     return decorate if function is None else decorate(function)
 
@@ -185,6 +176,8 @@ class MethodMachine(StateMachine):
     _raftyard_halts: ClassVar[bool] = False
     _raftyard_checks: ClassVar[bool] = True
     """Whether only calls are logged. A subclass with its own ``apply`` may have other commands."""
+    _raftyard_json_only: ClassVar[bool] = False
+    """Whether arguments are limited to the types of JSON."""
 
     #: The log entry of the running command.
     entry: Entry
@@ -200,7 +193,7 @@ class MethodMachine(StateMachine):
 
     def __init_subclass__(cls, *, halt_on_error: bool | None = None, **options: Any) -> None:
         super().__init_subclass__(**options)
-        cls._methods = MethodTable(cls)
+        cls._methods = MethodTable(cls, json_only=cls._raftyard_json_only)
         if "apply" in vars(cls) and "_raftyard_checks" not in vars(cls):
             cls._raftyard_checks = False
         if halt_on_error is not None:
@@ -210,19 +203,27 @@ class MethodMachine(StateMachine):
     def encode(cls, method: str, /, **arguments: Any) -> bytes:
         """Return a call as bytes for ``Node.propose`` or ``Node.query``.
 
+        If JSON can encode the arguments, they arrive as JSON: tuples as lists, keys as text.
+
         Example::
 
             await node.propose(Counter.encode("add", amount=5))
 
         Raises:
-            TypeError: there is no such method, the arguments do not match it, or they are not JSON.
+            TypeError: there is no such method, the arguments do not match it, or one has an
+                unsupported type.
         """
         try:
             resolved, arguments = cls._methods.resolve(Call(method, arguments))
         except InvalidCommand as error:
             raise TypeError(str(error)) from None
         call = resolved.oldest_names(arguments)
-        return encode_call(call.method, call.arguments)
+        try:
+            return encode_call(call.method, call.arguments)
+        except TypeError:
+            if cls._raftyard_json_only:
+                raise
+        return call.encode(cls._methods.codec)
 
     @classmethod
     def kind(cls, method: str) -> str | None:
@@ -239,13 +240,15 @@ class MethodMachine(StateMachine):
             InvalidCommand: the command is not a call, or does not match a command of this class.
         """
         try:
-            method, arguments = self._methods.resolve(decode_call(command), "command")
+            received = decode_call(command)
+            method, arguments = self._methods.resolve(received, "command")
         except InvalidCommand:
             if self._raftyard_checks:
                 raise
             return command
         call = method.oldest_names(arguments)
-        return encode_call(call.method, call.arguments, checked=True)
+        call.checked, call.encode_result = True, received.encode_result
+        return call.encode(self._methods.codec if received.tagged_text else None)
 
     def apply(self, entry: Entry) -> Any:
         """Run the command in ``entry``.
@@ -257,6 +260,9 @@ class MethodMachine(StateMachine):
             call = decode_call(entry.command)
         except InvalidCommand as error:
             return refusal_result(str(error))
+        if call.tagged_text and not call.checked and self._raftyard_context is not None:
+            # Logged by a member of the first release, which refuses it too.
+            return refusal_result("not a call: expected JSON with 'method' and 'args'")
         try:
             method, arguments = self._methods.resolve(call, "command")
         except InvalidCommand as error:
@@ -267,7 +273,10 @@ class MethodMachine(StateMachine):
         previous, self._raftyard_applying = self._raftyard_applying, get_ident()
         self.entry = entry
         try:
-            return copy_result(method.function(self, **arguments))
+            result = method.function(self, **arguments)
+            if call.encode_result:
+                return encoded_result(result, self._methods.codec)
+            return copy_result(result)
         except Refused as error:
             return refusal_result(str(error))
         except Exception as error:
@@ -287,13 +296,15 @@ class MethodMachine(StateMachine):
     def query(self, request: bytes) -> Any:
         """Run the query in ``request``; the result of any other request is a refusal."""
         try:
-            method, arguments = self._methods.resolve(decode_call(request), "query")
-            return _query_copy(self, functools.partial(method.function, self, **arguments))
+            call = decode_call(request)
+            method, arguments = self._methods.resolve(call, "query")
+            result = _query_copy(self, functools.partial(method.function, self, **arguments))
+            return encoded_result(result, self._methods.codec) if call.encode_result else result
         except (InvalidCommand, Refused) as error:
             return refusal_result(str(error))
 
     def dump_state(self) -> Any:
-        """Return the state as JSON values. Override it if attributes have other types."""
+        """Return the state. Override it if attributes have unsupported types."""
         return vars(self)
 
     def load_state(self, state: Any) -> None:
@@ -310,12 +321,14 @@ class MethodMachine(StateMachine):
         A large state is frozen later, in steps, or at once when the next command is applied.
 
         Raises:
-            TypeError: the state is not JSON. For a large state ``chunks`` raises ``SnapshotFailed``
-                instead.
+            TypeError: the state has an unsupported type. For a large state ``chunks`` raises
+                ``SnapshotFailed`` instead.
         """
-        snapshot = JsonSnapshot(type(self).__name__, self.dump_state())
+        exact = self._raftyard_context is not None and self._raftyard_context.exact_types
+        codec = self._methods.codec if exact else self._methods.compatible_codec
+        snapshot = JsonSnapshot(type(self).__name__, self.dump_state(), codec)
         steps = snapshot.freeze_steps()
-        while snapshot.frozen_bytes <= BATCH_BYTES:
+        while snapshot.is_small:
             if next(steps, steps) is steps:  # there is no further step
                 return BytesSnapshot(b"".join(snapshot.checked_chunks()))
         unfrozen = [other for other in self._raftyard_unfrozen if not other.is_frozen]
@@ -324,14 +337,14 @@ class MethodMachine(StateMachine):
 
     def restore(self, data: bytes) -> None:
         """Load a snapshot."""
-        self._raftyard_load(json.loads(data))
+        self._raftyard_load(self._methods.codec.loads(data.decode().removesuffix(TAGGED_TRAILER)))
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[None]:
         """Load a snapshot in steps; the state changes in the last one."""
         if type(self).restore is not MethodMachine.restore:
             yield from super().restore_steps(chunks, position)
         else:
-            self._raftyard_load((yield from read_steps(chunks)))
+            self._raftyard_load((yield from read_steps(chunks, self._methods.codec)))
 
     # -- the prefix keeps these names apart from those of commands -----------------------------
 
@@ -349,6 +362,15 @@ class MethodMachine(StateMachine):
 
     def _raftyard_attach(self, context: NodeContext) -> None:
         self._raftyard_context = context
+
+    def _raftyard_prepare_restore(
+        self, chunks: Iterable[bytes], position: Position
+    ) -> Generator[None, None, Callable[[], object]]:
+        own = type(self).restore, type(self).restore_steps
+        if own != (MethodMachine.restore, MethodMachine.restore_steps):
+            return (yield from super()._raftyard_prepare_restore(chunks, position))
+        state = yield from read_steps(chunks, self._methods.codec)
+        return lambda: self._raftyard_load(state)
 
     def _raftyard_load(self, state: Any) -> None:
         with self._raftyard_change():
@@ -386,8 +408,6 @@ def _query_copy(machine: MethodMachine, run: Callable[[], Any]) -> Any:
 
 def _check_direct_call(machine: MethodMachine, method: Callable[..., Any]) -> None:
     """Raise ``RuntimeError`` if a command of a node's machine is not called by the node."""
-    if machine._raftyard_applying == get_ident():
-        return
     if machine._raftyard_context is None:  # as in a unit test
         machine._raftyard_freeze()
         return
@@ -397,7 +417,8 @@ def _check_direct_call(machine: MethodMachine, method: Callable[..., Any]) -> No
     encoded = ", ".join(filter(None, [repr(command), arguments]))
     raise RuntimeError(
         f"{name}.{command} is a command: called like this it would change this member alone. Call "
-        f"it through the node: await Handle(node, {name}).{command}({arguments}), or "
+        f"it on the proxy that Replica.replicate() or proxy() returned, or "
+        f"through the node: await Handle(node, {name}).{command}({arguments}), or "
         f"await node.propose({name}.encode({encoded}))"
     )
 

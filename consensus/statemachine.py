@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import abc
 import hashlib
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from typing import Any, ClassVar, Final
 
 import attrs
@@ -84,10 +84,12 @@ class NodeContext:
         recorded_commands: commands of earlier releases of the machine that used this data
             directory, with their arguments.
         skipped_calls: names of logged calls that are skipped if the machine does not know them.
+        exact_types: snapshots keep subclasses of JSON's types (see ``ValueCodec``).
     """
 
     recorded_commands: Mapping[str, Sequence[str]] = attrs.field(factory=dict)
     skipped_calls: frozenset[str] = frozenset()
+    exact_types: bool = False
 
 
 class StateMachine(abc.ABC):
@@ -213,6 +215,20 @@ class StateMachine(abc.ABC):
 
     def _raftyard_attach(self, context: NodeContext) -> None:
         """Called once by the node to which the machine belongs from now on."""
+
+    def _raftyard_prepare_restore(
+        self, chunks: Iterable[bytes], position: Position
+    ) -> Generator[None, None, Callable[[], object]]:
+        """Read a snapshot in steps; return the function that replaces the state with it."""
+        kept = []
+        for chunk in chunks:
+            kept.append(chunk)
+            yield
+        return lambda: list(self.restore_steps(kept, position))
+
+    def _raftyard_due_commands(self, now_ms: int) -> list[bytes]:
+        """Return the commands that the leader proposes because their time has come."""
+        return []
 
 
 def names_of(names: str | Sequence[str]) -> tuple[str, ...]:

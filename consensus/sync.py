@@ -7,19 +7,18 @@ program slows down the node: servers should use ``Node``.
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections.abc import Coroutine, Sequence
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Self, TypeVar
 
 from consensus.engine import Engine
 from consensus.errors import Stopped
 from consensus.node.node import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S, Node
+from consensus.runtime.loopthread import JOIN_TIMEOUT_S as JOIN_TIMEOUT_S
+from consensus.runtime.loopthread import LoopThread
 from consensus.statemachine import StateMachine
 from consensus.types import Applied, Caller, Consistency, NodeStatus
 
 Result = TypeVar("Result")
-
-JOIN_TIMEOUT_S: Final = 10.0
 
 
 class BlockingCaller:
@@ -32,9 +31,11 @@ class BlockingCaller:
 
     def __init__(self, caller: Caller, name: str) -> None:
         self._caller = caller
-        self._loop = asyncio.new_event_loop()
-        self._thread = threading.Thread(target=self._loop.run_forever, name=name, daemon=True)
-        self._thread.start()
+        self._loop_thread = LoopThread(name)
+
+    @property
+    def _thread(self) -> LoopThread:
+        return self._loop_thread
 
     def propose(self, command: bytes, timeout_s: float = PROPOSE_TIMEOUT_S) -> Applied:
         """Replicate a command and return its result; see ``Node.propose``."""
@@ -50,15 +51,28 @@ class BlockingCaller:
         return self._run(self._caller.query(request, consistency, timeout_s))
 
     def _run(self, call: Coroutine[Any, Any, Result]) -> Result:
-        if self._loop.is_closed():
-            call.close()
-            raise Stopped("it was closed")
-        return asyncio.run_coroutine_threadsafe(call, self._loop).result()
+        return self._thread.run(call)
 
-    def _end_thread(self) -> None:
-        self._loop.call_soon_threadsafe(self._loop.stop)
-        self._thread.join(JOIN_TIMEOUT_S)
-        self._loop.close()
+
+class AwaitableCaller:
+    """The methods of a ``BlockingCaller`` as coroutines, for any event loop."""
+
+    def __init__(self, blocking: BlockingCaller) -> None:
+        self._blocking = blocking
+
+    async def propose(self, command: bytes, timeout_s: float = PROPOSE_TIMEOUT_S) -> Applied:
+        return await self._run(self._blocking._caller.propose(command, timeout_s))
+
+    async def query(
+        self,
+        request: Any,
+        consistency: Consistency = Consistency.LINEARIZABLE,
+        timeout_s: float = READ_TIMEOUT_S,
+    ) -> Any:
+        return await self._run(self._blocking._caller.query(request, consistency, timeout_s))
+
+    def _run(self, call: Coroutine[Any, Any, Result]) -> asyncio.Future[Result]:
+        return asyncio.wrap_future(self._blocking._thread.submit(call))
 
 
 class SyncNode(BlockingCaller):
@@ -83,14 +97,14 @@ class SyncNode(BlockingCaller):
         try:
             self._run(self._node.start())
         except BaseException:
-            self._end_thread()
+            self._thread.close()
             raise
 
     def stop(self) -> None:
         """Stop the node and its thread. Safe to call twice."""
-        if not self._loop.is_closed():
+        if not self._thread.closed:
             self._run(self._node.stop())
-            self._end_thread()
+            self._thread.close()
 
     def __enter__(self) -> Self:
         self.start()

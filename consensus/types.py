@@ -1,8 +1,7 @@
 """Records that all parts of the framework share.
 
 Names are those of the Raft paper, figure 2. All records are immutable. Records that are created for
-each command or log entry are named tuples, which are created four times as fast as attrs classes
-(docs/decisions/0010-records-of-the-hot-path.md).
+each command or log entry are named tuples, which are created four times as fast as attrs classes.
 """
 
 from __future__ import annotations
@@ -94,7 +93,7 @@ class Committed(NamedTuple):
     """Consecutive committed commands of one proposer, at least one.
 
     The fields are columns, because one record for each command would cost more than all other work
-    for the command (docs/decisions/0019-many-commands-in-an-entry.md).
+    for the command (docs/decisions/0016-batching.md).
 
     Args:
         term: term of the log entry.

@@ -11,7 +11,7 @@ from __future__ import annotations
 import abc
 import copy
 import json
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 import attrs
@@ -105,6 +105,8 @@ class RowsMachine(MethodMachine, halt_on_error=True):
     from the rows, and not in the snapshot, in a wrong state.
     """
 
+    _raftyard_json_only = True  # rows are stored as JSON
+
     def __init__(self) -> None:
         self.reset()
 
@@ -139,6 +141,12 @@ class RowsMachine(MethodMachine, halt_on_error=True):
         Raises:
             ValueError: it is a snapshot of another machine or format, or incomplete.
         """
+        replace_state = yield from self._raftyard_prepare_restore(chunks, position)
+        replace_state()
+
+    def _raftyard_prepare_restore(
+        self, chunks: Iterable[bytes], position: Position
+    ) -> Generator[None, None, Callable[[], object]]:
         loaded = copy.copy(self)
         loaded.reset()
         name = type(self).__name__
@@ -158,4 +166,4 @@ class RowsMachine(MethodMachine, halt_on_error=True):
             yield
         if missing != 0 or rest:
             raise ValueError(f"not a snapshot of {name}: it is incomplete")
-        vars(self).update(vars(loaded))
+        return lambda: vars(self).update(vars(loaded))

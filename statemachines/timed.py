@@ -97,6 +97,10 @@ class TimedMachine(RowsMachine):
             self.lapse(key, entry.clock_ms)
         return super().apply(entry)
 
+    def _raftyard_due_commands(self, now_ms: int) -> list[bytes]:
+        due_ms = self.deadlines.next_ms()
+        return [self.encode("tick")] if due_ms is not None and due_ms <= now_ms else []
+
     @command
     def tick(self) -> dict[str, Any]:
         """End what has expired; returns ``clock_ms`` and ``next_expiry_ms``."""

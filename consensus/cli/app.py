@@ -16,6 +16,7 @@ import rich.console
 import rich.table
 import uvloop
 
+from consensus import __version__
 from consensus.cli.common import (
     DEFAULT_CLIENT_URL,
     EXIT_FAILED,
@@ -31,7 +32,7 @@ from consensus.node.node import Node
 from consensus.runtime import descriptors
 from consensus.runtime.logoutput import open_standard_streams
 from consensus.runtime.logs import log_to_stdout
-from consensus.serve.flags import client_addresses, create_engine, peer_certificates
+from consensus.serve.flags import client_addresses, create_engine, load_certificates
 from consensus.serve.loading import cluster_token, load_machine
 from consensus.serve.server import serve as serve_node
 from consensus.serve.wire import BadRequest
@@ -41,7 +42,7 @@ DEFAULT_PEER_URL: Final = "http://localhost:2380"
 
 
 @click.group(context_settings={"help_option_names": ["-h", "--help"]})
-@click.version_option(package_name="raftyard")
+@click.version_option(__version__)
 def main() -> None:
     """Serve a replicated state machine and call it."""
 
@@ -84,6 +85,14 @@ def main() -> None:
 @click.option(
     "--peer-password-file", type=click.Path(path_type=Path), help="For --engine pysyncobj."
 )
+@click.option("--cert-file", metavar="PATH", help="Certificate for https:// client URLs.")
+@click.option("--key-file", metavar="PATH", help="Its private key.")
+@click.option("--trusted-ca-file", metavar="PATH", help="CA of the clients' certificates.")
+@click.option(
+    "--client-cert-auth",
+    is_flag=True,
+    help="Refuse clients without a trusted certificate (implied by --trusted-ca-file).",
+)
 @click.option("--peer-cert-file", metavar="PATH", help="This member's certificate: https:// peers.")
 @click.option("--peer-key-file", metavar="PATH", help="Its private key.")
 @click.option("--peer-trusted-ca-file", metavar="PATH", help="CA of the members' certificates.")
@@ -110,14 +119,16 @@ def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
     directory = data_dir or Path(f"{flags['name']}.raftyard")
 
     async def run() -> str:
-        clients, certificates = client_addresses(flags), peer_certificates(flags)
+        clients, certificates = client_addresses(flags), load_certificates(flags)
         loaded = load_machine(machine, directory / "machine")
         flags["initial-cluster-token"] = flags["initial-cluster-token"] or cluster_token(
             machine, loaded
         )
         engine = create_engine(flags, directory, certificates)
         node = Node(loaded, engine, skip_calls=flags["skip-call"])
-        return await serve_node(node, clients, {"certificate renewal": certificates.run})
+        return await serve_node(
+            node, clients, {"certificate renewal": certificates.run}, certificates.clients
+        )
 
     open_standard_streams()
     log_to_stdout()

@@ -17,6 +17,12 @@ DEFAULT_CLIENT_URL: Final = "http://localhost:2379"
 EXIT_FAILED: Final = 1
 EXIT_UNKNOWN: Final = 3
 
+_TLS_OPTIONS: Final = {
+    "key": "Private key of --cert.",
+    "cert": "This client's certificate.",
+    "cacert": "CA of the members' certificates.",
+}
+
 
 def fail(error: ConsensusError | str, code: int = EXIT_FAILED) -> NoReturn:
     """Print an error in one line and exit."""
@@ -25,7 +31,7 @@ def fail(error: ConsensusError | str, code: int = EXIT_FAILED) -> NoReturn:
 
 
 def client_options(function: Callable[..., None]) -> Callable[..., None]:
-    """Add ``--endpoints`` and ``--timeout``."""
+    """Add ``--endpoints``, ``--timeout`` and the options of TLS."""
     endpoints = click.option(
         "--endpoints",
         default=DEFAULT_CLIENT_URL,
@@ -36,14 +42,28 @@ def client_options(function: Callable[..., None]) -> Callable[..., None]:
     timeout = click.option(
         "--timeout", "timeout_s", default=PROPOSE_TIMEOUT_S, show_default=True, help="Seconds."
     )
+    for name, text in _TLS_OPTIONS.items():
+        function = click.option(
+            f"--{name}",
+            metavar="PATH",
+            envvar=f"RAFTYARD_{name.upper()}",
+            expose_value=False,
+            callback=_keep_in_context,
+            help=text,
+        )(function)
     return endpoints(timeout(function))
+
+
+def _keep_in_context(context: click.Context, option: click.Parameter, path: str | None) -> None:
+    context.meta.setdefault(__name__, {})[option.name] = path
 
 
 def run_with_client(endpoints: str, call: Callable[[Client], Coroutine[Any, Any, Any]]) -> Any:
     """Return the result of ``call``; print an error and exit if it fails."""
+    files = click.get_current_context().meta[__name__]
 
     async def run() -> Any:
-        async with Client([part for part in endpoints.split(",") if part]) as client:
+        async with Client(endpoints, **files) as client:
             return await call(client)
 
     try:

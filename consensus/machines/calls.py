@@ -1,8 +1,11 @@
 """Method calls as JSON, as clients send them and as they are logged.
 
-``{"args": {"amount": 5}, "method": "add"}``. A call that was checked against the machine's class
-before it was logged also has ``"checked": true``. The first release did not check calls: it ignores
-this key, and calls that it logged do not have it.
+``{"args": {"amount": 5}, "method": "add"}``, with these further keys:
+
+- ``"checked": true``: the call was checked against the machine's class before it was logged. The
+  first release ignores this key, and calls that it logged do not have it.
+- ``"values"`` instead of ``"args"``: the arguments contain tagged values (see ``values``).
+- ``"encode_result": true``: the caller wants the result as text (see ``results.encoded_result``).
 """
 
 from __future__ import annotations
@@ -15,6 +18,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.errors import InvalidCommand
+from consensus.machines.values import SCALARS, InvalidValue, ValueCodec, dumps_json
 
 CALL_DEPTH_MAX: Final = 100
 """Deepest nesting of lists and objects in a call. Python's own limit depends on the stack of the
@@ -23,18 +27,50 @@ caller, which differs between members; this one is far below it."""
 CHECKED: Final = "checked"
 
 _ENCODER: Final = json.JSONEncoder(sort_keys=True, separators=(",", ":"))
+_scan: Final = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
 _STRING: Final = re.compile(r'"(?:[^"\\]|\\.)*+(?:"|\\?\Z)', re.DOTALL)
 """A JSON string, also an unterminated one. It never backtracks, whatever the input is."""
 _BRACKET: Final = re.compile(r"[\[\]{}]")
 
 
-@attrs.frozen(slots=True)
+@attrs.define(slots=True)
 class Call:
     """A method call with the names that the caller used, which may be former ones."""
 
     method: str
     arguments: dict[str, Any]
     checked: bool = False
+    encode_result: bool = False
+    tagged_text: str = ""
+    """The text of a call with tagged values; ``decode_values`` returns its real arguments."""
+
+    def encode(self, codec: ValueCodec | None) -> bytes:
+        """Return the call with the exact types of its arguments; without ``codec`` as JSON.
+
+        Raises:
+            TypeError: an argument has an unsupported type.
+        """
+        if codec is None or SCALARS.issuperset(map(type, self.arguments.values())):
+            text = f'"args":{dumps_json(self.arguments)}'
+        elif plain := codec.plain_text(self.arguments):
+            text = f'"args":{plain}'
+        else:
+            text = f'"values":{codec.tagged_text(self.arguments)}'
+        if self.checked:
+            text += ',"checked":true'
+        if self.encode_result:
+            text += ',"encode_result":true'
+        return f'{{{text},"method":{dumps_json(self.method)}}}'.encode()
+
+    def decode_values(self, codec: ValueCodec) -> dict[str, Any]:
+        """Return the arguments in ``tagged_text``; raise ``InvalidCommand`` if that fails."""
+        try:
+            arguments = codec.loads(self.tagged_text)["values"]
+        except InvalidValue as error:
+            raise InvalidCommand(str(error)) from None
+        if type(arguments) is not dict or not codec.are_names(arguments):
+            raise InvalidCommand("not a call: 'values' must be an object")
+        return arguments
 
 
 def encode_call(method: str, arguments: Mapping[str, Any], *, checked: bool = False) -> bytes:
@@ -50,24 +86,28 @@ def encode_call(method: str, arguments: Mapping[str, Any], *, checked: bool = Fa
 
 
 def decode_call(data: bytes) -> Call:
-    """Return the call that ``encode_call`` encoded.
+    """Return the call that ``encode_call`` or ``Call.encode`` encoded.
 
     Raises:
         InvalidCommand: ``data`` is not a call.
     """
     try:
-        text = data.decode()
-        if _nests_too_deep(text):
+        text = data.decode().strip(" \t\n\r")
+        if len(text) > CALL_DEPTH_MAX and _nests_too_deep(text):
             raise InvalidCommand(f"not a call: it nests deeper than {CALL_DEPTH_MAX} levels")
-        call = json.loads(text)
-        method, arguments = call["method"], call["args"]
+        call, end = _scan(text, 0)  # json.loads takes twice as long
+        if end != len(text):
+            raise ValueError("extra data")
+        tagged = "args" not in call
+        method, arguments = call["method"], call["values" if tagged else "args"]
     except InvalidCommand:
         raise
-    except (ValueError, KeyError, TypeError):
+    except (ValueError, KeyError, TypeError, StopIteration):
         raise InvalidCommand("not a call: expected JSON with 'method' and 'args'") from None
-    if not isinstance(method, str) or not isinstance(arguments, dict):
+    if type(method) is not str or type(arguments) is not dict:
         raise InvalidCommand("not a call: 'method' must be text and 'args' an object")
-    return Call(method, arguments, call.get(CHECKED) is True)
+    checked = call.get(CHECKED) is True
+    return Call(method, arguments, checked, "encode_result" in call, text if tagged else "")
 
 
 def _nests_too_deep(text: str) -> bool:

@@ -13,6 +13,12 @@ import json
 from collections.abc import Generator, Iterable, Iterator
 from typing import Any, Final
 
+from consensus.machines.values import ValueCodec
+
+TAGGED_TRAILER: Final = '\n"tagged values 1"'
+"""Follows a state with tagged values. A release without tags then refuses the text, which it would
+otherwise read wrongly."""
+
 READ_CHARACTERS: Final = 64 * 1024
 """A container that is longer than this is parsed item by item."""
 
@@ -29,19 +35,22 @@ def no_garbage_collection() -> Iterator[None]:
             gc.enable()
 
 
-def read_steps(chunks: Iterable[bytes]) -> Generator[None, None, Any]:
+def read_steps(
+    chunks: Iterable[bytes], codec: ValueCodec | None = None
+) -> Generator[None, None, Any]:
     """Return the value of a JSON text that arrives in chunks, after many short steps.
 
     Raises:
         ValueError: the text is not JSON.
     """
-    return _Reader(chunks).read()
+    return _Reader(chunks, codec or ValueCodec()).read()
 
 
 class _Reader:
     """Reads one JSON value."""
 
-    def __init__(self, chunks: Iterable[bytes]) -> None:
+    def __init__(self, chunks: Iterable[bytes], codec: ValueCodec) -> None:
+        self._object_of = codec.object_of
         self._chunks = iter(chunks)
         self._decode = codecs.getincrementaldecoder("utf-8")().decode
         self._text = ""
@@ -56,14 +65,15 @@ class _Reader:
         while self._next_chunk():
             self._skip_space()
             yield
-        if self._at < len(self._text):
+        if self._text[self._at :] not in ("", TAGGED_TRAILER.strip()):
             raise self._error("Extra data")
         return value
 
-    def _object(self, pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    def _object(self, pairs: list[tuple[str, Any]]) -> Any:
         """Create an object whose keys share memory with equal keys of other objects."""
         share = self._keys.setdefault
-        return {share(key, key): value for key, value in pairs}
+        found = {share(key, key): value for key, value in pairs}
+        return found if len(found) == len(pairs) else self._object_of(pairs)
 
     def _value(self) -> Generator[None, None, Any]:
         expected = READ_CHARACTERS
@@ -111,6 +121,8 @@ class _Reader:
             self._at += 1
             began = min(began, self._at)  # a new chunk may have replaced the text
         self._at += 1
+        if len(keys) == 2:
+            return self._object(list(zip(keys, items, strict=True)))
         return dict(zip(keys, items, strict=True)) if is_object else items
 
     def _read_complete_items(self, is_object: bool, keys: list[str], items: list[Any]) -> None:
@@ -140,7 +152,7 @@ class _Reader:
             value, end = self._scan(self._text, self._at)
         except (StopIteration, ValueError):
             return None
-        if end >= len(self._text) and not self._ended:
+        if not self._ended and self._text[end : end + 1] in ("", ".", "e", "E"):
             return None  # a number may continue
         self._at = end
         return (value,)

@@ -11,7 +11,8 @@ import re
 from collections.abc import ItemsView, Iterator, KeysView, ValuesView
 from typing import Any, Final
 
-from consensus.errors import CommandFailed, StorageError
+from consensus.errors import CommandFailed, Refused, StorageError
+from consensus.machines.values import ValueCodec
 
 MESSAGE_CHARACTERS_MAX: Final = 1000
 
@@ -27,6 +28,11 @@ _ERRORS_OF_ONE_MEMBER: Final = (
 _STORAGE_MODULES: Final = frozenset({"lmdb", "sqlite3", "dbm"})
 _ADDRESS: Final = re.compile(r" at 0x[0-9a-fA-F]+")
 _FAILED: Final = "failed"
+_ENCODED: Final = "$encoded"
+
+
+class ErrorResult(dict[str, Any]):
+    """A refusal or failure. The type distinguishes it from an equal result of a method."""
 
 
 def copy_result(value: Any) -> Any:
@@ -85,7 +91,7 @@ def depends_on_member(error: BaseException) -> bool:
 
 def refusal_result(reason: str) -> dict[str, str]:
     """Return the result of a refused command."""
-    return {"refused": reason}
+    return ErrorResult(refused=reason)
 
 
 def failure_result(error: Exception) -> dict[str, Any]:
@@ -94,7 +100,7 @@ def failure_result(error: Exception) -> dict[str, Any]:
         message = _ADDRESS.sub("", str(error))[:MESSAGE_CHARACTERS_MAX]
     except Exception:  # its __str__ fails
         message = ""
-    return {_FAILED: {"error": type(error).__name__, "message": message}}
+    return ErrorResult({_FAILED: {"error": type(error).__name__, "message": message}})
 
 
 def is_failure(result: Any) -> bool:
@@ -109,6 +115,31 @@ def raise_failure(result: Any) -> None:
     """Raise ``CommandFailed`` if a result is one of ``failure_result``."""
     if is_failure(result):
         raise CommandFailed(result[_FAILED]["error"], result[_FAILED]["message"])
+
+
+def raise_error(result: Any) -> None:
+    """Raise ``Refused`` or ``CommandFailed`` if a result stands for one of them."""
+    raise_failure(result)
+    if isinstance(result, dict) and result.keys() == {"refused"}:
+        raise Refused(result["refused"])
+
+
+def encoded_result(value: Any, codec: ValueCodec) -> dict[str, Any]:
+    """Return a result as text, in which it keeps its types through HTTP and sessions."""
+    try:
+        return {_ENCODED: codec.dumps(value)}
+    except (TypeError, ValueError) as error:
+        return failure_result(
+            TypeError(f"the method ran, but its result is not supported: {error}")
+        )
+
+
+def decode_result(result: Any, codec: ValueCodec) -> Any:
+    """Return the value of an ``encoded_result``, or raise the error for which ``result`` stands."""
+    if isinstance(result, dict) and result.keys() == {_ENCODED}:
+        return codec.loads(result[_ENCODED])
+    raise_error(result)
+    return result
 
 
 def without_message(failure: dict[str, Any]) -> dict[str, Any]:

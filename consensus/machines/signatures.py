@@ -16,6 +16,8 @@ import attrs
 
 from consensus.errors import InvalidCommand
 from consensus.machines.calls import Call
+from consensus.machines.classes import ClassTable
+from consensus.machines.values import ValueCodec
 
 MARK: Final = "_raftyard_method"
 """Attribute of a decorated method that holds its ``MethodMark``."""
@@ -52,6 +54,7 @@ class Method:
     """Types that are checked, by argument."""
     required: frozenset[str]
     by_name: frozenset[str]
+    by_position: tuple[str, ...]
 
     @classmethod
     def of(cls, machine: str, name: str, function: Callable[..., Any]) -> Method:
@@ -89,6 +92,9 @@ class Method:
                 if each.default is each.empty and each.kind not in _VARIADIC
             ),
             by_name=frozenset(each.name for each in parameters if each.kind in _BY_NAME),
+            by_position=tuple(
+                each.name for each in parameters if each.kind is each.POSITIONAL_OR_KEYWORD
+            ),
         )
 
     @property
@@ -96,7 +102,22 @@ class Method:
         """The names of all arguments, including former ones."""
         return [*list(self.signature.parameters)[1:], *self.mark.former_arguments]
 
-    def current_arguments(self, arguments: Mapping[str, Any]) -> dict[str, Any]:
+    def name_arguments(self, args: tuple[Any, ...], named: dict[str, Any]) -> dict[str, Any]:
+        """Return the positional and named arguments of a call by name.
+
+        Raises:
+            InvalidCommand: there are too many, or one is given twice.
+        """
+        arguments = dict(zip(self.by_position, args, strict=False), **named)
+        if len(arguments) == len(args) + len(named):
+            return arguments
+        try:
+            self.signature.bind(None, *args, **named)
+        except TypeError as error:
+            raise InvalidCommand(str(error)) from None
+        raise InvalidCommand("arguments are logged by name: *args and / are not supported")
+
+    def current_arguments(self, arguments: dict[str, Any]) -> dict[str, Any]:
         """Return the arguments of a call by their current names.
 
         Raises:
@@ -121,24 +142,33 @@ class Method:
                 raise InvalidCommand(
                     f"{name!r} must be {' or '.join(names)}, not {type(value).__name__}"
                 )
-        return dict(arguments)
+        return arguments
 
-    def oldest_names(self, arguments: Mapping[str, Any]) -> Call:
+    def oldest_names(self, arguments: dict[str, Any]) -> Call:
         """Return a call of this method with the names that all releases know."""
-        former = reversed(list(self.mark.former_arguments.items()))
-        oldest = {current: name for name, current in former}
-        renamed = {oldest.get(name, name): value for name, value in arguments.items()}
-        return Call(next(iter(self.mark.former_names), self.name), renamed)
+        mark = self.mark
+        if mark.former_arguments:
+            oldest = {current: name for name, current in reversed([*mark.former_arguments.items()])}
+            arguments = {oldest.get(name, name): value for name, value in arguments.items()}
+        return Call(mark.former_names[0] if mark.former_names else self.name, arguments)
 
 
 class MethodTable:
     """All commands and queries of one class, by current and former names.
 
+    Args:
+        machine: the class.
+        json_only: refuse arguments of other types than those of JSON.
+
     Raises:
         TypeError: a decorated method cannot be called, or a former name is ambiguous.
     """
 
-    def __init__(self, machine: type) -> None:
+    def __init__(self, machine: type, *, json_only: bool = False) -> None:
+        classes = ClassTable(machine)
+        self.codec = ValueCodec(classes)
+        self.compatible_codec = ValueCodec(classes, exact=False)
+        self._json_only = json_only
         self._machine = machine.__name__
         self._methods = {
             name: Method.of(self._machine, name, function)
@@ -172,12 +202,17 @@ class MethodTable:
         Raises:
             InvalidCommand: the class has no such method, or the arguments do not match it.
         """
-        method = self.get(call.method)
+        method = self._by_any_name.get(call.method)
         if method is None:
             names = ", ".join(sorted(self._methods))
             raise InvalidCommand(f"{self._machine} has no method {call.method!r}; it has: {names}")
         try:
-            arguments = method.current_arguments(call.arguments)
+            if call.tagged_text and self._json_only:
+                raise InvalidCommand(
+                    "arguments must be JSON: text, numbers, lists, dictionaries with text as keys"
+                )
+            arguments = call.decode_values(self.codec) if call.tagged_text else call.arguments
+            arguments = method.current_arguments(arguments)
         except InvalidCommand as error:
             raise InvalidCommand(f"{self._machine}.{method.name}: {error}") from None
         if kind is not None and method.mark.kind != kind:

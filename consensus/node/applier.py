@@ -12,9 +12,11 @@ from itertools import accumulate, count, repeat
 from typing import Final
 
 from consensus.errors import ConsensusError, DataDamaged, OutcomeUnknown, SnapshotFailed
+from consensus.machines.unknown_calls import UnknownCall
+from consensus.machines.values import InvalidValue
 from consensus.node.proposals import ProposalQueue
 from consensus.runtime.clock import SteadyClock
-from consensus.runtime.logs import get_logger
+from consensus.runtime.logs import get_logger, without_message
 from consensus.statemachine import StateMachine, StateSnapshot
 from consensus.types import Committed, Entry, Position
 
@@ -45,7 +47,7 @@ class Applier:
         machine: the state machine.
         clock: follows the timestamps of applied commands.
         proposals: receives the results.
-        halt: called with the reason if the machine fails; nothing is applied afterwards.
+        halt: ``Node.halt``, called if the machine fails; nothing is applied afterwards.
         rebuild: called with the reason if the machine's data on disk are damaged.
     """
 
@@ -55,7 +57,7 @@ class Applier:
         clock: SteadyClock,
         proposals: ProposalQueue,
         *,
-        halt: Callable[[str], None],
+        halt: Callable[..., None],
         rebuild: Callable[[str], None],
     ) -> None:
         self._machine = machine
@@ -125,11 +127,11 @@ class Applier:
             self._rebuild(str(error))
             return
         except Exception as error:
-            log.exception("the state machine failed", first_index=first.index)
-            self._halt(
-                f"the state machine failed in the batch that begins at index {first.index}: "
-                f"{type(error).__name__}: {error}. Nothing later was applied. Fix the machine's "
-                "code and start the node again: it continues from there"
+            self._halt_after(
+                error,
+                f"the state machine failed in the batch that begins at index {first.index}: {{}}. "
+                "Nothing later was applied. Fix the machine's code and start the node again: it "
+                "continues from there",
             )
             return
         duration_s = time.monotonic() - began_s
@@ -137,6 +139,13 @@ class Applier:
             self._log_slow_apply(entries, duration_s)
         self._proposals.resolve(batch, results)
         self._set_applied(Position(last.index, last.term, last.clock_ms, self.applied.group_id))
+
+    def _halt_after(self, error: Exception, reason: str) -> None:
+        """Halt with ``error`` in ``reason``. Messages that may quote user data are not logged."""
+        log.error("the state machine failed", exc_info=without_message(error))
+        kind = type(error).__name__
+        loggable = isinstance(error, UnknownCall | InvalidValue | ConsensusError | OSError)
+        self._halt(reason.format(f"{kind}: {error}"), "" if loggable else reason.format(kind))
 
     def _set_applied(self, position: Position) -> None:
         self.applied = position
@@ -213,8 +222,8 @@ class Applier:
         try:
             yield from self._machine.restore_steps(chunks, position)
         except Exception as error:
-            log.exception("restore failed", index=position.index)
-            self._halt(f"the snapshot at index {position.index} could not be restored: {error}")
+            reason = f"the snapshot at index {position.index} could not be restored: {{}}"
+            self._halt_after(error, reason)
             return
         self._proposals.fail_sent(
             OutcomeUnknown("a snapshot replaced the part of the log that may hold the proposal")

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Final
 
 from consensus.engine import Engine
@@ -41,7 +41,7 @@ from consensus.errors import (
 from consensus.machines.machine_record import MachineRecord
 from consensus.node.applier import Applier
 from consensus.node.leadership import LeaderRetry
-from consensus.node.proposals import ProposalQueue
+from consensus.node.proposals import ProposalQueue, TimeoutGroup
 from consensus.node.reads import LinearizableReads
 from consensus.runtime import failpoints, forksafety
 from consensus.runtime.clock import Clock, SteadyClock, SystemClock
@@ -70,6 +70,10 @@ READ_TIMEOUT_S: Final = 7.0
 CHANGE_TIMEOUT_S: Final = 7.0
 
 AnswerHandler = Callable[[bytes], Awaitable[bytes]]
+
+
+def _queue_full() -> QueueFull:
+    return QueueFull(f"{PROPOSALS_PENDING_MAX} proposals are pending on this node")
 
 
 class Node:
@@ -128,7 +132,11 @@ class Node:
         self._halted_reason = ""
         self._removed = False
         self._wants_restart = False
-        self._loop: asyncio.AbstractEventLoop
+
+    @cached_property
+    def _loop(self) -> asyncio.AbstractEventLoop:
+        """The running event loop; ``asyncio.get_running_loop`` makes a system call."""
+        return asyncio.get_running_loop()
 
     async def start(self) -> None:
         """Start the engine and begin to apply commands.
@@ -212,16 +220,13 @@ class Node:
             )
         checked = command if self._prepare_command is None else self._prepare_command(command)
         if len(checked) > self._command_bytes_max:
-            raise CommandTooLarge(
-                f"a command of {len(checked)} bytes was not logged: at most "
-                f"{self._command_bytes_max} are allowed"
-            )
+            raise self._too_large(checked)
         if feature_level and self.engine.status().feature_level < feature_level:
             raise FeatureUnavailable(
                 f"not every member has declared feature level {feature_level}: upgrade all members"
             )
         if len(self._proposals.pending) + len(self._leader_retry.waiting) >= PROPOSALS_PENDING_MAX:
-            raise QueueFull(f"{PROPOSALS_PENDING_MAX} proposals are pending on this node")
+            raise _queue_full()
         applied: asyncio.Future[Applied] = self._loop.create_future()
         sequence, timeout = self._proposals.add(checked, timeout_s, applied)
         try:
@@ -237,6 +242,39 @@ class Node:
         ends_s = timeout.ends_s
         leader_s = timeout_s if leader_timeout_s is None else leader_timeout_s
         return await self._leader_retry.run(repeat, dropped, ends_s, ends_s - timeout_s + leader_s)
+
+    async def propose_batch(
+        self, commands: Sequence[bytes], timeout_s: float = PROPOSE_TIMEOUT_S
+    ) -> list[Applied | ConsensusError]:
+        """Propose each command once; return its result, or the error that ``propose`` raises.
+
+        It is faster than a task for each command. It does not wait for a leader, and the commands
+        must be results of the machine's ``prepare_command``.
+        """
+        if not self._running:
+            return [self._not_running() for _ in commands]
+        proposals = self._proposals
+        room = PROPOSALS_PENDING_MAX - len(proposals.pending) - len(self._leader_retry.waiting)
+        futures: list[asyncio.Future[Applied]] = [asyncio.Future(loop=self._loop) for _ in commands]
+        added: list[tuple[int, TimeoutGroup]] = []
+        for command, future in zip(commands, futures, strict=True):
+            if len(command) > self._command_bytes_max:
+                future.set_exception(self._too_large(command))
+            elif len(added) >= room:
+                future.set_exception(_queue_full())
+            else:
+                added.append(proposals.add(command, timeout_s, future))
+        outcomes: list[Applied | ConsensusError] = []
+        try:
+            for future in futures:
+                try:
+                    outcomes.append(await future)
+                except ConsensusError as error:
+                    outcomes.append(error)
+        finally:
+            for sequence, timeout in added:
+                proposals.remove(sequence, timeout)
+        return outcomes
 
     async def query(
         self,
@@ -388,13 +426,16 @@ class Node:
         """Whether the node halted for a reason that a restart removes."""
         return self._wants_restart
 
-    def halt(self, reason: str) -> None:
-        """Stop applying commands and fail all pending calls; ``wait_halted`` returns ``reason``."""
+    def halt(self, reason: str, logged_reason: str = "") -> None:
+        """Stop applying commands and fail all pending calls; ``wait_halted`` returns ``reason``.
+
+        ``logged_reason`` replaces a reason that may contain user data in the log.
+        """
         if self._halted_reason:
             return
         self._halted_reason = reason
         self._running = False
-        log.error("node halted", reason=reason)
+        log.error("node halted", reason=logged_reason or reason)
         self._proposals.close()
         self._proposals.fail_sent(OutcomeUnknown(f"the node halted: {reason}"))
         self._fail_reads(self._not_running())
@@ -427,6 +468,12 @@ class Node:
     def _fail_reads(self, error: ConsensusError) -> None:
         self._applier.fail(error)
         self._reads.fail(error)
+
+    def _too_large(self, command: bytes) -> CommandTooLarge:
+        return CommandTooLarge(
+            f"a command of {len(command)} bytes was not logged: at most "
+            f"{self._command_bytes_max} are allowed"
+        )
 
     def _not_running(self) -> ConsensusError:
         if self._halted_reason:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import base64
 import json
+import os
 from collections.abc import Awaitable, Callable, MutableMapping, Sequence
 from http import HTTPStatus
 from typing import Any, Final
@@ -31,6 +33,11 @@ log = get_logger(__name__)
 TIMEOUT_S_MAX: Final = 60.0
 LEADER_TIMEOUT_S: Final = 1.0
 """Seconds that a command waits for a leader. Then the client tries another member."""
+
+SERVE_STATE_VARIABLE: Final = "RAFTYARD_SERVE_STATE"
+"""With the value 1, ``GET /state`` returns a snapshot, so that ``chaos`` can compare members."""
+
+STATE_BYTES_MAX: Final = 16 << 20
 
 Receive = Callable[[], Awaitable[MutableMapping[str, Any]]]
 Send = Callable[[MutableMapping[str, Any]], Awaitable[None]]
@@ -76,6 +83,8 @@ class NodeApplication:
             ("GET", "/status"): self._status,
             ("GET", "/hash"): self._hash,
         }
+        if os.environ.get(SERVE_STATE_VARIABLE) == "1":
+            self._routes["GET", "/state"] = self._state
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
@@ -108,6 +117,18 @@ class NodeApplication:
     async def _hash(self, _: None) -> dict[str, Any]:
         index, digest = self._node.state_hash()
         return {"applied_index": index, "hash": digest.hex()}
+
+    async def _state(self, _: None) -> dict[str, Any]:
+        snapshot, data = self._node.machine.snapshot(), bytearray()
+        try:
+            for chunk in snapshot.chunks():
+                data += chunk
+                if len(data) > STATE_BYTES_MAX:
+                    raise BadRequest(f"the state has more than {STATE_BYTES_MAX} bytes")
+        finally:
+            snapshot.release()
+        index = self._node.status().applied_index
+        return {"applied_index": index, "snapshot": base64.b64encode(data).decode()}
 
     async def _propose(self, request: Any) -> dict[str, Any]:
         applied = await self._node.propose(

@@ -11,7 +11,6 @@ from urllib.parse import urlsplit
 from consensus.engine import Engine
 from consensus.engines.local import LocalEngine
 from consensus.engines.native import NativeEngine
-from consensus.engines.pysyncobj import PySyncObjEngine
 from consensus.errors import ConfigError
 from consensus.runtime.certificates import Certificates
 from consensus.runtime.tls import TlsFiles, check_peer_urls
@@ -26,14 +25,32 @@ def client_addresses(flags: Flags) -> list[str]:
     """Return the addresses to listen on for clients, each "host:port".
 
     Raises:
-        ConfigError: a URL is not http://host:port.
+        ConfigError: a URL is not http://host:port or https://host:port.
     """
+    return [urlsplit(url).netloc for url in _client_urls(flags)]
+
+
+def _client_urls(flags: Flags) -> list[str]:
     urls = _split(flags["listen-client-urls"])
-    return [urlsplit(_listen_url(url, "--listen-client-urls", ("http",))).netloc for url in urls]
+    return [_listen_url(url, "--listen-client-urls", PEER_SCHEMES) for url in urls]
 
 
-def peer_certificates(flags: Flags) -> Certificates:
-    """Return the certificates for connections between members.
+def _client_files(flags: Flags) -> TlsFiles:
+    """Return the certificates of the client port. With them, no URL may bypass TLS."""
+    files = TlsFiles.of(flags)
+    if files.require_client_cert and files.trusted_ca is None:
+        raise ConfigError("--client-cert-auth needs --trusted-ca-file")
+    for url in _client_urls(flags):
+        secure = urlsplit(url).scheme == "https"
+        if secure and files.empty:
+            raise ConfigError(f"--listen-client-urls: {url} needs --cert-file and --key-file")
+        if not secure and not files.empty:
+            raise ConfigError(f"--listen-client-urls: with certificates, {url} must be https://")
+    return files
+
+
+def load_certificates(flags: Flags) -> Certificates:
+    """Return the certificates for connections of members and of clients.
 
     Raises:
         ConfigError: a file is missing or wrong, or does not match the members' URLs.
@@ -45,7 +62,7 @@ def peer_certificates(flags: Flags) -> Certificates:
         reason = f"{https[0]} cannot be served" if https else "remove the --peer-*-file flags"
         raise ConfigError(f"--engine {flags['engine']} has no TLS between members: {reason}")
     check_peer_urls(files, urls)
-    return Certificates(peers=files)
+    return Certificates(peers=files, clients=_client_files(flags))
 
 
 def create_engine(flags: Flags, directory: Path, certificates: Certificates) -> Engine:
@@ -89,6 +106,10 @@ def create_engine(flags: Flags, directory: Path, certificates: Certificates) -> 
         )
     if join:
         raise ConfigError("--initial-cluster-state existing needs --engine native")
+    try:
+        from consensus.engines.pysyncobj import PySyncObjEngine
+    except ModuleNotFoundError:
+        raise ConfigError("--engine pysyncobj needs the extra [pysyncobj]: install it") from None
     password = _read_password(flags["peer-password-file"])
     return PySyncObjEngine(name, members, directory, password=password, **common)
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import ssl
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from http import HTTPStatus
@@ -231,12 +232,14 @@ class Http1Server:
         self._sockets = tuple(sockets)
         self._servers: list[asyncio.Server] = []
 
-    async def start(self) -> None:
-        """Accept connections."""
+    async def start(self, tls: ssl.SSLContext | None = None) -> None:
+        """Accept connections, with TLS if a context is given."""
         loop = asyncio.get_running_loop()
         for listening in self._sockets:
             forksafety.close_in_children(listening.fileno())
-            self._servers.append(await loop.create_server(self._http1.protocol, sock=listening))
+            self._servers.append(
+                await loop.create_server(self._http1.protocol, sock=listening, ssl=tls)
+            )
 
     async def stop(self, timeout_s: float) -> None:
         """Accept no further connections, and wait up to ``timeout_s`` seconds for responses."""

@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import signal
 import socket
+import ssl
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 from typing import Final
 
 from consensus.errors import ConfigError
+from consensus.machines.machine_set import MachineSet
 from consensus.node.node import Node
+from consensus.node.timers import propose_due_commands
 from consensus.runtime.logoutput import retry_outputs_forever
 from consensus.runtime.logs import get_logger, log_loop_error
 from consensus.runtime.sockets import listen
@@ -50,10 +53,10 @@ class NodeServer:
                 raise ConfigError(f"cannot listen for clients on {address}: {reason}") from None
         self._server = Http1Server(NodeApplication(node, tasks), self._sockets)
 
-    async def run(self) -> None:
-        """Serve until cancelled."""
+    async def run(self, tls: ssl.SSLContext | None = None) -> None:
+        """Serve until cancelled, with TLS if a context is given."""
         try:
-            await self._server.start()
+            await self._server.start(tls)
             await asyncio.Event().wait()
         finally:
             await self._server.stop(STOP_TIMEOUT_S)
@@ -65,7 +68,10 @@ class NodeServer:
 
 
 async def serve(
-    node: Node, addresses: Sequence[str], background: Mapping[str, Work] = MappingProxyType({})
+    node: Node,
+    addresses: Sequence[str],
+    background: Mapping[str, Work] = MappingProxyType({}),
+    tls: ssl.SSLContext | None = None,
 ) -> str:
     """Start ``node``, serve it until SIGTERM, SIGINT or an error, and stop it.
 
@@ -73,6 +79,7 @@ async def serve(
         node: not started yet.
         addresses: "host:port" to listen on for clients.
         background: further tasks of the process by name, restarted when they fail.
+        tls: context of the client port; None for plain HTTP.
 
     Returns:
         the error that ended it, or an empty string.
@@ -93,9 +100,11 @@ async def serve(
     tasks.start("log outputs", retry_outputs_forever)
     try:
         await node.start()
+        if isinstance(node.machine, MachineSet):
+            tasks.start("timers", lambda: propose_due_commands(node))
         log.info("ready", name=node.engine.node_id, clients=list(addresses))
         halted = asyncio.create_task(node.wait_halted())
-        serving = asyncio.create_task(server.run())
+        serving = asyncio.create_task(server.run(tls))
         waiting = {halted, serving, asyncio.create_task(stop.wait())}
         systemd.ready("Serving clients")
         done, pending = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)

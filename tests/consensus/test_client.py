@@ -121,7 +121,7 @@ async def test_when_time_is_up_the_error_says_what_is_certain() -> None:
             await client.propose(b"x", timeout_s=0.2)
 
 
-@pytest.mark.parametrize("endpoint", ["", "127.0.0.1", "https://127.0.0.1:1", "http://:5"])
+@pytest.mark.parametrize("endpoint", ["", "127.0.0.1", "ftp://127.0.0.1:1", "http://:5"])
 def test_wrong_endpoints_are_named(endpoint: str) -> None:
     with pytest.raises(ConfigError, match=r"not host:port|at least one"):
         Client([endpoint] if endpoint else [])

@@ -153,8 +153,8 @@ async def test_a_handle_checks_calls_before_they_are_sent() -> None:
         roll = Handle(node, Roll)
         with pytest.raises(TypeError, match="'name' must be str, not int"):
             await roll.add(name=7)
-        with pytest.raises(TypeError, match="not JSON serializable"):
-            await roll.add(name="a", said={1, 2})
+        with pytest.raises(TypeError, match="cannot be replicated"):
+            await roll.add(name="a", said=object())
         assert node.status().applied_index == 0
         assert await roll.add(name="a") == 1
         with pytest.raises(Refused, match="there already"):
@@ -175,11 +175,11 @@ class Seats(MethodMachine):
 
     @command
     def take(self, number: int, by: str) -> int:
-        self.taken[number] = by
+        self.taken[complex(number)] = by
         return len(self.taken)
 
 
-async def test_a_state_that_json_changes_gets_no_snapshot(tmp_path: Path) -> None:
+async def test_a_state_of_unsupported_types_gets_no_snapshot(tmp_path: Path) -> None:
     """Else a member that restarts has another state than the rest. The log keeps everything."""
     (port,) = free_ports(1)
 
@@ -197,8 +197,8 @@ async def test_a_state_that_json_changes_gets_no_snapshot(tmp_path: Path) -> Non
             await seats.take(number=30, by="cas")
     failures = [line["error"] for line in logs if line["log_level"] == "error"]
     assert failures == [
-        "Seats.snapshot: TypeError: the state is not what JSON gives back at 'taken': "
-        "keys must be text, and lists stand for tuples"
+        "Seats.snapshot: TypeError: in the state at 'taken', an object of type complex cannot be "
+        "replicated; use a dataclass, an enumeration, a date or a built-in type"
     ]
     async with Node(Seats(), engine()) as node:
         assert await Handle(node, Seats).take(number=30, by="dan") == 31

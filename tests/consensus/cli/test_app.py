@@ -230,7 +230,7 @@ def test_it_ends_at_sigterm_and_keeps_what_it_has(tmp_path: Path) -> None:
         ),
         (
             ["statemachines:Counter", "--listen-client-urls", "https://127.0.0.1:1"],
-            "--listen-client-urls: 'https://127.0.0.1:1' is not http://host:port",
+            "--listen-client-urls: https://127.0.0.1:1 needs --cert-file and --key-file",
         ),
         ([*ON_PYSYNCOBJ, "--election-timeout", "100"], "more than 4 times"),
         (["statemachines:Counter", "--election-timeout", "100"], "at least 5 times"),

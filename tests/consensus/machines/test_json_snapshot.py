@@ -203,14 +203,11 @@ def test_a_restore_of_ones_own_is_used() -> None:
 @pytest.mark.parametrize(
     ("wrong", "reason"),
     [
-        ({"rows": {number: row(number) for number in range(2_000)}}, "gives back at 'rows'"),
-        ({"rows": [(number, "x" * 50) for number in range(2_000)]}, "gives back at 'rows'"),
-        ({"a": ["x" * 50] * 2_000, "b": {1, 2}}, "type set is not JSON serializable"),
-        ({"a": ["x" * 50] * 2_000, "b": float("nan")}, "gives back at 'b'"),
-        ({"a": ["x" * 50] * 2_000, "b": {3: ["c"]}}, "gives back at 'b'"),
+        ({"rows": [*map(row, range(2_000)), object()]}, "at 'rows', an object of type object"),
+        ({"a": ["x" * 50] * 2_000, "b": {1j}}, "at 'b', an object of type complex"),
     ],
 )
-def test_a_large_state_that_json_changes_fails_when_it_is_read(wrong: Any, reason: str) -> None:
+def test_a_large_state_of_unsupported_types_fails_when_it_is_read(wrong: Any, reason: str) -> None:
     with pytest.raises(SnapshotFailed, match=rf"^M\.snapshot: TypeError: .*{reason}"):
         list(JsonSnapshot("M", wrong).chunks())
 
@@ -218,8 +215,8 @@ def test_a_large_state_that_json_changes_fails_when_it_is_read(wrong: Any, reaso
 def test_a_small_state_fails_at_once_and_is_one_piece() -> None:
     machine = Store(rows=3)
     assert isinstance(machine.snapshot(), BytesSnapshot)
-    machine.last = (1, 2)
-    with pytest.raises(TypeError, match="gives back at 'last'"):
+    machine.last = range(2)
+    with pytest.raises(TypeError, match="at 'last', an object of type range"):
         machine.snapshot()
 
 
