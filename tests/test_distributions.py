@@ -1,0 +1,76 @@
+"""The small distribution runs the README's program, installed in each way outside the checkout.
+
+``RAFTYARD_TEST_PYTHONS`` lists the interpreters to test, separated as in ``PATH``.
+"""
+
+import os
+import subprocess
+import sys
+from importlib.metadata import distributions
+from pathlib import Path
+
+import pytest
+
+from tests.examples.test_readme import ROOT, programs
+from tests.interop import free_ports
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.xdist_group("distributions")]
+
+PYTHONS = os.environ.get("RAFTYARD_TEST_PYTHONS", sys.executable).split(os.pathsep)
+
+
+def run(*command, cwd, code=0):
+    done = subprocess.run(command, cwd=cwd, input="", capture_output=True, text=True)
+    assert done.returncode == code, done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
+def install(python, source, directory):
+    """Return the directory with the programs of a new environment."""
+    run(python, "-m", "venv", "env", cwd=directory)
+    run("env/bin/python", "-m", "pip", "install", source, cwd=directory)
+    return directory / "env" / "bin"
+
+
+@pytest.fixture(scope="module")
+def sources(tmp_path_factory):
+    clone = tmp_path_factory.mktemp("clone")
+    run("git", "clone", ROOT, ".", cwd=clone)
+    run(sys.executable, "-m", "build", "library", "--outdir", "dist", cwd=clone)
+    return {
+        "wheel": next(clone.glob("dist/*.whl")),
+        "sdist": next(clone.glob("dist/*.tar.gz")),
+        "git": f"git+{clone.as_uri()}#subdirectory=library",
+    }
+
+
+@pytest.mark.parametrize("python", PYTHONS)
+@pytest.mark.parametrize("source", ["wheel", "sdist", "git"])
+def test_the_first_program_runs(sources, source, python, tmp_path, record_property):
+    scripts = install(python, sources[source], tmp_path)
+    (site,) = {path.resolve() for path in tmp_path.glob("env/lib/*/site-packages")}
+    installed = [
+        each for each in distributions(path=[str(site)]) if each.name not in ("pip", "setuptools")
+    ]
+    size = sum(Path(file.locate()).stat().st_size for each in installed for file in each.files)
+    record_property("counted", f"{len(installed)} packages, {size:,} bytes with bytecode")
+    assert len(installed) <= 5 and size <= 5 * 1024 * 1024
+
+    (tmp_path / "counter.py").write_text(programs("README.md")[0])
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    for total in (5, 10):
+        assert run(scripts / "python", "counter.py", address, cwd=tmp_path) == f"{total}\n"
+    assert "extra [cli]" in run(scripts / "raftyard", cwd=tmp_path, code=1)
+
+
+def test_the_extras_provide_the_command_and_the_other_engine(sources, tmp_path):
+    scripts = install(PYTHONS[-1], f"{sources['wheel']}[cli,pysyncobj]", tmp_path)
+    client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
+    serve = [scripts / "raftyard", "serve", "statemachines:Counter", "--engine=pysyncobj"]
+    serve += [f"--listen-client-urls={client}", f"--listen-peer-urls={peer}"]
+    with subprocess.Popen(serve, cwd=tmp_path) as member:
+        try:
+            call = ["call", "add", f"--endpoints={client}", "--timeout=50"]
+            assert run(scripts / "raftyard", *call, cwd=tmp_path) == "1\n"
+        finally:
+            member.kill()
