@@ -1,0 +1,1 @@
+"""``Replica`` next to PySyncObj: ``python -m benchmarks.library``."""
