@@ -55,10 +55,13 @@ fix: $(VENV)/.dev ## Rewrite what can be rewritten: format and lint fixes
 proto: $(VENV)/.dev ## Regenerate the protobuf modules from the .proto files
 	$(BIN)/python -m grpc_tools.protoc -I . --python_out=. --pyi_out=. $(wildcard kvstore/pb/*.proto) consensus/transport/wire.proto
 
+docs: $(VENV)/.product ## Generate docs/API.md from the docstrings
+	$(BIN)/python docs/generate_api.py
+
 bench: setup ## Measure kvstore beside a real etcd in one run
 	$(BIN)/python -m benchmarks.sidebyside
 
 clean: ## Remove the virtual environment and caches
 	rm -rf $(VENV) .setup .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis *.egg-info build
 
-.PHONY: help install run test test-all coverage setup check fix proto bench clean
+.PHONY: help install run test test-all coverage setup check fix proto docs bench clean

@@ -11,6 +11,8 @@ from typing import Any
 
 import pytest
 
+import statemachines
+from consensus import Replica
 from tests.interop import free_ports
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -31,39 +33,26 @@ def added(member: subprocess.Popen[str]) -> int:
 
 
 @pytest.mark.parametrize("readme", ["README.md", "README.zh-CN.md"])
-def test_the_first_program_is_served_and_called(readme: str, tmp_path: Path) -> None:
-    text = (ROOT / readme).read_text()
+def test_the_first_program_keeps_its_count(readme: str, tmp_path: Path) -> None:
     (program,) = programs(readme)
     (tmp_path / "counter.py").write_text(program)
-    client, peer = free_ports(2)
-    assert "raftyard serve counter:Counter &" in text
-    raftyard = (sys.executable, "-m", "consensus.cli")
-    member = subprocess.Popen(
-        [
-            *(*raftyard, "serve", "counter:Counter"),
-            *("--listen-client-urls", f"http://localhost:{client}"),
-            *("--listen-peer-urls", f"http://localhost:{peer}"),
-        ],
-        cwd=tmp_path,
-        stderr=subprocess.DEVNULL,
-    )
-    try:
-        (call,) = re.findall(r"^\$ raftyard (call .*)$", text, re.MULTILINE)
-        endpoints = ("--endpoints", f"localhost:{client}", "--timeout", "30")
-        done = subprocess.run(
-            [*raftyard, *call.split(), *endpoints],
-            capture_output=True,
-            text=True,
-            timeout=TIMEOUT_S,
-        )
-        assert done.stdout == "5\n", done.stderr
-    finally:
-        member.kill()
-        member.wait()
+    command = [sys.executable, "counter.py", f"127.0.0.1:{free_ports(1)[0]}"]
+    for total in (5, 10):
+        done = subprocess.run(command, cwd=tmp_path, input="", capture_output=True, text=True)
+        assert (done.stdout, done.stderr) == (f"{total}\n", "")
+
+
+def test_the_examples_of_ready_made_machines(tmp_path: Path) -> None:
+    text = (ROOT / "docs" / "MACHINES.md").read_text()
+    rows = re.findall(r"^\| `(\w+)` \| [^|]+ \| `((\w+)\..*)` \|$", text, re.MULTILINE)
+    replica = Replica(f"127.0.0.1:{free_ports(1)[0]}", directory=tmp_path)
+    proxies = {name: replica.replicate(getattr(statemachines, kind)()) for kind, _, name in rows}
+    with replica:
+        assert sum(eval(call, proxies) is not None for _, call, _ in rows) == 9
 
 
 def test_a_member_inside_a_program(tmp_path: Path) -> None:
-    machine, _, program, _ = programs("docs/MACHINES.md")
+    machine, program, _, _ = programs("docs/MACHINES.md")
     for port, free in zip(FIRST_PORTS, free_ports(3), strict=True):
         assert port in program
         program = program.replace(port, str(free))
@@ -71,7 +60,10 @@ def test_a_member_inside_a_program(tmp_path: Path) -> None:
     (tmp_path / "program.py").write_text(program)
     members = [
         subprocess.Popen(
-            [sys.executable, "program.py", name], cwd=tmp_path, stdout=subprocess.PIPE, text=True
+            [sys.executable, "-u", "program.py", name],
+            cwd=tmp_path,
+            stdout=subprocess.PIPE,
+            text=True,
         )
         for name in "abc"
     ]
@@ -90,7 +82,7 @@ def test_the_guide_to_machines_from_its_first_line_to_its_last(tmp_path: Path) -
     ports = iter(free_ports(6))
     for port in (*FIRST_PORTS, "8001", "8002", "8003"):
         text = text.replace(port, str(next(ports)))
-    machine, client, _, contract = re.findall(r"```python\n(.*?)```", text, re.DOTALL)
+    machine, _, client, contract = re.findall(r"```python\n(.*?)```", text, re.DOTALL)
     commands = re.findall(r"```console\n(.*?)```", text, re.DOTALL)[0]
     (tmp_path / "counter.py").write_text(machine)
     (tmp_path / "client.py").write_text(client)

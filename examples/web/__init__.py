@@ -1,0 +1,1 @@
+"""Replicated machines in web applications."""

@@ -1,0 +1,36 @@
+"""Flask: each server process is a member of the group, and handles requests in threads.
+
+Start it once for each address::
+
+    export MEMBERS=127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003
+    ADDRESS=127.0.0.1:7001 gunicorn examples.web.flask_app:app --threads 8 --bind 127.0.0.1:8001
+"""
+
+import os
+from datetime import date
+
+from flask import Flask
+
+from consensus import ConsensusError, Replica
+from examples.web.visits import Visits
+
+replica = Replica(os.environ["ADDRESS"], os.environ["MEMBERS"].split(","))
+visits = replica.replicate(Visits())
+replica.start()
+
+app = Flask(__name__)
+
+
+@app.post("/visits/<page>")
+def record(page: str) -> dict[str, int]:
+    return {"today": visits.record(page, date.today())}
+
+
+@app.get("/visits/<page>")
+def total(page: str) -> dict[str, int]:
+    return {"total": visits.total(page)}
+
+
+@app.errorhandler(ConsensusError)
+def unavailable(error: ConsensusError) -> tuple[dict[str, str], int]:
+    return {"error": str(error)}, 503
