@@ -37,6 +37,14 @@ def require_etcd(name: str = "etcd", release: str = "3.7") -> str:
     return str(path)
 
 
+def require_kubernetes() -> Path:
+    """Return the directory of kube-apiserver and its sibling programs, or skip (in CI: fail)."""
+    path = Path(shutil.which("kube-apiserver") or SETUP_BIN / "kubernetes/bin/kube-apiserver")
+    if not path.exists():
+        unavailable("Kubernetes is not installed; `make setup` tries to install it")
+    return path.parent
+
+
 def unavailable(reason: str) -> NoReturn:
     """Skip (in CI: fail) the calling test, because something real cannot be had here."""
     if os.environ.get("CI") == "true":

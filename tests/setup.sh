@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # What the tests use beside Python: real etcd, etcdctl, Chromium and FUSE (Debian packages), Go programs
-# (etcd 3.7, etcd's client, h2spec, toxiproxy).
+# (etcd 3.7, etcd's client, h2spec, toxiproxy), Kubernetes (conda-forge).
 # Where something cannot be had the tests that need it are skipped and say so; in CI that fails.
 # Runs again at no cost; never fails; never starts a service.
 set -uo pipefail
@@ -110,6 +110,30 @@ install_package() { # NAME COMMAND PACKAGE
 install_etcd
 install_package chromium chromium chromium
 install_package fuse fusermount3 fuse3
+
+install_package zsh zsh zsh
+install_package fish fish fish
+install_package mandoc mandoc mandoc
+install_package systemd systemd-analyze systemd
+
+# Prometheus checks the alerts and the dashboard. It is only unpacked: its package starts a service.
+unpack_prometheus() {
+    local directory="$PWD/.setup/prometheus" log="$PWD/.setup/apt-prometheus.log"
+    if ! PATH="$PATH:$OUT" command -v promtool >/dev/null; then
+        mkdir -p "$directory"
+        (
+            cd "$directory" || exit
+            apt-get download prometheus || { apt-get update -q && apt-get download prometheus; }
+            apt-get download promtool # a separate package since Debian 13
+            for package in *.deb; do dpkg -x "$package" .; done
+            mv usr/bin/prometheus usr/bin/promtool "$OUT"
+        ) >"$log" 2>&1 </dev/null
+        rm -rf "$directory"
+    fi
+    say prometheus "$(PATH="$PATH:$OUT" command -v promtool || echo "not installed, see $log")"
+}
+unpack_prometheus
+
 GO="$(find_go)"
 build_go interop tests/interop_go
 build_go load benchmarks/go
@@ -117,6 +141,42 @@ build_go h2spec tests/h2spec_go github.com/summerwind/h2spec/cmd/h2spec
 build_go etcd-3.7/etcd tests/etcd_go go.etcd.io/etcd/server/v3
 build_go etcd-3.7/etcdctl tests/etcd_go go.etcd.io/etcd/etcdctl/v3
 build_go etcd-3.7/etcdutl tests/etcd_go go.etcd.io/etcd/etcdutl/v3
+
+# --- On request, further releases of etcd: ETCD_RELEASES="3.5 3.6" tests/setup.sh ----------------
+
+for release in ${ETCD_RELEASES:-}; do
+    module=".setup/etcd-$release"
+    if [ ! -e "$module/go.sum" ]; then
+        mkdir -p "$module"
+        echo "module raftyard.test/etcd" >"$module/go.mod"
+        "${GO:-go}" -C "$module" get go.etcd.io/etcd/{server,etcdctl,etcdutl}/v3@"v$release" \
+            >"$module.log" 2>&1 || say "etcd $release" "could not be downloaded, see $module.log"
+    fi
+    build_go "etcd-$release/etcd" "$module" go.etcd.io/etcd/server/v3
+    build_go "etcd-$release/etcdctl" "$module" go.etcd.io/etcd/etcdctl/v3
+    build_go "etcd-$release/etcdutl" "$module" go.etcd.io/etcd/etcdutl/v3
+done
+
+# --- Kubernetes: API server, scheduler, controller manager and kubectl ---------------------------
+
+KUBERNETES_VERSION=1.34.3
+
+install_kubernetes() {
+    local prefix="$OUT/kubernetes" log="$PWD/.setup/kubernetes.log" installer found
+    if found="$(PATH="$PATH:$prefix/bin" command -v kube-apiserver)"; then
+        say kubernetes "at $found"
+    elif ! installer="$(command -v micromamba || command -v mamba || command -v conda)"; then
+        say kubernetes "not installed: install micromamba, or see docs/KUBERNETES.md"
+    elif timeout 600 "$installer" create -q -y -p "$prefix" --override-channels -c conda-forge \
+        kubernetes-{server,client}="$KUBERNETES_VERSION" >"$log" 2>&1 </dev/null; then
+        say kubernetes "installed $KUBERNETES_VERSION in $prefix"
+    else
+        say kubernetes "could not be installed, see $log"
+    fi
+}
+
+install_kubernetes
+install_package openssl openssl openssl
 
 # --- Toxiproxy: the real proxy server that chaos's own is compared with -------------------------
 TOXIPROXY_VERSION=v2.12.0
