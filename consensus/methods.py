@@ -131,10 +131,10 @@ def _decorate(
     def decorate(function: Function) -> Function:
         @functools.wraps(function)
         def method(self: Any, /, *args: Any, **options: Any) -> Any:
-            if isinstance(self, MethodMachine):
+            applying = getattr(self, "_raftyard_applying", None)  # None in other classes
+            if applying is not None and applying != get_ident():
                 if kind == "command":
-                    if self._raftyard_applying != get_ident():
-                        _check_direct_call(self, function)
+                    _check_direct_call(self, function)
                 elif self._raftyard_context is not None:
                     return _query_copy(self, functools.partial(function, self, *args, **options))
             return function(self, *args, **options)

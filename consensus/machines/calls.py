@@ -18,7 +18,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.errors import InvalidCommand
-from consensus.machines.values import SCALARS, InvalidValue, ValueCodec, dumps_json
+from consensus.machines.values import SCALARS, InvalidValue, ValueCodec, dumps_json, dumps_scalar
 
 CALL_DEPTH_MAX: Final = 100
 """Deepest nesting of lists and objects in a call. Python's own limit depends on the stack of the
@@ -27,6 +27,7 @@ caller, which differs between members; this one is far below it."""
 CHECKED: Final = "checked"
 
 _ENCODER: Final = json.JSONEncoder(sort_keys=True, separators=(",", ":"))
+_quote: Final = json.encoder.encode_basestring_ascii
 _scan: Final = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
 _STRING: Final = re.compile(r'"(?:[^"\\]|\\.)*+(?:"|\\?\Z)', re.DOTALL)
 """A JSON string, also an unterminated one. It never backtracks, whatever the input is."""
@@ -50,7 +51,12 @@ class Call:
         Raises:
             TypeError: an argument has an unsupported type.
         """
-        if codec is None or SCALARS.issuperset(map(type, self.arguments.values())):
+        if SCALARS.issuperset(map(type, self.arguments.values())):
+            items = [
+                f"{_quote(name)}:{dumps_scalar(each)}" for name, each in self.arguments.items()
+            ]
+            text = f'"args":{{{",".join(items)}}}'
+        elif codec is None:
             text = f'"args":{dumps_json(self.arguments)}'
         elif plain := codec.plain_text(self.arguments):
             text = f'"args":{plain}'
@@ -60,7 +66,7 @@ class Call:
             text += ',"checked":true'
         if self.encode_result:
             text += ',"encode_result":true'
-        return f'{{{text},"method":{dumps_json(self.method)}}}'.encode()
+        return f'{{{text},"method":{_quote(self.method)}}}'.encode()
 
     def decode_values(self, codec: ValueCodec) -> dict[str, Any]:
         """Return the arguments in ``tagged_text``; raise ``InvalidCommand`` if that fails."""

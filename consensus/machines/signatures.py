@@ -130,7 +130,7 @@ class Method:
             if twice is not None:
                 raise InvalidCommand(f"{twice!r} is given twice, by a former name too")
             arguments = dict(zip(names, arguments.values(), strict=True))
-        if not self.required <= arguments.keys() <= self.by_name:
+        if not self.required <= set(arguments) <= self.by_name:
             try:
                 self.signature.bind(None, **arguments)
             except TypeError as error:

@@ -29,6 +29,12 @@ TAG_START: Final = '{"$":'
 
 dumps_json: Final = json.JSONEncoder(separators=(",", ":")).encode
 
+
+def dumps_scalar(value: Any) -> str:
+    """Return the same as ``dumps_json``, which creates an encoder for each number."""
+    return repr(value) if type(value) is int else dumps_json(value)
+
+
 _CLASS_TAG: Final = "class "
 _FACTORIES: Final[dict[str, Any]] = {
     kind.__name__: kind for kind in (int, float, str, list, dict, set, deque, Counter, Decimal)
@@ -180,7 +186,7 @@ class ValueCodec:
     def _text(self, value: Any) -> str:
         kind = self.json_type(value)
         if kind in SCALARS:
-            return dumps_json(value)
+            return dumps_scalar(value)
         if kind is list:
             if SCALARS.issuperset(map(type, value)):
                 return dumps_json(value)

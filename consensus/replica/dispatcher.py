@@ -35,18 +35,25 @@ class Dispatcher:
         self._batches: defaultdict[float, Batch] = defaultdict(list)  # by timeout
         self._tasks: set[asyncio.Task[None]] = set()
         self._closed = False
+        self._woken = False
+        self._waking_loops: set[asyncio.AbstractEventLoop] = set()
 
     def propose(self, command: bytes, timeout_s: float) -> Outcome:
         """Propose a checked command and wait for its outcome."""
         check_may_block(self.thread.loop)
         waiter: SimpleQueue[Outcome] = SimpleQueue()
         self._add(command, timeout_s, waiter)
+        self._wake()
         return waiter.get()
 
     def propose_async(self, command: bytes, timeout_s: float) -> asyncio.Future[Outcome]:
         """Propose a checked command; return its outcome as a future of the running loop."""
         waiter: asyncio.Future[Outcome] = asyncio.Future()
         self._add(command, timeout_s, waiter)
+        loop = waiter.get_loop()
+        if loop not in self._waking_loops:  # once, after all callers of this iteration
+            self._waking_loops.add(loop)
+            loop.call_soon(self._wake, loop)
         return waiter
 
     async def close(self) -> None:
@@ -62,12 +69,19 @@ class Dispatcher:
         with self._lock:
             if self._closed:
                 raise self.thread.closed_error()
-            if not self._batches:
-                self.thread.loop.call_soon_threadsafe(self._start_batches)
             self._batches[timeout_s].append((command, waiter))
+
+    def _wake(self, loop: asyncio.AbstractEventLoop | None = None) -> None:
+        if loop is not None:
+            self._waking_loops.discard(loop)
+        if not self._woken:
+            self._woken = True
+            with contextlib.suppress(RuntimeError):  # ``close`` has answered the commands
+                self.thread.loop.call_soon_threadsafe(self._start_batches)
 
     def _start_batches(self) -> None:
         with self._lock:
+            self._woken = False
             batches, self._batches = self._batches, defaultdict(list)
         for timeout_s, batch in batches.items():
             task = self.thread.loop.create_task(self._replicate(batch, timeout_s))

@@ -76,7 +76,7 @@ class Replica:
             membership.check_address("members", address)
         if directory is None:
             directory = re.sub(r"[^\w.-]", "_", name) + ".raftyard"
-        engine = NativeEngine(
+        self._engine = NativeEngine(
             name,
             dict(sorted(members.items())),
             Path(directory).absolute(),
@@ -85,7 +85,7 @@ class Replica:
         )
         self.name = name
         self._machines = MachineSet()
-        self._node = Node(self._machines, engine, skip_calls=skip_calls)
+        self._node = Node(self._machines, self._engine, skip_calls=skip_calls)
         self._options = CallOptions(Consistency.LINEARIZABLE, timeout_s)
         self._dispatcher: Dispatcher | None = None
         self._running: asyncio.Task[None] | None = None
@@ -225,6 +225,8 @@ class Replica:
 
     async def _start(self) -> None:
         await self._node.start()
+        if not self._node.is_halted():
+            self._engine.start_first_election()
         self._running = asyncio.create_task(self._run_until_stopped())
 
     async def _run_until_stopped(self) -> None:

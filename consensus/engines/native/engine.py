@@ -226,6 +226,14 @@ class NativeEngine(Engine):
     def stats(self) -> EngineStats:
         return EngineStats() if self._member is None else self._member.stats()
 
+    def start_first_election(self) -> None:
+        """Let the first voter of a new group campaign without waiting for an election timeout."""
+        member = self._running()
+        core = member.driver.core
+        if core.term == 0 and min(core.configuration.voters, default=None) == self.node_id:
+            core.campaign()
+            member.wake()
+
     def compact(self) -> None:
         if self._member is not None and not self._member.driver.closed:
             self._member.background.compact()
