@@ -1,9 +1,9 @@
-"""How a member that was away past compaction comes back, while puts go on.
+"""Measures how a member catches up by snapshot under a load of puts.
 
 Three kvstore members on loopback. One is stopped, the others take so many gigabytes of values, and
 the log is compacted, so that only a snapshot can help. Then the member is started again under a
 constant load of puts. Measured: how long it takes until it has caught up; puts per second before,
-meanwhile and afterwards; whether anybody was elected; the longest gap of each event loop.
+meanwhile and afterwards; whether the leader changed; the longest gap of each event loop.
 
     python -m benchmarks.catchup --gigabytes 1
 """
@@ -50,7 +50,7 @@ GAP: Final = re.compile(r"^raftyard_event_loop_gap_seconds (\S+)$", re.MULTILINE
 
 @attrs.frozen
 class Phase:
-    """Puts acknowledged while something went on."""
+    """The puts that were acknowledged in one phase of the run."""
 
     name: str
     seconds: float
@@ -67,7 +67,7 @@ class Phase:
 
 @attrs.frozen
 class Found:
-    """What one run came to."""
+    """The result of one run."""
 
     gigabytes: float
     phases: tuple[Phase, Phase, Phase]
@@ -85,7 +85,7 @@ class Found:
 
 
 class Putters:
-    """Callers that put small values, one after the other each, in turn at some endpoints.
+    """Callers that put small values in a loop, spread over the endpoints.
 
     Args:
         channels: of the members that serve.
@@ -98,7 +98,7 @@ class Putters:
         self._tasks = [asyncio.create_task(self._run(number)) for number in range(callers)]
 
     async def stop(self) -> None:
-        """End them."""
+        """Stop the callers."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -131,7 +131,7 @@ async def channels_to(cluster: Cluster) -> AsyncIterator[dict[str, grpc.aio.Chan
 
 
 async def status_of(channel: grpc.aio.Channel) -> pb.StatusResponse:
-    """Ask one member where it stands."""
+    """Return the status of a member."""
     answer = await channel.unary_unary(STATUS)(b"", timeout=CALL_TIMEOUT_S)
     return pb.StatusResponse.FromString(answer)
 
@@ -191,7 +191,7 @@ async def measure(
 
 
 def snapshots_sent(members: Sequence[Member]) -> int:
-    """Count the streams of snapshots that members' logs tell of."""
+    """Count the snapshot transfers in the members' logs."""
     return sum(member.log.read_bytes().count(SENDING) for member in members)
 
 
@@ -252,7 +252,7 @@ def table_of(found: Found) -> Table:
 @click.option("--gigabytes", default=1.0, show_default=True, type=click.FloatRange(min=0.1))
 @click.option("--callers", default=16, show_default=True, type=click.IntRange(min=1))
 @click.option("--seconds", default=10.0, show_default=True, help="Measured before and afterwards.")
-@click.option("--directory", type=click.Path(path_type=Path), help="Where the data goes meanwhile.")
+@click.option("--directory", type=click.Path(path_type=Path), help="Directory for temporary data.")
 @click.option("--json", "json_path", type=click.Path(path_type=Path), help="Write figures here.")
 def main(
     gigabytes: float,
@@ -261,7 +261,7 @@ def main(
     directory: Path | None,
     json_path: Path | None,
 ) -> None:
-    """Run the command."""
+    """Measure how a member catches up by snapshot under load."""
     end_on_signals()
     console = Console()
     with tempfile.TemporaryDirectory(prefix="catchup-", dir=directory) as data:

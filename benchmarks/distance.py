@@ -1,8 +1,7 @@
-"""Members that are far from each other: how long a put takes at the leader and at a follower.
+"""Measures the latency of puts at the leader and at a follower on a slow network.
 
-Every message between two members takes some milliseconds (``chaos.toxid`` delays it), clients are
-beside the member that they ask. What counts is how often members wait for one another, which one
-fast machine hides. kvstore and a real etcd take turns, each with a cluster of its own.
+``chaos.toxid`` delays every message between members; messages of clients are not delayed. This
+shows the number of round trips per put. kvstore and etcd alternate, each with a new cluster.
 
     python -m benchmarks.distance --delay 5
 """
@@ -37,7 +36,7 @@ ELECTION_TIMEOUT_S: Final = 30.0
 PLACES: Final = ("leader", "follower")
 
 
-class Apart(Cluster):
+class DelayedCluster(Cluster):
     """A cluster whose members reach each other through proxies only."""
 
     def __init__(self, program: Program, directory: Path, proxies: Proxies, delay_ms: int) -> None:
@@ -49,7 +48,7 @@ class Apart(Cluster):
                 proxies.add_toxic(member.name, "latency", {"latency": delay_ms}, stream)
 
     def command(self, member: Member) -> list[str]:
-        """Tell a member its own address, and everybody the proxies'."""
+        """Return a command line that listens on the member's address and advertises its proxy."""
         command = super().command(member)
         for option in ("--initial-advertise-peer-urls", "--initial-cluster"):
             place = command.index(option) + 1
@@ -58,7 +57,7 @@ class Apart(Cluster):
         return command
 
 
-def endpoints_by_place(cluster: Cluster) -> dict[str, str]:
+def endpoints_by_role(cluster: Cluster) -> dict[str, str]:
     """Return the client addresses of the leader and of a follower, once there is a leader.
 
     Raises:
@@ -105,16 +104,18 @@ class Found:
 def measure(
     number: int, program: Program, client: Client, delay_ms: int, seconds: float, directory: Path
 ) -> Iterator[Found]:
-    """Start a cluster whose members are apart, and put at its leader and at a follower."""
+    """Start a cluster with delayed links, and put at its leader and at a follower."""
     server = ProxyServer(directory / "proxies.log")
     server.start()
     try:
-        cluster = Apart(program, directory / program.name, Proxies(server.address), delay_ms)
+        cluster = DelayedCluster(
+            program, directory / program.name, Proxies(server.address), delay_ms
+        )
         try:
             start(cluster)
             key = base64.b64encode(b"warm").decode()
             ask(cluster.endpoints[0], "/v3/kv/put", {"key": key, "value": key})
-            for place, endpoint in endpoints_by_place(cluster).items():
+            for place, endpoint in endpoints_by_role(cluster).items():
                 options = {"endpoints": endpoint, "operation": "put", "callers": 1}
                 options |= {"warmup": 0.5, "seconds": seconds}
                 load, _ = generate(client, options, cluster, LIMIT_S + seconds)
@@ -126,7 +127,7 @@ def measure(
 
 
 def sheet_of(found: Sequence[Found], delay_ms: int) -> Sheet:
-    """Return medians over the rounds, and how many times a message's way they are."""
+    """Return the medians over the rounds, also as multiples of the message delay."""
     rows = []
     for system in dict.fromkeys(each.system for each in found):
         for place in PLACES:
@@ -155,7 +156,7 @@ def sheet_of(found: Sequence[Found], delay_ms: int) -> Sheet:
 def main(
     delay_ms: int, rounds: int, seconds: float, json_file: TextIO | None, markdown: bool
 ) -> None:
-    """Run the command."""
+    """Measure the latency of puts with delayed messages between members."""
     end_on_signals()
     console = Console(stderr=True)
     programs = programs_of(["native"], console)

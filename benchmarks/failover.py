@@ -60,7 +60,7 @@ class Contender:
 
 
 class Prober:
-    """Puts at every endpoint, all the time; knows when the last acknowledged put was begun.
+    """Sends puts to every endpoint continuously, and records the acknowledged ones.
 
     Args:
         endpoints: "host:port" of every member.
@@ -217,7 +217,7 @@ def table_of(found: dict[str, dict[str, list[float]]]) -> Table:
 )
 @click.option("--etcd/--no-etcd", default=True, show_default=True, help="Run etcd beside kvstore.")
 def main(trials: int, json_path: Path | None, etcd: bool) -> None:
-    """Run the command."""
+    """Measure how long writes stop after a leader is killed or transfers leadership."""
     end_on_signals()
     console = Console()
     contenders = [

@@ -1,4 +1,4 @@
-"""The load generator on our own Python client, the twin of ``benchmarks/go``.
+"""A load generator that uses ``kvstore.client``; the equivalent of ``benchmarks/go``.
 
 CALLERS tasks, each sends its next request when the last is answered. As etcd's Go client does, one
 connection goes to each endpoint and requests take them in turn, so that leader and followers all
@@ -91,7 +91,7 @@ async def run(
     keys: int,
     value_bytes: int,
 ) -> LoadResult:
-    """Warm up, say so, and measure."""
+    """Warm up, print "measuring", and measure."""
     clients = [AsyncClient(endpoint, timeout_s=CALL_TIMEOUT_S) for endpoint in endpoints]
     try:
         names = [key_of(number) for number in range(keys)]

@@ -1,4 +1,4 @@
-"""Alternating rounds: the same load on one system, then on the other, then on the first again.
+"""Runs the same load on each system in alternating rounds.
 
 A cell is (client, operation, callers). In each round each cell is measured on every system, one
 right after the other, and the order turns around from round to round, so that what else the machine
@@ -122,7 +122,7 @@ def run_rounds(
     """Measure every cell on every program ``rounds`` times, and yield each figure as it comes.
 
     Raises:
-        BenchmarkFailed: a server or a generator did not do its part.
+        BenchmarkFailed: a server or a generator failed.
     """
     for number in range(1, rounds + 1):
         for cell in cells:
@@ -131,14 +131,14 @@ def run_rounds(
 
 
 def in_turn(programs: Sequence[Program], number: int) -> list[Program]:
-    """Return the programs in the order of round ``number``: the even ones turn it around."""
+    """Return the programs in the order of round ``number``: reversed in even rounds."""
     return list(programs) if number % 2 else list(reversed(programs))
 
 
 def measure(
     number: int, program: Program, cell: Cell, settings: Settings, directory: Path
 ) -> Measurement:
-    """Start a cluster, fill it, put the load on it, look at it, and end it."""
+    """Start and fill a cluster, measure it under load, and stop it."""
     with fresh_cluster(program, settings.members, directory) as cluster:
         fill(cluster.endpoints[0], settings)
         load, cpu_s = run_load(cell, cluster, settings)
@@ -168,7 +168,7 @@ def fresh_cluster(program: Program, size: int, directory: Path) -> Iterator[Clus
             start(cluster)
             yield cluster
         finally:
-            # Without ceremony: the data is thrown away, and a polite etcd takes seconds.
+            # SIGKILL: the data is discarded, and a graceful stop of etcd takes seconds.
             for member in cluster.members:
                 cluster.kill(member)
 
@@ -242,7 +242,7 @@ def generate(
         limit_s: after so many seconds it is killed.
 
     Raises:
-        BenchmarkFailed: the generator or a server ended; the text has its last words.
+        BenchmarkFailed: the generator or a server ended; the text has its last output.
     """
     command = list(client.command)
     for name, value in options.items():
@@ -293,7 +293,7 @@ def generator(
 
 
 def end(process: subprocess.Popen[str]) -> None:
-    """Kill a process and take its last word."""
+    """Kill a process and wait for it."""
     process.kill()
     process.wait()
     if process.stdout is not None:
@@ -304,7 +304,7 @@ def read_line(source: IO[str], errors: IO[bytes], expected: Callable[[str], bool
     """Return the generator's next line.
 
     Raises:
-        BenchmarkFailed: it is not what is expected, or the generator ended; with its last words.
+        BenchmarkFailed: it is not what is expected, or the generator ended; with its last output.
     """
     line = source.readline().strip()
     if not expected(line):
@@ -315,7 +315,7 @@ def read_line(source: IO[str], errors: IO[bytes], expected: Callable[[str], bool
 
 
 def longest_gap(cluster: Cluster) -> float | None:
-    """Return the longest event loop gap of any member since its start, in seconds, if they tell."""
+    """Return the longest event loop gap that any member reports, in seconds."""
     gaps = [gap for gap in map(loop_gap, cluster.endpoints) if gap is not None]
     return max(gaps, default=None)
 

@@ -107,17 +107,19 @@ def measure_all(
 )  # fmt: skip
 @click.option(
     "--operation", "operations", type=click.Choice(OPERATIONS), multiple=True, default=OPERATIONS,
-    help="What is asked; get is linearizable.",
+    help="Type of request; get is linearizable.",
 )  # fmt: skip
 @click.option("--callers", callback=counts, default=CALLERS, help="Requests in flight.")
 @click.option("--rounds", type=click.IntRange(min=1), help=f"Default {FULL.rounds}.")
 @click.option(
-    "--seconds", type=click.FloatRange(min=0.1), help=f"Of a measurement; default {FULL.seconds:g}."
+    "--seconds",
+    type=click.FloatRange(min=0.1),
+    help=f"Seconds to measure; default {FULL.seconds:g}.",
 )
 @click.option(
-    "--warmup", type=click.FloatRange(min=0), help=f"Seconds before it; default {FULL.warmup_s:g}."
+    "--warmup", type=click.FloatRange(min=0), help=f"Seconds of warm-up; default {FULL.warmup_s:g}."
 )
-@click.option("--keys", type=click.IntRange(min=1), default=KEYS, help="How many there are.")
+@click.option("--keys", type=click.IntRange(min=1), default=KEYS, help="Number of keys.")
 @click.option(
     "--value", type=click.IntRange(0, 1_000_000), default=VALUE_BYTES, help="Bytes of one."
 )

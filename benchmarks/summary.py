@@ -1,7 +1,7 @@
 """From measurements to one row for each cell and engine: medians over rounds, and ratios.
 
-A ratio is taken within a round, between neighbours in time, and the median is taken of the ratios:
-what the machine did to both does not show in it.
+Ratios are computed within each round, and then their median. This cancels out changes of the
+machine's speed between rounds.
 """
 
 from __future__ import annotations

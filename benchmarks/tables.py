@@ -24,7 +24,7 @@ FILE_WIDTH: Final = 100
 
 @attrs.frozen(slots=True)
 class Sheet:
-    """A table before it has a form. The first ``texts`` columns are words, the others figures."""
+    """The content of a table. The first ``texts`` columns are text, the others numbers."""
 
     headings: tuple[str, ...]
     rows: tuple[tuple[str, ...], ...]
@@ -32,13 +32,13 @@ class Sheet:
     notes: tuple[str, ...] = ()
 
     def markdown(self) -> str:
-        """Return it for the README."""
+        """Return the table as Markdown."""
         rule = ["---" if index < self.texts else "---:" for index in range(len(self.headings))]
         lines = ["| " + " | ".join(cells) + " |" for cells in (self.headings, rule, *self.rows)]
         return "\n".join([*lines, *(f"\n{note}" for note in self.notes)]) + "\n"
 
     def show(self, about: str, *, markdown: bool = False) -> None:
-        """Print it for a person, on a terminal or into a file; or as Markdown."""
+        """Print the table, as text or as Markdown."""
         if markdown:
             click.echo(f"{about}\n\n{self.markdown()}")
             return

@@ -45,7 +45,7 @@ DRAIN_TIMEOUT_S: Final = 60.0
 
 @attrs.frozen(slots=True)
 class Watching:
-    """What is asked: how many watchers on how many streams, and how the writer puts."""
+    """The load: numbers of watchers and streams, and the writer's settings."""
 
     watchers: int
     streams: int
@@ -115,10 +115,10 @@ class WatchMeasurement:
 def measure(
     number: int, program: Program, client: Client, asked: Watching, directory: Path
 ) -> WatchMeasurement:
-    """Start a cluster, let the watchers watch and the writer write, and end it.
+    """Start a cluster, run the watchers and the writer, and stop it.
 
     Raises:
-        BenchmarkFailed: a server or the generator did not do its part, or an event did not come.
+        BenchmarkFailed: a server or the generator failed, or an event did not come.
     """
     limit_s = START_TIMEOUT_S + asked.warmup_s + asked.seconds + 3 * DRAIN_TIMEOUT_S
     with fresh_cluster(program, asked.members, directory) as cluster:
@@ -239,7 +239,7 @@ def one_line(one: WatchMeasurement) -> str:
 
 
 def as_json(one: WatchMeasurement) -> dict[str, Any]:
-    """Return a measurement with what follows from it."""
+    """Return a measurement with its derived rates."""
     rates = {"events_rate": one.events_rate, "puts_rate": one.puts_rate, "cpu_us": one.cpu_us}
     return attrs.asdict(one) | rates
 
@@ -247,7 +247,7 @@ def as_json(one: WatchMeasurement) -> dict[str, Any]:
 @click.command(context_settings={"help_option_names": ["-h", "--help"], "show_default": True})
 @click.option("--engine", default="native", help="Of kvstore.")
 @click.option("--watchers", type=click.IntRange(1, 100_000), default=WATCHERS)
-@click.option("--streams", callback=counts, default=STREAMS, help="That watchers are spread over.")
+@click.option("--streams", callback=counts, default=STREAMS, help="Numbers of watch streams.")
 @click.option("--writers", type=click.IntRange(min=1), default=1, help="Puts under way.")
 @click.option("--rounds", type=click.IntRange(min=1), default=3)
 @click.option("--seconds", type=click.FloatRange(min=0.1), default=4.0, help="Of a measurement.")
