@@ -5,7 +5,8 @@ The order of the checks and the texts are etcd's (api/v3rpc, release 3.6).
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from kvstore.errors import (
@@ -109,44 +110,56 @@ def _validate_operation(operation: pb.RequestOp, budget: int) -> Status | None:
     return KEY_NOT_FOUND
 
 
-Interval = tuple[bytes, bytes]
-"""``key`` and ``range_end`` of a DeleteRange."""
+class _Intervals:
+    """A union of key ranges."""
+
+    def __init__(self) -> None:
+        self._bounds: list[bytes] = []
+        """Starts and ends in turn, ascending."""
+
+    def add(self, start: bytes, end: bytes) -> None:
+        if start < end:
+            first, last = bisect_left(self._bounds, start), bisect_right(self._bounds, end)
+            # An odd position is inside a range, whose bound stays.
+            self._bounds[first:last] = ([] if first % 2 else [start]) + ([] if last % 2 else [end])
+
+    def update(self, other: _Intervals) -> None:
+        for start, end in zip(other._bounds[::2], other._bounds[1::2], strict=True):
+            self.add(start, end)
+
+    def contains_any(self, keys: Iterable[bytes]) -> bool:
+        return bool(self._bounds) and any(bisect_right(self._bounds, key) % 2 for key in keys)
 
 
-def _writes_of(operations: Sequence[pb.RequestOp]) -> tuple[set[bytes], list[Interval]] | None:
+def _writes_of(operations: Sequence[pb.RequestOp]) -> tuple[set[bytes], _Intervals] | None:
     """Return the keys and ranges that a branch puts and deletes, or None if two of them overlap.
 
     A branch's own deletes conflict with all of its puts. Deletes of a nested txn conflict with the
     puts of this level and of later nested txns. The two branches of a nested txn do not conflict.
     As in etcd, a delete with range_end ``\\0`` conflicts with nothing.
     """
-    deletes = [
-        (operation.request_delete_range.key, operation.request_delete_range.range_end)
-        for operation in operations
-        if operation.HasField("request_delete_range")
-    ]
-    puts: set[bytes] = set()
+    deletes = _Intervals()
+    own_puts, txns = [], []
     for operation in operations:
-        if not operation.HasField("request_txn"):
-            continue
-        nested = operation.request_txn
+        match operation.WhichOneof("request"):
+            case "request_put":
+                own_puts.append(operation.request_put.key)
+            case "request_delete_range":
+                delete = operation.request_delete_range
+                deletes.add(delete.key, delete.range_end or delete.key + b"\0")
+            case "request_txn":
+                txns.append(operation.request_txn)
+    puts = set(own_puts)
+    for nested in txns:
         success, failure = _writes_of(nested.success), _writes_of(nested.failure)
         if success is None or failure is None:
             return None
-        for key in success[0] | failure[0]:
-            if key in puts or _contains(key, deletes):
-                return None
-        puts |= success[0] | failure[0]
-        deletes += success[1] + failure[1]
-    for operation in operations:
-        if not operation.HasField("request_put"):
-            continue
-        key = operation.request_put.key
-        if key in puts or _contains(key, deletes):
+        keys = success[0] | failure[0]
+        if not puts.isdisjoint(keys) or deletes.contains_any(keys):
             return None
-        puts.add(key)
+        puts |= keys
+        deletes.update(success[1])
+        deletes.update(failure[1])
+    if len(set(own_puts)) < len(own_puts) or deletes.contains_any(own_puts):
+        return None
     return puts, deletes
-
-
-def _contains(key: bytes, intervals: list[Interval]) -> bool:
-    return any(start <= key < end if end else start == key for start, end in intervals)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from typing import Any
 
 import pytest
@@ -115,3 +116,19 @@ def test_the_total_of_operations_is_limited() -> None:
     assert validate.validate_txn(TxnRequest(success=[tree])) == TOO_MANY_OPS
     wide = TxnRequest(success=[txn([read(b"a")] * 100) for _ in range(5)])
     assert validate.validate_txn(wide, 128) is None
+
+
+def test_a_put_conflicts_exactly_with_the_deletes_that_contain_its_key() -> None:
+    chance = random.Random(1)
+    keys = [b"\0", b"a", b"a\0", b"b", b"c", b"d", b"e"]
+    for _ in range(1000):
+        ranges = [(chance.choice(keys), chance.choice([b"", *keys])) for _ in range(4)]
+        deletes = [
+            RequestOp(request_delete_range=DeleteRangeRequest(key=start, range_end=end))
+            for start, end in ranges
+        ]
+        nested = RequestOp(request_txn=TxnRequest(failure=deletes[2:]))
+        key = chance.choice(keys)
+        conflict = any(start <= key < end if end else start == key for start, end in ranges)
+        error = validate.validate_txn(TxnRequest(success=[put(key), *deletes[:2], nested]))
+        assert error == (DUPLICATE_KEY if conflict else None), (key, ranges)
