@@ -5,20 +5,21 @@ It is separate from ``KVStateMachine`` because defragmentation applies entries t
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from functools import partial
+from itertools import chain, islice
 from typing import Any, Final
 
 from consensus.types import Entry
 from kvstore.apply.alarms import Alarms
-from kvstore.apply.commands import Commands
+from kvstore.apply.commands import SLICED_WRITE_KEYS, Commands
 from kvstore.apply.quota import txn_cost
 from kvstore.auth.administration import Administration
 from kvstore.auth.authorizer import Authorizer
 from kvstore.auth.store import AuthStore
 from kvstore.errors import CORRUPT, LEADER_CHANGED, LEASE_NOT_FOUND, NO_SPACE, Status
 from kvstore.lease.lessor import Lessor
-from kvstore.mvcc.store import Store
+from kvstore.mvcc.store import Store, run_to_end
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Authenticate, Command, LeaseExpire, MemberAttributes
 
@@ -26,6 +27,8 @@ WRITES: Final = frozenset(
     {"put", "delete_range", "txn", "compaction", "lease_grant", "lease_revoke"}
 )
 """Commands that a CORRUPT alarm stops, as well as lease expiry."""
+
+REVOKE_BATCH_KEYS: Final = 256
 
 
 class UnknownCommand(Exception):
@@ -61,7 +64,10 @@ class Applier:
         """Handlers that also need the log entry of the command."""
 
     def apply(self, entry: Entry) -> Any:
-        """Apply one entry; return its response message, or a ``Status`` if it is refused."""
+        """Apply one entry; return its response message, or a ``Status`` if it is refused.
+
+        For a large write, return a generator that applies it; see ``kvstore.apply.commands``.
+        """
         command = Command.FromString(entry.command)
         kind = command.WhichOneof("request") or ""
         handler = self._handlers.get(kind)
@@ -90,29 +96,42 @@ class Applier:
         return self._with_revision(pb.LeaseGrantResponse(ID=request.ID, TTL=granted_s))
 
     def _lease_revoke(self, request: pb.LeaseRevokeRequest) -> Any:
-        if not self._revoke(request.ID):
+        if not self.lessor.exists(request.ID):
             return LEASE_NOT_FOUND
-        return self._with_revision(pb.LeaseRevokeResponse())
+        return self._revoke((request.ID,), lambda: self._with_revision(pb.LeaseRevokeResponse()))
 
-    def _revoke(self, id: int) -> bool:
-        """Delete the keys of a lease in one revision, and the lease; False if there is none."""
-        if not self.lessor.exists(id):
-            return False
+    def _revoke(self, ids: tuple[int, ...], result: Callable[[], Any]) -> Any:
+        """Revoke existing leases, in a sliced write if they have many keys."""
+        steps = self._revoke_steps(ids, result)
+        keys = chain.from_iterable(map(self.lessor.iter_keys, ids))
+        return steps if any(islice(keys, SLICED_WRITE_KEYS, None)) else run_to_end(steps)
+
+    def _revoke_steps(
+        self, ids: tuple[int, ...], result: Callable[[], Any]
+    ) -> Generator[None, None, Any]:
+        """Delete the keys of each lease in one revision; remove the leases in the last step."""
         store = self.store
-        store.begin_write()
-        for key in self.lessor.keys(id):
-            self.commands.delete_keys(store.live_keys(key, b""))
-        store.end_write()
-        self.lessor.remove(id)
-        return True
+        for id in ids:
+            keys = yield from self.lessor.keys_steps(id)
+            store.begin_write()
+            for first in range(0, len(keys), REVOKE_BATCH_KEYS):
+                yield
+                self.commands.delete_keys(
+                    *store.live_batch(keys[first : first + REVOKE_BATCH_KEYS])
+                )
+            store.end_write()
+        for id in ids:
+            self.lessor.remove(id)
+        return result()
 
-    def _lease_expire(self, request: LeaseExpire, entry: Entry) -> tuple[int, ...] | Status:
-        """Revoke leases that the leader of the entry's own term found expired."""
+    def _lease_expire(self, request: LeaseExpire, entry: Entry) -> Any:
+        """Revoke leases that the leader of the entry's own term found expired; return their IDs."""
         if request.term != entry.term:
             return LEADER_CHANGED
         if self.alarms.corrupt:
             return CORRUPT
-        return tuple(id for id in request.ids if self._revoke(id))
+        ids = tuple(filter(self.lessor.exists, dict.fromkeys(request.ids)))
+        return self._revoke(ids, lambda: ids)
 
     def _alarm(self, request: pb.AlarmRequest) -> pb.AlarmResponse:
         """Raise, disarm or list alarms. As in etcd, the response header has no revision."""

@@ -3,24 +3,33 @@
 A command that is refused returns a ``Status`` and changes nothing, because all checks precede the
 first write. ``kvstore.mvcc.validate`` has checked what does not depend on the state. Methods raise
 ``Damaged`` if they read a damaged value.
+
+A command that may delete more than ``SLICED_WRITE_KEYS`` keys returns a generator that has changed
+nothing yet. The caller runs it in ``Store.write_in_slices``, and gets the response from there.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator, Sequence
+from itertools import chain
 from operator import eq, gt, lt, ne
 from typing import Any, Final, cast
 
 from kvstore.errors import COMPACTED, KEY_NOT_FOUND, LEASE_NOT_FOUND, Status
 from kvstore.lease.lessor import Lessor
+from kvstore.mvcc.fields import BytesField
 from kvstore.mvcc.ranges import check_revision, range_now
-from kvstore.mvcc.records import TOMBSTONE, Head
-from kvstore.mvcc.store import Store
+from kvstore.mvcc.records import HEAD_SUMMARY, TOMBSTONE, newest_names
+from kvstore.mvcc.store import Store, run_to_end, scan_end
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.mvccpb_pb2 import KeyValue
 
-TxnPath = Iterator[bool]
-"""For each txn, whether its compares succeeded; an outer txn precedes those nested in it."""
+SLICED_WRITE_KEYS: Final = 1500
+
+_PREV_KVS: Final = BytesField(pb.DeleteRangeResponse.PREV_KVS_FIELD_NUMBER)
+
+Operation = tuple[str, Any, pb.ResponseOp]
+"""An operation of a txn: its field in ``RequestOp``, its request, and the place of its result."""
 
 
 class Commands:
@@ -37,17 +46,17 @@ class Commands:
         if (request.ignore_value or request.ignore_lease) and not self._exists(request.key):
             return KEY_NOT_FOUND
         self._store.begin_write()
-        response = self._put(request)
+        response = pb.PutResponse()
+        self._put(request, response)
         self._store.end_write()
         return response
 
-    def _put(self, request: pb.PutRequest) -> pb.PutResponse:
+    def _put(self, request: pb.PutRequest, response: pb.PutResponse) -> None:
         """Put in the open write."""
         store = self._store
         store.operations.puts += 1
         key, value, lease = request.key, request.value, request.lease
         head = store.head(key)
-        response = pb.PutResponse()
         old_lease = 0
         if head is not None:
             old_lease = head.lease
@@ -65,35 +74,56 @@ class Commands:
             if lease:
                 self._lessor.attach(lease, key)
         response.header.revision = store.write_revision
-        return response
 
-    def delete_range(self, request: pb.DeleteRangeRequest) -> pb.DeleteRangeResponse:
+    def delete_range(
+        self, request: pb.DeleteRangeRequest
+    ) -> pb.DeleteRangeResponse | Generator[None, None, pb.DeleteRangeResponse]:
         """Delete one key or a range; the revision does not change if there is no such key."""
+        steps = self._delete_range_steps(request)
+        return steps if self._deletes_many((request,)) else run_to_end(steps)
+
+    def _deletes_many(self, requests: Sequence[pb.DeleteRangeRequest]) -> bool:
+        """Whether some deletes need a sliced write. The answer does not affect their result."""
+        blocks, keys = self._store.blocks, 0
+        for request in requests:
+            if request.range_end:
+                keys += blocks.estimate_live(request.key, scan_end(request.range_end))
+        return keys > SLICED_WRITE_KEYS
+
+    def _delete_range_steps(
+        self, request: pb.DeleteRangeRequest
+    ) -> Generator[None, None, pb.DeleteRangeResponse]:
+        response = pb.DeleteRangeResponse()
         self._store.begin_write()
-        response = self._delete_range(request)
+        yield from self._delete_range(request, response)
         self._store.end_write()
         return response
 
-    def _delete_range(self, request: pb.DeleteRangeRequest) -> pb.DeleteRangeResponse:
+    def _delete_range(
+        self, request: pb.DeleteRangeRequest, response: pb.DeleteRangeResponse
+    ) -> Iterator[None]:
         """Delete in the open write."""
         store = self._store
         store.operations.deletes += 1
-        response = pb.DeleteRangeResponse()
-        found = store.live_keys(request.key, request.range_end)
-        if request.prev_kv:
-            for _, head in found:
-                response.prev_kvs.add().MergeFromString(store.payload(head.main, head.sub))
-        self.delete_keys(found)
-        response.deleted = len(found)
+        for keys, heads in store.live_batches(request.key, request.range_end):
+            names = newest_names(heads) if request.prev_kv else []
+            while names:
+                payloads = store.payloads(names)
+                response.MergeFromString(_PREV_KVS.encode(payloads))
+                del names[: len(payloads)]
+                yield
+            self.delete_keys(keys, heads)
+            response.deleted += len(keys)
+            yield
         response.header.revision = store.write_revision
-        return response
 
-    def delete_keys(self, keys: list[tuple[bytes, Head]]) -> None:
-        """Delete existing keys in the open write, and detach them from their leases."""
-        for key, head in keys:
-            self._store.delete(key, head)
-            if head.lease:
-                self._lessor.detach(head.lease, key)
+    def delete_keys(self, keys: Sequence[bytes], heads: Sequence[bytes]) -> None:
+        """Delete a batch of live keys in the open write, and detach them from their leases."""
+        if keys:
+            self._store.delete(keys, heads)
+        for key, head in zip(keys, heads, strict=True):
+            if lease := HEAD_SUMMARY.unpack_from(head)[-1]:
+                self._lessor.detach(lease, key)
 
     def compact(self, request: pb.CompactionRequest) -> pb.CompactionResponse | Status:
         """Make revisions before one unreadable at once; they are removed later."""
@@ -106,42 +136,50 @@ class Commands:
 
     # -- transactions ----------------------------------------------------------------------------
 
-    def txn(self, request: pb.TxnRequest) -> pb.TxnResponse | Status:
+    def txn(
+        self, request: pb.TxnRequest
+    ) -> pb.TxnResponse | Status | Generator[None, None, pb.TxnResponse]:
         """Apply the branch that the compares select, as one revision."""
-        store = self._store
-        store.begin_write()
-        path = list(self._txn_path(request))
-        chosen = list(_chosen_operations(request, iter(path)))
-        error = self._check_puts(chosen) or self._check_ranges(chosen)
+        response = pb.TxnResponse()
+        plan: list[Operation] = []
+        self._plan(request, response, plan)
+        error = self._check_puts(plan) or self._check_ranges(plan)
         if error is not None:
             return error
-        response = self._apply_txn(request, iter(path))
-        store.operations.txns += len(chosen) > 1
-        response.header.revision = store.end_write()
-        return response
+        steps = self._txn_steps(plan, response)
+        deletes = [operation for kind, operation, _ in plan if kind == "request_delete_range"]
+        return steps if self._deletes_many(deletes) else run_to_end(steps)
 
-    def _txn_path(self, request: pb.TxnRequest) -> TxnPath:
-        """Evaluate all compares, also of nested txns, on the state before the txn, as etcd does."""
-        success = all(self._evaluate(compare) for compare in request.compare)
-        yield success
+    def _plan(
+        self, request: pb.TxnRequest, response: pb.TxnResponse, plan: list[Operation]
+    ) -> None:
+        """Add the operations that a txn will apply to ``plan``, including those of nested txns.
+
+        All compares are evaluated on the state before the txn, as in etcd.
+        """
+        response.header.SetInParent()
+        response.succeeded = success = all(map(self._evaluate, request.compare))
+        add_result = response.responses.add
         for operation in request.success if success else request.failure:
-            if operation.WhichOneof("request") == "request_txn":
-                yield from self._txn_path(operation.request_txn)
+            kind = operation.WhichOneof("request")
+            if kind is None or kind == "request_txn":
+                self._plan(operation.request_txn, add_result().response_txn, plan)
+            else:
+                plan.append((kind, getattr(operation, kind), add_result()))
 
-    def _check_puts(self, operations: list[pb.RequestOp]) -> Status | None:
-        for operation in operations:
-            if operation.HasField("request_put"):
-                put = operation.request_put
+    def _check_puts(self, plan: list[Operation]) -> Status | None:
+        for kind, put, _ in plan:
+            if kind == "request_put":
                 if (put.ignore_value or put.ignore_lease) and not self._exists(put.key):
                     return KEY_NOT_FOUND
                 if put.lease and not self._lessor.exists(put.lease):
                     return LEASE_NOT_FOUND
         return None
 
-    def _check_ranges(self, operations: list[pb.RequestOp]) -> Status | None:
-        for operation in operations:
-            if operation.HasField("request_range"):
-                revision = operation.request_range.revision
+    def _check_ranges(self, plan: list[Operation]) -> Status | None:
+        for kind, operation, _ in plan:
+            if kind == "request_range":
+                revision = operation.revision
                 # A Range outside of a txn reads the newest revision for a negative one. In a txn
                 # etcd reports it as compacted (all below -1, and -1 after the first compaction).
                 if revision < 0 and revision < self._store.state.compact_revision:
@@ -151,24 +189,21 @@ class Commands:
                     return error
         return None
 
-    def _apply_txn(self, request: pb.TxnRequest, path: TxnPath) -> pb.TxnResponse:
-        response = pb.TxnResponse()
-        response.header.SetInParent()
-        response.succeeded = next(path)
-        for operation in request.success if response.succeeded else request.failure:
-            result = response.responses.add()
-            kind = operation.WhichOneof("request")
+    def _txn_steps(
+        self, plan: list[Operation], response: pb.TxnResponse
+    ) -> Generator[None, None, pb.TxnResponse]:
+        store = self._store
+        store.begin_write()
+        for kind, operation, result in plan:
             if kind == "request_put":
-                result.response_put.CopyFrom(self._put(operation.request_put))
+                self._put(operation, result.response_put)
             elif kind == "request_range":
                 # No ``Status``: its revision was checked before the first write.
-                found = cast(pb.RangeResponse, range_now(self._store, operation.request_range))
-                result.response_range.CopyFrom(found)
-            elif kind == "request_delete_range":
-                deleted = self._delete_range(operation.request_delete_range)
-                result.response_delete_range.CopyFrom(deleted)
+                result.response_range.CopyFrom(cast(pb.RangeResponse, range_now(store, operation)))
             else:
-                result.response_txn.CopyFrom(self._apply_txn(operation.request_txn, path))
+                yield from self._delete_range(operation, result.response_delete_range)
+        store.operations.txns += len(plan) > 1
+        response.header.revision = store.end_write()
         return response
 
     def _evaluate(self, compare: pb.Compare) -> bool:
@@ -218,17 +253,8 @@ def _compare(compare: pb.Compare, field: str, actual: Any) -> bool:
     return bool(operator(actual, expected))
 
 
-def _chosen_operations(request: pb.TxnRequest, path: TxnPath) -> Iterator[pb.RequestOp]:
-    """Yield the operations that the txn will apply; for a nested txn, the operations in it."""
-    for operation in request.success if next(path) else request.failure:
-        if operation.HasField("request_txn"):
-            yield from _chosen_operations(operation.request_txn, path)
-        else:
-            yield operation
-
-
 def is_read_only(request: pb.TxnRequest) -> bool:
     """Whether a txn has only Ranges; as in etcd, a nested txn counts as a write."""
     return all(
-        operation.HasField("request_range") for operation in (*request.success, *request.failure)
+        operation.HasField("request_range") for operation in chain(request.success, request.failure)
     )

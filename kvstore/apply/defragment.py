@@ -11,6 +11,7 @@ import time
 from collections import deque
 from collections.abc import Iterator
 from pathlib import Path
+from types import GeneratorType
 from typing import Final
 
 from consensus.errors import StorageError
@@ -81,8 +82,8 @@ def rewrite_steps(
     try:
         applier = Applier(copy, min_lease_ttl_s)
         while True:
+            yield from _apply_backlog(applier, backlog)
             backlog.check()
-            _apply_backlog(applier, backlog)
             if not backlog.entries and not store.snapshots:  # a snapshot reads the old file
                 break
             yield
@@ -94,13 +95,15 @@ def rewrite_steps(
     store.replace_file(path)
 
 
-def _apply_backlog(applier: Applier, backlog: Backlog) -> None:
-    """Apply entries of the backlog to the copy for one slice of time."""
+def _apply_backlog(applier: Applier, backlog: Backlog) -> Iterator[None]:
+    """Apply entries of the backlog to the copy for one slice of time, or one large write."""
     copy = applier.store
     deadline = time.perf_counter() + SLICE_S
     while backlog.entries and time.perf_counter() < deadline:
         entry = backlog.take()
-        applier.apply(entry)
+        result = applier.apply(entry)
+        if isinstance(result, GeneratorType):
+            yield from result
         copy.set_position(entry)
         if copy.uncommitted >= COPY_COMMIT_RECORDS:
             copy.commit()

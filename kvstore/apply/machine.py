@@ -13,6 +13,7 @@ from __future__ import annotations
 import time
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from pathlib import Path
+from types import GeneratorType
 from typing import Any, Final
 
 import lmdb
@@ -30,7 +31,7 @@ from kvstore.mvcc.hashing import hash_kv_steps, state_hash
 from kvstore.mvcc.ranges import range_now, range_steps
 from kvstore.mvcc.scrub import scrub_steps
 from kvstore.mvcc.snapshot import StoreSnapshot, load_steps, remove_database
-from kvstore.mvcc.store import Store
+from kvstore.mvcc.store import Store, run_to_end
 from kvstore.pb import etcdserverpb_pb2 as pb
 
 DATABASE_NAME: Final = "state.mdb"
@@ -89,17 +90,25 @@ class KVStateMachine(StateMachine):
         return self.apply_batch((entry,))[0]
 
     def apply_batch(self, entries: Sequence[Entry]) -> list[Any]:
+        """Apply entries without pauses; see ``apply_steps``."""
+        return run_to_end(self.apply_steps(entries))
+
+    def apply_steps(self, entries: Sequence[Entry]) -> Generator[None, None, list[Any]]:
         """Apply entries in order; return the response message or the ``Status`` of each.
 
-        After an exception the state is that of the last commit.
+        It pauses only in commands that delete many keys; reads then see the state before that
+        command. After an exception, or if it is closed, the state is that of the last commit.
         """
         store = self.store
         apply = self._applier.apply
-        results = []
+        results: list[Any] = []
         began = time.perf_counter()
         try:
             for entry in entries:
-                results.append(apply(entry))
+                result = apply(entry)
+                if type(result) is GeneratorType:
+                    result = yield from self._write_in_slices(result, entries[: len(results)])
+                results.append(result)
                 if self._backlog is not None:
                     self._backlog.add(entry)
                 if self._is_full():
@@ -118,6 +127,19 @@ class KVStateMachine(StateMachine):
             raise
         self.slow_applies += time.perf_counter() - began > SLOW_APPLY_S
         return results
+
+    def _write_in_slices(
+        self, steps: Generator[None, None, Any], applied: Sequence[Entry]
+    ) -> Generator[None, None, Any]:
+        """Commit the entries of the batch that are ``applied``, and run a large write."""
+        if applied:
+            self._set_position(applied[-1])
+        self.commit()
+        began_s = time.monotonic()
+        result = yield from self.store.write_in_slices(steps)
+        if self.lessor.listener is not None:
+            self.lessor.listener.interrupted(time.monotonic() - began_s)
+        return result
 
     def _is_full(self) -> bool:
         """Whether the write transaction has reached ``COMMIT_RECORDS`` or ``COMMIT_BYTES``."""
@@ -239,8 +261,8 @@ class KVStateMachine(StateMachine):
 
     @property
     def db_size(self) -> int:
-        """Size of the database on disk in bytes, including free pages."""
-        return self.store.backend.size_bytes()
+        """Size of the database on disk in bytes, with free pages and those of the next commit."""
+        return max(self.store.backend.size_bytes(), self.db_size_in_use)
 
     @property
     def db_size_in_use(self) -> int:

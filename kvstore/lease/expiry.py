@@ -8,8 +8,8 @@ with its term, which is refused if the entry is of another term. It follows that
   timeout more. A lease may live longer than requested, but not shorter.
 * A deposed leader cannot expire leases (etcd issue 15247): its proposal fails or is refused. Before
   each proposal it also confirms its leadership, and checks the deadlines again.
-* While this process is interrupted (SIGSTOP, a slow disk), clients cannot renew leases. All
-  deadlines are therefore extended by that time.
+* While this process is interrupted (SIGSTOP, a slow disk) or applies a large write, clients cannot
+  renew leases. All deadlines are therefore extended by that time.
 * A lease past its deadline cannot be renewed. A keepalive waits until the revoke is applied, so
   that no client gets a positive response for a lease that is then revoked.
 """
@@ -20,7 +20,7 @@ import asyncio
 import heapq
 import math
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
 
 import attrs
@@ -111,6 +111,16 @@ class LeaseExpiry:
         if revoked is not None:
             revoked.set()
 
+    def interrupted(self, seconds: float) -> None:
+        """Extend all deadlines, if no lease could be renewed for an election timeout or more."""
+        if seconds < self._election_timeout_s or not self._term:
+            return
+        log.warning("this process was interrupted; extending all leases", seconds=seconds)
+        self._ticked_s = self._clock()
+        for lease in self._leases.values():
+            lease.deadline_s += seconds
+        self._rebuild_heap()
+
     def reset(self) -> None:
         """Discard all deadlines; as the leader, start over with the leases that exist now."""
         self._leases.clear()
@@ -142,8 +152,23 @@ class LeaseExpiry:
             self._extend(lease_id, lease.ttl_s, lease.ttl_s)
             remaining_s = lease.ttl_s
         return LeaderResponse(
-            found=True, granted_ttl_s=lease.ttl_s, remaining_ms=math.floor(remaining_s * 1000)
+            found=True,
+            granted_ttl_s=lease.ttl_s,
+            remaining_ms=math.floor(remaining_s * 1000),
+            more_ttls_s=self._renew_live(message.more_keep_alives),
         ).SerializeToString()
+
+    def _renew_live(self, lease_ids: Iterable[int]) -> list[int]:
+        """Renew leases up to the first that is unknown or expired; return their TTLs."""
+        ttls_s = []
+        now_s = self._clock()
+        for lease_id in lease_ids:
+            lease = self._leases.get(lease_id)
+            if lease is None or lease.deadline_s <= now_s:
+                break
+            self._extend(lease_id, lease.ttl_s, lease.ttl_s)
+            ttls_s.append(lease.ttl_s)
+        return ttls_s
 
     async def _find(self, lease_id: int) -> _Lease | None:
         """Return a lease; if it is unknown, first apply all that the cluster has committed.
@@ -185,7 +210,7 @@ class LeaseExpiry:
 
     async def tick(self) -> None:
         """Extend deadlines after an interruption of this process, and revoke expired leases."""
-        self._extend_after_interruption()
+        self.interrupted(self._clock() - self._ticked_s - TICK_S)
         try:
             await self._revoke_expired()
         finally:
@@ -205,15 +230,6 @@ class LeaseExpiry:
             log.warning("lease expiry was refused", term=term, reason=applied.result.message)
         else:
             log.info("revoked expired leases", term=term, leases=len(ids))
-
-    def _extend_after_interruption(self) -> None:
-        interrupted_s = self._clock() - self._ticked_s - TICK_S
-        if interrupted_s < self._election_timeout_s or not self._term:
-            return
-        log.warning("this process was interrupted; extending all leases", seconds=interrupted_s)
-        for lease in self._leases.values():
-            lease.deadline_s += interrupted_s
-        self._rebuild_heap()
 
     def _expired(self) -> list[int]:
         """Return up to ``EXPIRE_BATCH_MAX`` expired leases, the oldest deadline first."""

@@ -35,6 +35,9 @@ class LeaseListener(Protocol):
     def revoked(self, id: int) -> None:
         """A lease was revoked."""
 
+    def interrupted(self, seconds: float) -> None:
+        """A large write has delayed all renewals for this time."""
+
     def reset(self) -> None:
         """All state was replaced; ``Lessor.leases`` returns the new leases."""
 

@@ -50,6 +50,12 @@ class Blocks:
         self._changed: set[bytes] = set()
         """Starts of the blocks that were changed or removed since the last ``save``."""
 
+    def copy(self) -> Blocks:
+        """Return the current numbers, for reading."""
+        copy = Blocks(self._backend)
+        copy._starts, copy._heads, copy._live = self._starts[:], self._heads[:], self._live[:]
+        return copy
+
     # -- reading ---------------------------------------------------------------------------------
 
     def count(self, start: bytes, end: bytes | None) -> int:
@@ -71,6 +77,10 @@ class Blocks:
         """Return roughly how many more heads a scan of [start, end) reads than ``count`` does."""
         last = len(self._starts) - 1 if end is None else self._find(end)
         return (last - self._find(start)) * BLOCK_HEADS
+
+    def estimate_live(self, start: bytes, end: bytes | None) -> int:
+        """Return ``count`` without a scan, wrong by one block at most."""
+        return self._sum(self._find(start), len(self._starts) if end is None else self._find(end))
 
     def skip_deleted(self, start: bytes, end: bytes | None) -> bytes:
         """Return where a scan for live keys in [start, end) can begin."""

@@ -8,17 +8,25 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Generator, Iterator
+from typing import Final
 
 import google_crc32c
 
 from kvstore.errors import Status
 from kvstore.mvcc.backend import AUTH_KEY
 from kvstore.mvcc.keyspace import Table
+from kvstore.mvcc.missing import FIRST_REVISION
 from kvstore.mvcc.ranges import check_revision
 from kvstore.mvcc.records import TOMBSTONE, Damaged, Record, decode_record, revision_of
 from kvstore.mvcc.store import Store
 from kvstore.pb.etcdserverpb_pb2 import HashKVResponse
 from kvstore.pb.mvccpb_pb2 import KeyValue
+
+EMPTY_HASH: Final = google_crc32c.value(b"key")
+"""etcd's hash of a store without writes: that of the name of its bucket.
+
+Other hashes do not start with it, because members of all releases must agree on them.
+"""
 
 
 def hash_kv_steps(store: Store, revision: int) -> Generator[None, None, HashKVResponse | Status]:
@@ -28,7 +36,7 @@ def hash_kv_steps(store: Store, revision: int) -> Generator[None, None, HashKVRe
         return error
     revision = revision if revision > 0 else store.current_revision
     compact_revision = store.state.compact_revision
-    digest = 0
+    digest = EMPTY_HASH if revision == FIRST_REVISION else 0
     with store.pause_compaction():
         for item in _readable_records(store, revision, compact_revision):
             if item is None:

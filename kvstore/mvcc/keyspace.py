@@ -95,6 +95,17 @@ class Keyspace:
             if not txn.put(name, add_checksum(name, b""), overwrite=False, db=table):
                 return
 
+    def put_all(
+        self, txn: lmdb.Transaction[bytes], keys: Sequence[bytes], values: Sequence[bytes]
+    ) -> None:
+        """Set the values of one or more keys."""
+        if max(map(len, keys)) <= self._segment:
+            with txn.cursor(db=self._root) as cursor:
+                cursor.putmulti(zip(keys, values, strict=True))
+        else:
+            for key, value in zip(keys, values, strict=True):
+                self.put(txn, key, value)
+
     def delete(self, txn: lmdb.Transaction[bytes], key: bytes) -> bool:
         """Remove ``key``; return whether it was there."""
         if len(key) <= self._segment:

@@ -194,6 +194,19 @@ def encode_record(
     return crc32c(name + body).to_bytes(4, "big") + body
 
 
+def encode_tombstone(key: bytes, head: bytes, name: bytes, payload: bytes) -> tuple[bytes, bytes]:
+    """Return the record ``name`` that deletes a key with a verified head, and its new head."""
+    _, _, main, sub, _, _, _, depth = _HEAD.unpack_from(head)
+    own, links = b"", head[_HEAD_BYTES:]
+    depth += 1
+    if not depth % SKIP_INTERVAL:
+        own, links = advance_skip_links(links, depth, name)
+    return (
+        encode_record(name, TOMBSTONE, main, sub, own, payload),
+        encode_head(key, TOMBSTONE, name, 0, 0, 0, depth, links),
+    )
+
+
 def decode_record(name: bytes, stored: bytes) -> Record:
     """Unmarshal a ``Record``."""
     try:

@@ -2,7 +2,8 @@
 
 A *write* is the effect of one command. It has one main revision, and each change in it has a sub
 revision. ``begin_write`` starts it; ``put`` and ``delete`` add changes, which reads see at once;
-``end_write`` makes the revision current and passes its events to the watch sink.
+``end_write`` makes the revision current and passes its events to the watch sink. A write of
+very many keys runs in ``write_in_slices``.
 
 The same log entries produce the same bytes of every ``KeyValue`` on every member. The progress of
 physical compaction may differ between members and changes no answer.
@@ -15,10 +16,12 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import contextmanager
+from itertools import compress
 from pathlib import Path
-from typing import Final, Protocol, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 import attrs
+import lmdb
 
 from consensus.errors import StorageError
 from consensus.storage.durable import sync_directory
@@ -26,11 +29,11 @@ from consensus.types import Entry, Position
 from kvstore.errors import COMPACTED, FUTURE_REVISION, EtcdError, Status
 from kvstore.mvcc.backend import Backend, lmdb_errors
 from kvstore.mvcc.blocks import Blocks
+from kvstore.mvcc.fields import BytesField
+from kvstore.mvcc.history_index import HistoryIndex
 from kvstore.mvcc.keyspace import Keyspace, Table
 from kvstore.mvcc.missing import (
     OUT_OF_ORDER,
-    check_last_revision,
-    check_next_revision,
     verify_scan_start,
 )
 from kvstore.mvcc.records import (
@@ -49,13 +52,14 @@ from kvstore.mvcc.records import (
     decode_record,
     encode_head,
     encode_record,
+    encode_tombstone,
     is_live,
     live_payloads,
     newest_names,
-    revision_of,
     skip_link,
     verify_checksum,
 )
+from kvstore.mvcc.sink import StagedEvents, WatchSink
 from kvstore.mvcc.state import STATE_KEY, StoreState
 from kvstore.pb.command_pb2 import MemberAttributes
 from kvstore.pb.mvccpb_pb2 import Event, KeyValue
@@ -70,7 +74,7 @@ written meanwhile.
 """
 
 HeadBatch = tuple[Sequence[bytes], Sequence[bytes]]
-"""Consecutive keys of the index and their encoded, verified heads."""
+"""Ascending keys of the index and their encoded, verified heads."""
 
 BATCH_HEADS_FIRST: Final = 32
 BATCH_HEADS_MAX: Final = 512
@@ -80,23 +84,28 @@ BATCH_RECORD_BYTES: Final = 2**20
 RevisionEvents = tuple[int, list[Event]]
 
 HISTORY_BYTES_MAX: Final = 4 * 2**20
-"""Bytes of records after which ``Store.history`` ends at the next revision."""
+"""Bytes of records after which ``Store.history_steps`` ends at the next revision."""
 
 SLICE_S: Final = 0.002
 """Longest time that a sliced operation blocks the event loop."""
+WRITE_SLICE_S: Final = 0.005
+"""The same for a write; it is longer, because all later commands wait for the write."""
 
 
-class WatchSink(Protocol):
-    """Receives changes. ``apply`` calls the methods, so they must return quickly."""
+_KEY: Final = BytesField(KeyValue.KEY_FIELD_NUMBER)
+_PAIR: Final = BytesField(Event.KV_FIELD_NUMBER)
+_DELETE: Final = Event(type=Event.DELETE).SerializeToString()
 
-    def notify(self, revision: int, events: Sequence[Event]) -> None:
-        """A revision was applied; ``events`` are in order, without ``prev_kv``."""
 
-    def restored(self) -> None:
-        """All state was replaced by a snapshot."""
+class _View(NamedTuple):
+    """The fields of a store that differ for a sliced write and for the readers in its pauses."""
 
-    def compacted(self, revision: int) -> None:
-        """Revisions before ``revision`` can no longer be read."""
+    txn: lmdb.Transaction[bytes]
+    state: StoreState
+    blocks: Blocks
+    main: int = 0
+    sub: int = 0
+    dirty: bool = False
 
 
 @attrs.define(slots=True)
@@ -122,6 +131,7 @@ class Store:
         self.compaction_pauses = 0
         """Number of sliced reads in progress that need compacted records."""
         self._main = 0
+        self._staged: StagedEvents | None = None
         self._open()
 
     def _open(self) -> None:
@@ -146,6 +156,7 @@ class Store:
         self._events: list[Event] = []
         self.page_counts: dict[tuple[bytes | None, int], tuple[bytes, int]] = {}
         """By end of a range and revision: the end of its last page, and the keys after that."""
+        self._history = HistoryIndex(self.backend)
         self.blocks = Blocks(self.backend)
         with lmdb_errors(self.path):
             if not self.blocks.load(self.state.revision):
@@ -188,9 +199,61 @@ class Store:
             events = self._events
             self._events = []
             self._sub = 0
-            if self.watch_sink is not None:
+            if self._staged is not None:
+                self._staged.add(self._main, events)
+            elif self.watch_sink is not None:
                 self.watch_sink.notify(self._main, events)
         return self.state.revision
+
+    def write_in_slices(
+        self, steps: Generator[None, None, Result]
+    ) -> Generator[None, None, Result]:
+        """Commit, and run the steps of a large write with a pause after each slice of time.
+
+        In a pause the store is read-only and shows the state before the write, through an LMDB
+        read transaction. If the write does not complete, the caller must ``abort``.
+        """
+        self.commit()
+        before = _View(self.backend.env.begin(), attrs.evolve(self.state), self.blocks.copy())
+        staged = self._staged = None if self.watch_sink is None else self.watch_sink.stage()
+        self.snapshots += 1
+        self.compaction_pauses += 1
+        try:
+            while True:
+                deadline = time.perf_counter() + WRITE_SLICE_S
+                self._write_step(steps)
+                while time.perf_counter() < deadline:
+                    self._write_step(steps)
+                writing = self._switch(before)
+                try:
+                    yield
+                finally:
+                    self._switch(writing)
+        except StopIteration as done:
+            result: Result = done.value
+        finally:
+            steps.close()
+            before.txn.abort()
+            self._staged = None
+            self.snapshots -= 1
+            self.compaction_pauses -= 1
+        if staged is not None:
+            staged.publish()
+        return result
+
+    def _write_step(self, steps: Iterator[None]) -> None:
+        next(steps)
+        if self._staged is not None and self._events:
+            self._staged.add(self._main, self._events)
+            self._events = []
+
+    def _switch(self, view: _View) -> _View:
+        """Continue with another view; return the current one."""
+        current = _View(
+            self.backend.txn, self.state, self.blocks, self._main, self._sub, self.dirty
+        )
+        self.backend.txn, self.state, self.blocks, self._main, self._sub, self.dirty = view
+        return current
 
     def head(self, key: bytes) -> Head | None:
         """Return the index entry of ``key``; its newest record may be a tombstone."""
@@ -235,21 +298,24 @@ class Store:
         if version == 1:
             self.blocks.add(key, head is None, 1)
 
-    def delete(self, key: bytes, head: Head) -> None:
-        """Write the tombstone of a live key; ``head`` as for ``put``."""
-        event = Event(type=Event.DELETE, kv=KeyValue(key=key, mod_revision=self._main))
-        name = REVISION.pack(self._main, self._sub)
-        depth = head.depth + 1
-        own, links = advance_skip_links(head.links, depth, name)
-        payload = event.kv.SerializeToString()
-        self._append(
-            name,
-            encode_record(name, TOMBSTONE, head.main, head.sub, own, payload),
-            key,
-            encode_head(key, TOMBSTONE, name, 0, 0, 0, depth, links),
-            event,
-        )
-        self.blocks.deleted((key,))
+    def delete(self, keys: Sequence[bytes], heads: Sequence[bytes]) -> None:
+        """Write the tombstones of a batch of live keys, at least one."""
+        backend, main = self.backend, self._main
+        revision_field = KeyValue(mod_revision=main).SerializeToString()
+        payloads = [_KEY[len(key)] + key + revision_field for key in keys]
+        names = [REVISION.pack(main, self._sub + number) for number in range(len(keys))]
+        records, new_heads = zip(*map(encode_tombstone, keys, heads, names, payloads), strict=True)
+        with backend.txn.cursor(db=backend.revisions) as cursor:
+            _, added = cursor.putmulti(zip(names, records, strict=True), append=True)
+        if added != len(keys):
+            raise Damaged("revision", names[0], "this record or a later one exists already")
+        self.keyspace.put_all(backend.txn, keys, new_heads)
+        self.blocks.deleted(keys)
+        self._sub += added
+        self.uncommitted += added
+        self.written_bytes += sum(map(len, records))
+        if self.watch_sink is not None:
+            self._events += [_event(TOMBSTONE, payload) for payload in payloads]
 
     def import_record(self, pair: KeyValue, sub: int, head: Head | None) -> None:
         """Append a record of another store, with its revisions; version 0 is a tombstone.
@@ -370,47 +436,53 @@ class Store:
     def history(
         self, from_revision: int, key: bytes, range_end: bytes, max_revisions: int, to_revision: int
     ) -> tuple[list[RevisionEvents], int]:
+        """Return the result of ``history_steps`` without pauses."""
+        return run_to_end(
+            self.history_steps(from_revision, key, range_end, max_revisions, to_revision)
+        )
+
+    def history_steps(
+        self, from_revision: int, key: bytes, range_end: bytes, max_revisions: int, to_revision: int
+    ) -> Generator[None, None, tuple[list[RevisionEvents], int]]:
         """Return the events of revisions in [from_revision, to_revision] that touch a key range.
 
         They are grouped by revision, without ``prev_kv``, and followed by the revision to continue
         from: a read ends after ``max_revisions`` revisions, touched or not, or after
-        ``HISTORY_BYTES_MAX``, but never within a revision.
+        ``HISTORY_BYTES_MAX``, but never within a revision. The caller must not continue after a
+        pause in which ``from_revision`` was compacted.
         """
         if from_revision < self.compact_revision:
             raise EtcdError(COMPACTED)
+        to_revision = min(to_revision, from_revision + max_revisions - 1, self.state.revision)
+        start, end = REVISION.pack(from_revision, 0), REVISION.pack(to_revision + 1, 0)
+        key_end = scan_end(range_end) if range_end else key + b"\0"
         found: list[RevisionEvents] = []
-        at = scanned = size = 0
-        expected = (from_revision - 1, 1)
-        revisions = self.backend.revisions
-        with lmdb_errors(self.path), self.backend.txn.cursor(db=revisions) as cursor:
-            any_left = cursor.set_range(REVISION.pack(from_revision, 0))
-            for name, stored in cursor.iternext() if any_left else ():
-                main, sub = revision_of(name)
-                check_next_revision(expected, (main, sub), self.compact_revision)
-                expected = (main, sub + 1)
-                if main > to_revision:
-                    break
-                if main != at:
-                    if scanned == max_revisions or size > HISTORY_BYTES_MAX:
-                        return found, main
-                    at = main
-                    scanned += 1
-                size += len(stored)
-                record = decode_record(name, stored)
-                pair = KeyValue.FromString(record.payload)
-                if not _in_range(pair.key, key, range_end):
-                    continue
-                event = Event(kv=pair)
-                if record.flags & TOMBSTONE:
-                    event.type = Event.DELETE
-                if found and found[-1][0] == main:
-                    found[-1][1].append(event)
-                else:
-                    found.append((main, [event]))
-            else:
-                newest = min(to_revision, self.current_revision)
-                check_last_revision(expected[0], newest, self.compact_revision)
+        size = 0
+        deadline = time.perf_counter() + SLICE_S
+        with lmdb_errors(self.path):
+            while start < end:
+                if time.perf_counter() > deadline:
+                    yield
+                    deadline = time.perf_counter() + SLICE_S
+                names, start = self._history.find(self.state, start, end, key, key_end)
+                for main, record in self._history_records(names):
+                    if not found or found[-1][0] != main:
+                        if size > HISTORY_BYTES_MAX:
+                            return found, main
+                        found.append((main, []))
+                    size += len(record.payload)
+                    found[-1][1].append(_event(record.flags, record.payload))
         return found, to_revision + 1
+
+    def _history_records(self, names: list[bytes]) -> Iterator[tuple[int, Record]]:
+        """Yield the main revision and the record of each name, unless compaction removed it."""
+        for name in names:
+            main, _ = REVISION.unpack(name)
+            stored = self.backend.txn.get(name, db=self.backend.revisions)
+            if stored is not None:
+                yield main, decode_record(name, stored)
+            elif main > self.compact_revision:
+                raise Damaged("revision", name, "missing")
 
     def get_at(self, key: bytes, revision: int) -> KeyValue | None:
         """Return ``key`` at ``revision``; None if it did not exist or the revision is compacted."""
@@ -444,16 +516,16 @@ class Store:
         return _in_slices(lambda at: self.keyspace.scan(self.backend.txn, at, end), start)
 
     def head_batches(
-        self, start: bytes, end: bytes | None, revision: int, size: int = BATCH_HEADS_FIRST
+        self, start: bytes, end: bytes | None, revision: int | None, size: int = BATCH_HEADS_FIRST
     ) -> Iterator[HeadBatch | None]:
         """Scan [start, end) in batches; keys that do not exist at ``revision`` may be omitted.
 
-        ``size`` is that of the first batch. None marks the end of a time slice. The caller may
-        write and pause between any two batches.
+        ``revision`` None is always the newest; ``size`` is that of the first batch. A None among
+        the batches marks the end of a time slice. The caller may write and pause after any batch.
         """
         deadline = time.perf_counter() + SLICE_S
         while True:
-            if revision == self.write_revision:
+            if revision is None or revision == self.write_revision:
                 start = self.blocks.skip_deleted(start, end)
             size = min(size, BATCH_HEADS_MAX)
             keys, heads, following = self.keyspace.batch(self.backend.txn, start, end, size)
@@ -465,6 +537,27 @@ class Store:
             if time.perf_counter() > deadline:
                 yield None
                 deadline = time.perf_counter() + SLICE_S
+
+    def live_batches(self, key: bytes, range_end: bytes) -> Iterator[HeadBatch]:
+        """Yield the existing keys of a range; batches may be empty. ``range_end`` as in etcd."""
+        if not range_end:
+            yield self.live_batch((key,))
+            return
+        for batch in filter(None, self.head_batches(key, scan_end(range_end), None)):
+            live = list(map(is_live, batch[1]))
+            yield list(compress(batch[0], live)), list(compress(batch[1], live))
+
+    def live_batch(self, keys: Sequence[bytes]) -> HeadBatch:
+        """Return those of some ascending keys that exist."""
+        found, heads = [], []
+        for key in keys:
+            head = self.keyspace.get(self.backend.txn, key)
+            if head is not None:
+                verify_checksum("index", key, head)
+                if is_live(head):
+                    found.append(key)
+                    heads.append(head)
+        return found, heads
 
     def live_keys(self, key: bytes, range_end: bytes) -> list[tuple[bytes, Head]]:
         """Return the existing keys of a range, without pauses; ``range_end`` as in etcd."""
@@ -583,10 +676,10 @@ def _in_slices(scan: Callable[[bytes], Iterator[tuple[bytes, bytes]]], start: by
         yield None
 
 
-def _in_range(changed: bytes, key: bytes, range_end: bytes) -> bool:
-    if not range_end:
-        return changed == key
-    return changed >= key and (range_end == b"\0" or changed < range_end)
+def _event(flags: int, payload: bytes) -> Event:
+    """Return the event of a record."""
+    kind = _DELETE if flags & TOMBSTONE else b""
+    return Event.FromString(kind + _PAIR[len(payload)] + payload)
 
 
 def scan_end(range_end: bytes) -> bytes | None:

@@ -113,12 +113,14 @@ class MemberAttributes(_message.Message):
     def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., client_urls: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class LeaderRequest(_message.Message):
-    __slots__ = ("keep_alive", "lease_remaining")
+    __slots__ = ("keep_alive", "lease_remaining", "more_keep_alives")
     KEEP_ALIVE_FIELD_NUMBER: _ClassVar[int]
     LEASE_REMAINING_FIELD_NUMBER: _ClassVar[int]
+    MORE_KEEP_ALIVES_FIELD_NUMBER: _ClassVar[int]
     keep_alive: _etcdserverpb_pb2.LeaseKeepAliveRequest
     lease_remaining: LeaseRemaining
-    def __init__(self, keep_alive: _Optional[_Union[_etcdserverpb_pb2.LeaseKeepAliveRequest, _Mapping]] = ..., lease_remaining: _Optional[_Union[LeaseRemaining, _Mapping]] = ...) -> None: ...
+    more_keep_alives: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, keep_alive: _Optional[_Union[_etcdserverpb_pb2.LeaseKeepAliveRequest, _Mapping]] = ..., lease_remaining: _Optional[_Union[LeaseRemaining, _Mapping]] = ..., more_keep_alives: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class LeaseRemaining(_message.Message):
     __slots__ = ("id",)
@@ -127,11 +129,13 @@ class LeaseRemaining(_message.Message):
     def __init__(self, id: _Optional[int] = ...) -> None: ...
 
 class LeaderResponse(_message.Message):
-    __slots__ = ("found", "remaining_ms", "granted_ttl_s")
+    __slots__ = ("found", "remaining_ms", "granted_ttl_s", "more_ttls_s")
     FOUND_FIELD_NUMBER: _ClassVar[int]
     REMAINING_MS_FIELD_NUMBER: _ClassVar[int]
     GRANTED_TTL_S_FIELD_NUMBER: _ClassVar[int]
+    MORE_TTLS_S_FIELD_NUMBER: _ClassVar[int]
     found: bool
     remaining_ms: int
     granted_ttl_s: int
-    def __init__(self, found: _Optional[bool] = ..., remaining_ms: _Optional[int] = ..., granted_ttl_s: _Optional[int] = ...) -> None: ...
+    more_ttls_s: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, found: _Optional[bool] = ..., remaining_ms: _Optional[int] = ..., granted_ttl_s: _Optional[int] = ..., more_ttls_s: _Optional[_Iterable[int]] = ...) -> None: ...

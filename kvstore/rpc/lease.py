@@ -6,7 +6,9 @@ Grants and revocations are replicated. Renewals and remaining times are requests
 
 from __future__ import annotations
 
+import asyncio
 import secrets
+from typing import Final
 
 from consensus.types import Consistency
 from kvstore.apply.quota import LEASE_BYTES
@@ -15,6 +17,12 @@ from kvstore.pb.command_pb2 import Command, LeaderRequest, LeaderResponse, Lease
 from kvstore.rpc.context import ServerContext, run_steps
 from kvstore.rpc.kv import ensure_space
 from kvstore.rpc.registry import Call, Service, Stream
+
+RENEWALS_MAX: Final = 256
+"""Renewals of one stream that share a request to the leader."""
+
+Renewals = asyncio.Queue[int | Exception | None]
+"""IDs of leases, followed by the error that ended the requests, or by None."""
 
 
 class LeaseService(Service):
@@ -43,17 +51,55 @@ class LeaseService(Service):
 
     async def lease_keep_alive(self, stream: Stream[pb.LeaseKeepAliveRequest]) -> None:
         """Renew leases; a response with the TTL 0 means that a lease does not exist."""
-        context = self._context
-        with context.leader.required(stream.metadata):
+        renewals: Renewals = asyncio.Queue(RENEWALS_MAX)
+        with self._context.leader.required(stream.metadata):
+            reader = asyncio.create_task(self._read_renewals(stream, renewals))
+            try:
+                while True:
+                    items = [await renewals.get()]
+                    items += [renewals.get_nowait() for _ in range(renewals.qsize())]
+                    await self._renew_all(stream, [item for item in items if isinstance(item, int)])
+                    if items[-1] is None:
+                        return
+                    if isinstance(items[-1], Exception):
+                        raise items[-1]
+            finally:
+                reader.cancel()
+                await asyncio.gather(reader, return_exceptions=True)
+
+    async def _read_renewals(
+        self, stream: Stream[pb.LeaseKeepAliveRequest], renewals: Renewals
+    ) -> None:
+        """Queue the requests that the caller may make, while earlier ones are at the leader."""
+        machine = self._context.machine
+        try:
             async for request in stream:
-                # The header is from before the renewal, so that its revision has the lease's keys.
-                header = context.header()
-                check = context.machine.authorizer.check_lease
-                await context.authenticator.authorize(stream, check, request)
-                ttl_s = await self.renew(request.ID)
-                await stream.send(
-                    pb.LeaseKeepAliveResponse(header=header, ID=request.ID, TTL=ttl_s)
-                )
+                if machine.auth.enabled:
+                    check = machine.authorizer.check_lease
+                    await self._context.authenticator.authorize(stream, check, request)
+                await renewals.put(request.ID)
+        except Exception as error:
+            await renewals.put(error)
+        else:
+            await renewals.put(None)
+
+    async def _renew_all(self, stream: Stream[pb.LeaseKeepAliveRequest], ids: list[int]) -> None:
+        """Renew leases, and send the responses in the same order."""
+        while ids:
+            # The header is from before the renewal, so that its revision has the lease's keys.
+            response = pb.LeaseKeepAliveResponse(header=self._context.header())
+            first = pb.LeaseKeepAliveRequest(ID=ids[0])
+            answer = await self._ask_leader(
+                LeaderRequest(keep_alive=first, more_keep_alives=ids[1:])
+            )
+            responses = []
+            for lease_id, ttl_s in zip(
+                ids, (answer.granted_ttl_s, *answer.more_ttls_s), strict=False
+            ):
+                response.ID, response.TTL = lease_id, ttl_s
+                responses.append(response.SerializeToString())
+            await stream.send_all(responses)
+            del ids[: len(responses)]
 
     async def renew(self, lease_id: int) -> int:
         """Renew a lease; return its TTL in seconds, or 0 if it does not exist.

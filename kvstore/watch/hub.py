@@ -10,12 +10,15 @@ not in the index. Its stream reads history for it (``kvstore.watch.stream``) unt
 with the current revision, and then adds it to the index in the same event loop iteration. So no
 watcher misses or repeats a revision, and slow clients do not delay ``notify``.
 
+The events of a sliced write are matched and encoded part by part, and delivered at its end.
+
 Everything runs on the event loop, without locks.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cache
 from typing import Final
 
 import attrs
@@ -76,12 +79,16 @@ class WatchHub:
             # Most revisions are one put of a key without watchers.
             groups = self._index.match(events[0].kv.key)
             if groups:
-                self._deliver(revision, events, _match_event(revision, events[0], groups))
+                matched = _match_event(revision, events[0], groups)
+                self._deliver(revision, self._encode(events, matched))
         elif len(self._index):
-            self._deliver(revision, events, self._match_events(revision, events))
+            self._deliver(revision, self._encode(events, self._match_events(revision, events)))
         if self._progress_waiters:
-            for stream in tuple(self._progress_waiters):
-                stream.try_progress()
+            self._try_progress()
+
+    def stage(self) -> StagedRevisions:
+        """Return the receiver of the events of a sliced write."""
+        return StagedRevisions(self)
 
     def restored(self) -> None:
         """Continue after a snapshot has replaced the store: watchers read what they have missed.
@@ -135,10 +142,21 @@ class WatchHub:
 
     # -- inside -------------------------------------------------------------------------------
 
-    def _deliver(self, revision: int, events: Sequence[Event], matched: MatchedWatchers) -> None:
-        if not matched:
-            return
-        header = self.header_field(revision)
+    def _try_progress(self) -> None:
+        for stream in tuple(self._progress_waiters):
+            stream.try_progress()
+
+    def _deliver(self, revision: int, blocks: Iterable[tuple[Watcher, EventBlock]]) -> None:
+        header = b""
+        for watcher, block in blocks:
+            header = header or self.header_field(revision)
+            if not watcher.stream.offer(watcher, header, block):
+                self.mark_unsynced(watcher, revision)
+
+    def _encode(
+        self, events: Sequence[Event], matched: MatchedWatchers
+    ) -> Iterator[tuple[Watcher, EventBlock]]:
+        """Yield the encoded events of each watcher."""
         # Watchers of the same events share one tuple of indexes, so its identity is the key.
         blocks: dict[tuple[int, bool], EventBlock] = {}
         encoded: dict[tuple[int, bool], bytes] = {}
@@ -154,8 +172,7 @@ class WatchHub:
                         encoded[index, watcher.prev_kv] = field
                     fields.append(field)
                 block = blocks[key] = EventBlock.of(fields)
-            if not watcher.stream.offer(watcher, header, block):
-                self.mark_unsynced(watcher, revision)
+            yield watcher, block
 
     def _match_events(self, revision: int, events: Sequence[Event]) -> MatchedWatchers:
         """Return the watchers of several events.
@@ -180,6 +197,36 @@ class WatchHub:
                 if indexes:
                     matched.append((watcher, indexes))
         return matched
+
+
+class StagedRevisions:
+    """The encoded events of a sliced write, for the watchers that were synced at its start."""
+
+    def __init__(self, hub: WatchHub) -> None:
+        self._hub = hub
+        self._watchers = set(hub._index)
+        self._first_revision = hub.store.current_revision + 1
+        self._parts: dict[int, dict[Watcher, list[EventBlock]]] = {}
+
+    def add(self, revision: int, events: Sequence[Event]) -> None:
+        """Encode the next events of a revision."""
+        if self._watchers:
+            hub, parts = self._hub, self._parts.setdefault(revision, {})
+            for watcher, block in hub._encode(events, hub._match_events(revision, events)):
+                parts.setdefault(watcher, []).append(block)
+
+    def publish(self) -> None:
+        """Deliver the revisions; watchers that were added meanwhile read them as history."""
+        hub = self._hub
+        current = hub._notified_revision = hub.store.current_revision
+        for watcher in tuple(hub._index):
+            revision = max(watcher.next_revision, self._first_revision)
+            if watcher not in self._watchers and revision <= current:
+                hub.mark_unsynced(watcher, revision)
+        join = cache(EventBlock.join)  # Watchers of the same events have the same parts.
+        for revision, parts in self._parts.items():
+            hub._deliver(revision, [(each, join(*parts[each])) for each in parts if each.synced])
+        hub._try_progress()
 
 
 def _match_event(

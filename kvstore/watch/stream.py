@@ -5,7 +5,7 @@ hub, and past events of unsynced watchers. When it is full because the client do
 marks watchers as unsynced, and ``handle`` delays the client's next request.
 
 ``responses`` takes responses from the buffer. While the buffer has space, it also reads history for
-the unsynced watchers: one slice for one watcher in each event loop iteration, in turn. So a client
+the unsynced watchers: in turn, and for about a millisecond per event loop iteration. So a client
 that does not read costs only its buffer, and one that reads everything does not block the loop.
 """
 
@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable
 from typing import Final, NamedTuple, Protocol
@@ -37,6 +38,7 @@ SEND_BYTES: Final = 16_000
 GRPC_PREFIX_BYTES: Final = 5
 RESPONSES_PER_SLICE: Final = 16
 """Responses that are sent between two slices of history."""
+HISTORY_TURN_S: Final = 0.001
 
 PROGRESS_INTERVAL_S_DEFAULT: Final = 600.0
 PROGRESS_INTERVAL_S_MIN: Final = 0.1
@@ -224,6 +226,7 @@ class WatchStream:
     def _remove(self, watcher: Watcher) -> None:
         if not watcher.canceled:
             watcher.canceled = True
+            watcher.history_read = None
             self._hub.remove(watcher)
             self._hub.stats.watchers -= 1
 
@@ -294,7 +297,7 @@ class WatchStream:
                 and (not self._buffer or sent_since_slice >= RESPONSES_PER_SLICE)
             ):
                 sent_since_slice = 0
-                self._read_history()
+                self._catch_up()
                 await asyncio.sleep(0)
             elif self._buffer:
                 batch = self._take(RESPONSES_PER_SLICE if self._unsynced else self._responses_max)
@@ -349,6 +352,14 @@ class WatchStream:
             batch.append(own + shared)
         return batch
 
+    def _catch_up(self) -> None:
+        """Read history for the unsynced watchers in turn, for ``HISTORY_TURN_S`` or one round."""
+        deadline = time.perf_counter() + HISTORY_TURN_S
+        for _ in range(len(self._unsynced)):
+            self._read_history()
+            if self._is_full() or time.perf_counter() > deadline:
+                return
+
     def _read_history(self) -> None:
         """Read one slice of history for the unsynced watcher that has waited longest."""
         watcher = self._unsynced.popleft()
@@ -367,6 +378,9 @@ class WatchStream:
         to_revision = min(current, watcher.next_revision + watcher.slice_revisions - 1)
         if watcher.next_revision <= to_revision:
             found = hub.history.read(watcher, to_revision)
+            if found is None:
+                self._unsynced.append(watcher)
+                return
             watcher.next_revision = found.next_revision
             for last_revision, block in found.responses:
                 self._append_events(watcher, hub.header_field(last_revision), block)

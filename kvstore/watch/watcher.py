@@ -53,6 +53,8 @@ class Watcher:
     sent_events: bool = False
     slice_revisions: int = CATCH_UP_REVISIONS_FIRST
     """Size of the next slice of history."""
+    history_read: object = None
+    """The unfinished slice of history for which it waits; this reference keeps it."""
     id_field: bytes = b""
 
     @classmethod

@@ -8,6 +8,7 @@ bytes. Field numbers are those of ``etcdserverpb.WatchResponse`` and ``mvccpb.Ev
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import chain
 from typing import Final
 
 import attrs
@@ -57,6 +58,12 @@ class EventBlock:
     def of(cls, events: Sequence[bytes]) -> EventBlock:
         """Return a block of events that ``event_field`` has encoded."""
         return cls(tuple(events), events[0] if len(events) == 1 else b"".join(events))
+
+    @classmethod
+    def join(cls, *blocks: EventBlock) -> EventBlock:
+        """Return one block with the events of several."""
+        events = tuple(chain.from_iterable(block.events for block in blocks))
+        return cls(events, b"".join([block.data for block in blocks]))
 
 
 def created(header: bytes, watch_id: int, cancel_reason: str = "") -> bytes:

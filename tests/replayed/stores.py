@@ -9,7 +9,8 @@ from kvstore.apply import defragment
 from kvstore.apply.machine import COMMIT_RECORDS, KVStateMachine
 from kvstore.errors import Status
 from kvstore.mvcc import compaction, ranges
-from kvstore.mvcc.store import Store, WatchSink
+from kvstore.mvcc.sink import WatchSink
+from kvstore.mvcc.store import Store
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command
 from kvstore.pb.mvccpb_pb2 import Event
@@ -44,7 +45,7 @@ class DiesAt(WatchSink):
     promise="after a restart the state is what the log says",
     mutant=Mutant(
         "a commit in the middle of a batch says that all of it is applied",
-        KVStateMachine.apply_batch,
+        KVStateMachine.apply_steps,
         "self._set_position(entry)",
         "self._set_position(entries[-1])",
     ),

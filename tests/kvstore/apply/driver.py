@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 from consensus.types import Entry
@@ -108,6 +109,9 @@ class LeaseRecorder:
     def revoked(self, id: int) -> None:
         self.calls.append(("revoked", id, 0))
 
+    def interrupted(self, seconds: float) -> None:
+        self.calls.append(("interrupted", 0, 0))
+
     def reset(self) -> None:
         self.calls.append(("reset", 0, 0))
 
@@ -123,6 +127,13 @@ class WatchRecorder:
     def notify(self, revision: int, events: Sequence[Event]) -> None:
         self.calls.append(("notify", revision))
         self.events.append((revision, list(events)))
+
+    def stage(self) -> Any:
+        staged: dict[int, list[Event]] = {}
+        return SimpleNamespace(
+            add=lambda revision, events: staged.setdefault(revision, []).extend(events),
+            publish=lambda: [self.notify(*each) for each in staged.items()],
+        )
 
     def restored(self) -> None:
         self.calls.append(("restored", 0))

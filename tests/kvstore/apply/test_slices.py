@@ -155,3 +155,14 @@ def test_defragmentation_is_cancelled_when_the_state_is_replaced(driver: Driver)
         run_to_end(steps)
     assert driver.machine.position() == Position()
     assert sorted(os.listdir(driver.directory)) == ["state.mdb", "state.mdb-lock"]
+
+
+def test_hash_kv_before_the_first_write_is_that_of_etcd(driver: Driver) -> None:
+    assert run_to_end(driver.machine.query_steps(pb.HashKVRequest())).hash == 1084519789
+    driver.put(b"a")
+    assert run_to_end(driver.machine.query_steps(pb.HashKVRequest(revision=1))).hash == 1084519789
+
+
+def test_the_size_includes_uncommitted_pages(driver: Driver) -> None:
+    driver.put(b"a", bytes(500_000))
+    assert driver.machine.db_size >= driver.machine.db_size_in_use > 500_000

@@ -404,3 +404,21 @@ def test_expiry_against_a_model(steps: list[tuple[str, int, int]]) -> None:
             cluster.proposed.clear()
 
     asyncio.run(play())
+
+
+@pytest.mark.parametrize("stop", [3, 4], ids=["expired", "unknown"])
+async def test_one_request_renews_leases_up_to_one_that_is_not_alive(
+    cluster: Cluster, stop: int
+) -> None:
+    cluster.lead()
+    for lease_id, ttl_s in ((1, 10), (2, 20), (3, 2), (5, 50)):
+        cluster.grant(lease_id, ttl_s)
+    cluster.now_s += 5
+    request = LeaderRequest(
+        keep_alive=pb.LeaseKeepAliveRequest(ID=1), more_keep_alives=[2, stop, 5]
+    )
+    response = LeaderResponse.FromString(
+        await cluster.expiry.handle_request(request.SerializeToString())
+    )
+    assert (response.granted_ttl_s, response.more_ttls_s) == (10, [20])
+    assert [(await cluster.remaining(id)).remaining_ms for id in (2, 3, 5)] == [20_000, 0, 45_000]

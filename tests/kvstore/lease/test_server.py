@@ -220,3 +220,20 @@ async def test_leases_survive_a_restart_of_all_members(tmp_path: Path) -> None:
             assert answer.TTL >= 95 and list(answer.keys) == [b"a"]
             await wait_until(lambda: gone(api, b"b"), 15, "a lease of before the restart expires")
             assert await api.count(b"a") == 1
+
+
+@pytest.mark.slow
+async def test_many_renewals_on_one_stream_are_answered_in_order(tmp_path: Path) -> None:
+    with Cluster(Program.kvstore(), tmp_path, 3) as cluster:
+        async with Api(cluster.endpoints[0]) as api:
+            for lease_id in range(1, 20):
+                await api.grant(1000 + lease_id, lease_id)
+        ids = [*range(1, 21)] * 30
+        for endpoint in cluster.endpoints:
+            async with Api(endpoint) as api:
+                call = api.keep_alive()
+                for lease_id in ids:
+                    await call.write(pb.LeaseKeepAliveRequest(ID=lease_id))
+                await call.done_writing()
+                found = [(response.ID, response.TTL) async for response in call]
+                assert found == [(id, 1000 + id if id < 20 else 0) for id in ids]

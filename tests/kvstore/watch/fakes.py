@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Generator, Sequence
 from types import TracebackType
 from typing import Any
 
@@ -61,6 +61,10 @@ class FakeStore:
             if events:
                 found.append((revision, events))
         return found, to_revision + 1
+
+    def history_steps(self, *arguments: Any) -> Generator[None, None, Any]:
+        yield from ()
+        return self.history(*arguments)
 
     def txn(self, *changes: tuple[bytes, bytes | None]) -> int:
         """Apply puts (key, value) and deletes (key, None) as one revision; return it."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -40,11 +39,9 @@ class RealStore:
     def get_at(self, key: bytes, revision: int) -> mvccpb_pb2.KeyValue | None:
         return self.machine.store.get_at(key, revision)
 
-    def history(
-        self, from_revision: int, key: bytes, range_end: bytes, max_revisions: int, to_revision: int
-    ) -> tuple[Sequence[tuple[int, Sequence[mvccpb_pb2.Event]]], int]:
+    def history_steps(self, *arguments: Any) -> Any:
         self.history_calls += 1
-        return self.machine.store.history(from_revision, key, range_end, max_revisions, to_revision)
+        return self.machine.store.history_steps(*arguments)
 
     def apply(self, command: Command) -> Any:
         self._index += 1
