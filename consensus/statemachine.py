@@ -155,6 +155,16 @@ class StateMachine(abc.ABC):
         """
         return [self.apply(entry) for entry in entries]
 
+    def apply_steps(self, entries: Sequence[Entry]) -> Generator[None, None, list[Any]]:
+        """Do the work of ``apply_batch`` in steps; the node runs other work in between.
+
+        Override it if one entry can take so long that heartbeats would be late. Between two steps
+        the node may call ``query`` and ``position``, which must not show a part of an entry. It
+        closes the generator before it restores or closes the machine.
+        """
+        yield from ()
+        return self.apply_batch(entries)
+
     @abc.abstractmethod
     def query(self, request: Any) -> Any:
         """Answer a read-only request from the current state."""

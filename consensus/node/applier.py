@@ -7,7 +7,7 @@ import heapq
 import math
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from itertools import accumulate, count, repeat
 from typing import Final
 
@@ -41,7 +41,8 @@ class Applier:
     """Applies committed commands to one state machine in log order.
 
     While a snapshot of a large state is frozen, the state must not change. The snapshot is then
-    frozen in slices of ``SLICE_S``, and batches committed meanwhile are applied afterwards.
+    frozen in slices of ``SLICE_S``, and batches committed meanwhile are applied afterwards. They
+    also wait while the machine applies a batch in several steps.
 
     Args:
         machine: the state machine.
@@ -70,6 +71,10 @@ class Applier:
         self._waiters: list[tuple[int, int, asyncio.Future[None]]] = []
         self._waiter_count = 0
         self._freezing: deque[Iterator[None]] = deque()
+        self._applying: Generator[None, None, None] | None = None
+        """The remaining steps of a batch."""
+        self._step_began_s = 0.0
+        self._delivered_index = 0
         self._deferred: deque[Batch] = deque()
         self._next_slice: asyncio.Handle | None = None
         self._slow_apply_logged_s = -math.inf
@@ -100,15 +105,37 @@ class Applier:
         heapq.heappush(self._waiters, (index, self._waiter_count, future))
         await future
 
-    def apply(self, batch: Batch) -> None:
-        """Apply a batch, or defer it while a snapshot is frozen."""
-        if self._freezing or self._deferred:
-            self._deferred.append(batch)
-        else:
-            self._apply_now(batch)
+    async def wait_delivered(self) -> None:
+        """Wait until the batches that the engine has delivered so far are applied."""
+        if (self._applying or self._deferred) and not self._failed:
+            await self.wait_applied(self._delivered_index)
 
-    def _apply_now(self, batch: Batch) -> None:
-        if self._failed or not batch:
+    def apply(self, batch: Batch) -> None:
+        """Apply a batch, or defer it while a snapshot is frozen or another batch is applied."""
+        if batch:
+            self._delivered_index = batch[-1].index + len(batch[-1].commands) - 1
+        if self._freezing or self._deferred or self._applying:
+            self._deferred.append(batch)
+            return
+        self._step(self._apply_steps(batch))
+        if self._applying and self._next_slice is None:
+            self._next_slice = asyncio.get_running_loop().call_soon(self._run_slice)
+
+    def finish_batch(self) -> None:
+        """Apply the rest of a batch without pauses, so that the state is that of ``applied``."""
+        while self._applying:
+            self._step(self._applying)
+
+    def _step(self, steps: Generator[None, None, None]) -> None:
+        self._applying = None
+        self._step_began_s = time.monotonic()
+        if self._failed:
+            steps.close()
+        elif next(steps, _NO_STEP) is not _NO_STEP:
+            self._applying = steps
+
+    def _apply_steps(self, batch: Batch) -> Generator[None, None, None]:
+        if not batch:
             return
         entries = _entries(batch, self.applied.clock_ms)
         first, last = entries[0], entries[-1]
@@ -118,9 +145,8 @@ class Applier:
                 f"after index {self.applied.index} was applied"
             )
             return
-        began_s = time.monotonic()
         try:
-            results = self._machine.apply_batch(entries)
+            results = yield from self._machine.apply_steps(entries)
             if len(results) != len(entries):
                 raise RuntimeError(f"{len(results)} results for {len(entries)} entries")
         except DataDamaged as error:
@@ -134,7 +160,7 @@ class Applier:
                 "continues from there",
             )
             return
-        duration_s = time.monotonic() - began_s
+        duration_s = time.monotonic() - self._step_began_s
         if duration_s > SLOW_APPLY_S:
             self._log_slow_apply(entries, duration_s)
         self._proposals.resolve(batch, results)
@@ -171,6 +197,7 @@ class Applier:
     def discard(self, reason: str) -> None:
         """Discard the machine's state, which belongs to another log."""
         log.warning("discarding local state", reason=reason)
+        self._clear_deferred()
         self._machine.discard()
         self.applied = Position()
 
@@ -180,6 +207,7 @@ class Applier:
         Raises:
             SnapshotFailed: the machine's ``snapshot`` raised an exception.
         """
+        self.finish_batch()
         position = self.applied
         try:
             snapshot = self._machine.snapshot()
@@ -197,16 +225,21 @@ class Applier:
         """Freeze snapshots, then apply deferred batches, for up to ``SLICE_S``."""
         self._next_slice = None
         deadline_s = time.monotonic() + SLICE_S
-        while self._freezing or self._deferred:
+        while self._applying or self._freezing or self._deferred:
             if time.monotonic() >= deadline_s:
                 self._next_slice = asyncio.get_running_loop().call_soon(self._run_slice)
                 return
-            if not self._freezing:
-                self._apply_now(self._deferred.popleft())
+            if self._applying:
+                self._step(self._applying)
+            elif not self._freezing:
+                self._step(self._apply_steps(self._deferred.popleft()))
             elif next(self._freezing[0], _NO_STEP) is _NO_STEP:
                 self._freezing.popleft()
 
     def _clear_deferred(self) -> None:
+        if self._applying:
+            self._applying.close()
+            self._applying = None
         self._freezing.clear()
         self._deferred.clear()
         if self._next_slice is not None:

@@ -410,6 +410,7 @@ class Node:
 
         For tests: it reads the whole state and blocks the event loop meanwhile.
         """
+        self._applier.finish_batch()
         return self._applier.applied.index, self.machine.state_hash()
 
     async def wait_halted(self) -> str:
@@ -520,6 +521,7 @@ class Node:
         """
         if self._answer is None:
             raise ReadFailed("the leader's node has no `answer` handler")
+        await self._applier.wait_delivered()
         return await self._answer(request)
 
     def removed(self, reason: str) -> None:
