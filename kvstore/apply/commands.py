@@ -17,11 +17,11 @@ from typing import Any, Final, cast
 
 from kvstore.errors import COMPACTED, KEY_NOT_FOUND, LEASE_NOT_FOUND, Status
 from kvstore.lease.lessor import Lessor
-from kvstore.mvcc.fields import BytesField
 from kvstore.mvcc.ranges import check_revision, range_now
 from kvstore.mvcc.records import HEAD_SUMMARY, TOMBSTONE, newest_names
 from kvstore.mvcc.store import Store, run_to_end, scan_end
 from kvstore.pb import etcdserverpb_pb2 as pb
+from kvstore.pb.fields import BytesField
 from kvstore.pb.mvccpb_pb2 import KeyValue
 
 SLICED_WRITE_KEYS: Final = 1500

@@ -13,7 +13,6 @@ from typing import Any, Final
 
 from kvstore.errors import COMPACTED, FUTURE_REVISION, Status
 from kvstore.mvcc.counting import count_after_page_steps, count_steps
-from kvstore.mvcc.fields import BytesField
 from kvstore.mvcc.records import HEAD_SUMMARY, TOMBSTONE, Head, decode_head
 from kvstore.mvcc.store import (
     BATCH_HEADS_FIRST,
@@ -24,6 +23,7 @@ from kvstore.mvcc.store import (
     scan_end,
 )
 from kvstore.pb.etcdserverpb_pb2 import RangeRequest, RangeResponse
+from kvstore.pb.fields import BytesField
 from kvstore.pb.mvccpb_pb2 import KeyValue
 
 Found = Head | KeyValue

@@ -29,7 +29,6 @@ from consensus.types import Entry, Position
 from kvstore.errors import COMPACTED, FUTURE_REVISION, EtcdError, Status
 from kvstore.mvcc.backend import Backend, lmdb_errors
 from kvstore.mvcc.blocks import Blocks
-from kvstore.mvcc.fields import BytesField
 from kvstore.mvcc.history_index import HistoryIndex
 from kvstore.mvcc.keyspace import Keyspace, Table
 from kvstore.mvcc.missing import (
@@ -62,6 +61,7 @@ from kvstore.mvcc.records import (
 from kvstore.mvcc.sink import StagedEvents, WatchSink
 from kvstore.mvcc.state import STATE_KEY, StoreState
 from kvstore.pb.command_pb2 import MemberAttributes
+from kvstore.pb.fields import BytesField
 from kvstore.pb.mvccpb_pb2 import Event, KeyValue
 
 Result = TypeVar("Result")

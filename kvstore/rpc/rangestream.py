@@ -12,11 +12,11 @@ from typing import Final
 from consensus.types import Consistency
 from kvstore.errors import Code, EtcdError, Status
 from kvstore.mvcc.backend import lmdb_errors
-from kvstore.mvcc.fields import BytesField
 from kvstore.mvcc.ranges import check_revision
 from kvstore.mvcc.store import Store, scan_end
 from kvstore.mvcc.validate import validate_range
 from kvstore.pb import etcdserverpb_pb2 as pb
+from kvstore.pb.fields import BytesField
 from kvstore.rpc.context import ServerContext
 from kvstore.rpc.registry import Stream
 

@@ -13,8 +13,8 @@ from typing import Final
 
 import attrs
 
-from kvstore.mvcc.fields import varint
 from kvstore.pb import etcdserverpb_pb2, mvccpb_pb2
+from kvstore.pb.fields import varint
 
 _HEADER: Final = b"\x0a"  # field 1, length-delimited
 _WATCH_ID: Final = b"\x10"  # field 2, varint

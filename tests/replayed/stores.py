@@ -45,9 +45,9 @@ class DiesAt(WatchSink):
     promise="after a restart the state is what the log says",
     mutant=Mutant(
         "a commit in the middle of a batch says that all of it is applied",
-        KVStateMachine.apply_steps,
-        "self._set_position(entry)",
-        "self._set_position(entries[-1])",
+        KVStateMachine.apply_batch,
+        "self.apply_steps(entries)",
+        "self.apply_steps([each._replace(index=entries[-1].index) for each in entries])",
     ),
 )
 def the_position_on_disk_is_ahead_of_the_data(stage: Stage) -> None:
