@@ -25,10 +25,14 @@ async function loadNames(signal) {
 export function accessPage(parameters, signal) {
   const wanted = parameters.get("name")?.trim() ?? "";
   const matches = (name) => name.toLowerCase().includes(wanted.toLowerCase());
-  const command = (text, run, options) => canAdminister() && button(text, () => run().then(view.refresh), options);
+  const command = (text, run, options) =>
+    canAdminister() && button(text, () => run().then(view.refresh), options);
 
   function loadDetails(names, operation, argument) {
-    const load = async (name) => ({ name, ...(await call(operation, { [argument]: name }, signal)) });
+    const load = async (name) => ({
+      name,
+      ...(await call(operation, { [argument]: name }, signal)),
+    });
     return Promise.all(names.slice(0, LISTED_MAX).map(load));
   }
 
@@ -37,7 +41,10 @@ export function accessPage(parameters, signal) {
     const [users, roles] = [names.users.filter(matches), names.roles.filter(matches)];
     return [
       Math.max(users.length, roles.length) > LISTED_MAX &&
-        h("p.notice.warn", `Only the first ${LISTED_MAX} names are shown. Use the filter to see others.`),
+        h(
+          "p.notice.warn",
+          `Only the first ${LISTED_MAX} names are shown. Use the filter to see others.`,
+        ),
       usersCard(await loadDetails(users, "auth/user/get", "name"), names.roles, command),
       rolesCard(await loadDetails(roles, "auth/role/get", "role"), command),
     ];
@@ -45,9 +52,15 @@ export function accessPage(parameters, signal) {
 
   const view = liveView(signal, render, INTERVAL_MS);
   const title = heading(
-    h("h1", "Access ", session.auth ? badge("Authentication on", "good") : badge("Authentication off", "warn")),
+    h(
+      "h1",
+      "Access ",
+      session.auth ? badge("Authentication on", "good") : badge("Authentication off", "warn"),
+    ),
     canAdminister() &&
-      (session.auth ? button("Disable authentication", disable, { tone: "danger" }) : button("Enable authentication", enable)),
+      (session.auth
+        ? button("Disable authentication", disable, { tone: "danger" })
+        : button("Enable authentication", enable)),
   );
   const filter = form(
     "filter",
@@ -60,7 +73,8 @@ export function accessPage(parameters, signal) {
 }
 
 function enable() {
-  const text = "Clients without a user are then refused. The user root must exist and have the role root.";
+  const text =
+    "Clients without a user are then refused. The user root must exist and have the role root.";
   return confirmDialog("Enable authentication?", text, "Enable", () => change("auth/enable"));
 }
 

@@ -52,7 +52,7 @@ export async function renewToken() {
 
 /** Renews a token that this member has refused, or drops it so that the user is asked to sign in. */
 export async function replaceToken(refused) {
-  if (token() !== refused || await renewToken()) return true;
+  if (token() !== refused || (await renewToken())) return true;
   sessionStorage.removeItem("token");
   return false;
 }
@@ -71,7 +71,10 @@ async function post(operation, body, signal, authorization) {
       "X-Kvstore-Console": "1",
       ...(authorization && { authorization }),
     },
-    body: [body].flat().map((message) => JSON.stringify(message)).join("\n"),
+    body: [body]
+      .flat()
+      .map((message) => JSON.stringify(message))
+      .join("\n"),
     signal,
   }).catch((error) => Promise.reject(connectionError(error)));
   if (response.ok) return response;

@@ -4,7 +4,8 @@
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 const encoder = new TextEncoder();
 const ASCII = /^[\0-\x7f]*$/;
-const CHARACTER = /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^ -~]|\\/g;
+const CHARACTER =
+  /[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^ -~]|\\/g;
 
 const hexByte = (byte) => byte.charCodeAt(0).toString(16).padStart(2, "0");
 const byteOf = (digits) => String.fromCharCode(parseInt(digits, 16));
@@ -37,7 +38,9 @@ export function escapeBytes(bytes) {
 
 /** The inverse of escapeBytes(). */
 export function unescapeBytes(text) {
-  return fromText(text).replace(/\\\\|\\x([0-9a-fA-F]{2})/g, (_, hex) => (hex ? byteOf(hex) : "\\"));
+  return fromText(text).replace(/\\\\|\\x([0-9a-fA-F]{2})/g, (_, hex) =>
+    hex ? byteOf(hex) : "\\",
+  );
 }
 
 const hexLine = (bytes) => Array.from(bytes, hexByte).join(" ");

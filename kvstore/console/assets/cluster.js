@@ -9,8 +9,10 @@ import { canAdminister, session, signInDialog } from "./session.js";
 
 const RENEWAL_INTERVAL_MS = 10000;
 const ALARM_ADVICE = {
-  NOSPACE: "The database has reached its quota. Compact the history, defragment each member, then disarm the alarm.",
-  CORRUPT: "The member's data differs from that of the others. Replace the member, then disarm the alarm.",
+  NOSPACE:
+    "The database has reached its quota. Compact the history, defragment each member, then disarm the alarm.",
+  CORRUPT:
+    "The member's data differs from that of the others. Replace the member, then disarm the alarm.",
 };
 
 const { nameOf } = maintenance;
@@ -41,7 +43,10 @@ export function clusterPage(_, signal) {
       alarms.map((alarm) => alarmNotice(alarm, members, command)),
       summary(members, status, alarms),
       h("section.card", h("h2", "Members"), memberTable(members, status.leader, command)),
-      h("p.note", `Cluster ${hexId(status.header.cluster_id)} · Raft term ${number(status.raftTerm)} · etcd API ${status.version}`),
+      h(
+        "p.note",
+        `Cluster ${hexId(status.header.cluster_id)} · Raft term ${number(status.raftTerm)} · etcd API ${status.version}`,
+      ),
     ];
   });
   const title = heading(
@@ -69,7 +74,8 @@ function alarmNotice(alarm, members, command) {
   return h(
     "div.notice.bad.heading",
     h("span", h("strong", `${title}. `), ALARM_ADVICE[alarm.alarm]),
-    canAdminister() && command("Disarm", () => maintenance.disarm(alarm), { label: `Disarm ${title}` }),
+    canAdminister() &&
+      command("Disarm", () => maintenance.disarm(alarm), { label: `Disarm ${title}` }),
   );
 }
 
@@ -84,18 +90,29 @@ function summary(members, status, alarms) {
   return facts("tiles", {
     Status: [health, h("small", `${reachable.length} of ${members.length} members reachable`)],
     Leader: leader ? [nameOf(leader), h("small.mono", hexId(leader.ID))] : "None",
-    Revision: [number(status.header.revision), h("small", `Raft index ${number(status.raftIndex)}`)],
-    Database: [size(status.dbSize), h("small", status.dbSizeQuota > 0 ? `Quota ${size(status.dbSizeQuota)}` : "No quota")],
+    Revision: [
+      number(status.header.revision),
+      h("small", `Raft index ${number(status.raftIndex)}`),
+    ],
+    Database: [
+      size(status.dbSize),
+      h("small", status.dbSizeQuota > 0 ? `Quota ${size(status.dbSizeQuota)}` : "No quota"),
+    ],
   });
 }
 
 function memberTable(members, leaderId, command) {
   const leader = members.find(({ ID }) => ID === leaderId);
-  const committed = leader?.status?.raftIndex ?? Math.max(...members.map(({ status }) => status?.raftIndex ?? 0));
+  const committed =
+    leader?.status?.raftIndex ?? Math.max(...members.map(({ status }) => status?.raftIndex ?? 0));
   const row = (member) => {
     const { status, clientURLs = [], peerURLs = [] } = member;
     return [
-      [h("strong", member.name ?? "New member"), member.local && h("span.note", " (this one)"), h("small.mono", hexId(member.ID))],
+      [
+        h("strong", member.name ?? "New member"),
+        member.local && h("span.note", " (this one)"),
+        h("small.mono", hexId(member.ID)),
+      ],
       role(member, leaderId, command),
       [clientURLs.map(consoleLink), peerURLs.map((url) => h("small", `Peer ${url}`))],
       status ? number(Math.max(0, committed - (status.raftAppliedIndex ?? 0))) : "–",
@@ -103,7 +120,10 @@ function memberTable(members, leaderId, command) {
       memberActions(member, leaderId, command),
     ];
   };
-  return table(["Member", "Role", "URLs", "Lag", "Database", canAdminister() && "Actions"], members.map(row));
+  return table(
+    ["Member", "Role", "URLs", "Lag", "Database", canAdminister() && "Actions"],
+    members.map(row),
+  );
 }
 
 function consoleLink(url) {
@@ -127,10 +147,11 @@ function memberActions(member, leaderId, command) {
     command(text, () => run(member), { tone, label: `${text}: ${nameOf(member)}` });
   return actions(
     member.isLearner && member.name && action("Promote", maintenance.promote),
-    !member.isLearner && member.status && [
-      member.ID !== leaderId && action("Make leader", maintenance.moveLeader),
-      action("Defragment", maintenance.defragment),
-    ],
+    !member.isLearner &&
+      member.status && [
+        member.ID !== leaderId && action("Make leader", maintenance.moveLeader),
+        action("Defragment", maintenance.defragment),
+      ],
     action("Remove", maintenance.removeMember, "danger"),
   );
 }

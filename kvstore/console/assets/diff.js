@@ -32,7 +32,8 @@ function align(a, b) {
     const common = Array.from({ length: a.length + 1 }, () => new Uint16Array(b.length + 1));
     for (let x = a.length - 1; x >= 0; x--) {
       for (let y = b.length - 1; y >= 0; y--) {
-        common[x][y] = a[x] === b[y] ? common[x + 1][y + 1] + 1 : Math.max(common[x + 1][y], common[x][y + 1]);
+        common[x][y] =
+          a[x] === b[y] ? common[x + 1][y + 1] + 1 : Math.max(common[x + 1][y], common[x][y + 1]);
       }
     }
     while (i < a.length && j < b.length) {
@@ -55,8 +56,11 @@ function comparable(values) {
 }
 
 export function diffView(before, after) {
-  if (before === after) return h("p.note", after ? "The value is the same." : "The value is empty.");
-  const lines = diffLines(...comparable([before, after]).map((text) => (text ? text.split("\n") : [])));
+  if (before === after)
+    return h("p.note", after ? "The value is the same." : "The value is empty.");
+  const lines = diffLines(
+    ...comparable([before, after]).map((text) => (text ? text.split("\n") : [])),
+  );
   const rows = [];
   let omitted = 0;
   const flush = () => {

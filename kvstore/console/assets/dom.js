@@ -64,7 +64,8 @@ export function button(text, action, { tone = "plain", label = null } = {}) {
 
 /** Buttons of which one is pressed. The selection stays if `select` returns false. */
 export function switcher(label, options, current, select) {
-  const mark = (chosen) => buttons.forEach((each) => (each.ariaPressed = each.textContent === chosen));
+  const mark = (chosen) =>
+    buttons.forEach((each) => (each.ariaPressed = each.textContent === chosen));
   const buttons = options.map((option) =>
     button(option, () => {
       if (select(option) !== false) mark(option);
@@ -76,7 +77,11 @@ export function switcher(label, options, current, select) {
 
 export function field(label, { hint, options, ...properties }) {
   const control = options
-    ? h("select", properties, Object.entries(options).map(([value, text]) => h("option", { value }, text)))
+    ? h(
+        "select",
+        properties,
+        Object.entries(options).map(([value, text]) => h("option", { value }, text)),
+      )
     : h("input", { autocomplete: "off", autocapitalize: "off", spellcheck: false, ...properties });
   return h("label.field", h("span", label), control, hint && h("small", hint));
 }
@@ -105,16 +110,22 @@ export function tableRow(columns, cells) {
 }
 
 export function table(columns, rows) {
-  const header = (name) => h("th", { scope: "col" }, name === "Actions" ? h("span.hidden-label", name) : name);
+  const header = (name) =>
+    h("th", { scope: "col" }, name === "Actions" ? h("span.hidden-label", name) : name);
   return h(
     "table",
     h("thead", h("tr", nodes(columns).map(header))),
-    h("tbody", rows.map((cells) => tableRow(columns, cells))),
+    h(
+      "tbody",
+      rows.map((cells) => tableRow(columns, cells)),
+    ),
   );
 }
 
 export function facts(className, values) {
-  const entries = Object.entries(values).map(([name, value]) => h("div", h("dt", name), h("dd", value)));
+  const entries = Object.entries(values).map(([name, value]) =>
+    h("div", h("dt", name), h("dd", value)),
+  );
   return h(`dl.${className}`, entries);
 }
 

@@ -28,10 +28,13 @@ export function historyView(current, signal, onRestore) {
     for (let count = 0; pair && count < PAGE_VERSIONS; count++) {
       const previous = pair.version === 1 ? store.toPair(key) : await before(pair.revision);
       list.append(entry(pair, previous));
-      if (pair.version === 1) return next("Search before its creation", () => appendDeletion(pair.revision));
+      if (pair.version === 1)
+        return next("Search before its creation", () => appendDeletion(pair.revision));
       pair = previous;
     }
-    return pair ? next("Load older versions", () => appendVersions(pair)) : h("p.note", "Older history was compacted.");
+    return pair
+      ? next("Load older versions", () => appendVersions(pair))
+      : h("p.note", "Older history was compacted.");
   }
 
   async function appendDeletion(limit) {
@@ -53,9 +56,16 @@ export function historyView(current, signal, onRestore) {
     const latest = pair.revision === current.revision;
     const restore = async () => (await restoreDialog(pair)) && onRestore();
     const title = heading(
-      h("h3", `Revision ${revision} `, h("span.note", `version ${number(pair.version)} · ${size(pair.value.length)} `), latest && badge("Latest", "accent")),
+      h(
+        "h3",
+        `Revision ${revision} `,
+        h("span.note", `version ${number(pair.version)} · ${size(pair.value.length)} `),
+        latest && badge("Latest", "accent"),
+      ),
       button("View", () => viewDialog(pair), { label: `View revision ${revision}` }),
-      !latest && canWrite(keyRange(key)) && button("Restore", restore, { label: `Restore revision ${revision}` }),
+      !latest &&
+        canWrite(keyRange(key)) &&
+        button("Restore", restore, { label: `Restore revision ${revision}` }),
     );
     return h("li", title, previous && diffView(previous.value, pair.value));
   }
@@ -65,14 +75,21 @@ export function historyView(current, signal, onRestore) {
 }
 
 function viewDialog({ revision, value }) {
-  return formDialog({ title: `Revision ${number(revision)}`, content: valueViewer(value, {}), action: "Close" });
+  return formDialog({
+    title: `Revision ${number(revision)}`,
+    content: valueViewer(value, {}),
+    action: "Close",
+  });
 }
 
 async function restoreDialog({ key, revision, value }) {
   const current = await store.get(key);
   return formDialog({
     title: `Restore revision ${number(revision)}?`,
-    content: [h("p", "This writes a new version with these changes:"), diffView(current.value, value)],
+    content: [
+      h("p", "This writes a new version with these changes:"),
+      diffView(current.value, value),
+    ],
     action: "Restore",
     async submit() {
       await store.put(current, value);

@@ -3,7 +3,20 @@
 import { escapeBytes } from "./bytes.js";
 import { confirmDialog } from "./dialogs.js";
 import { diffView } from "./diff.js";
-import { actions, button, empty, errorBox, facts, fill, form, h, heading, href, switcher, toast } from "./dom.js";
+import {
+  actions,
+  button,
+  empty,
+  errorBox,
+  facts,
+  fill,
+  form,
+  h,
+  heading,
+  href,
+  switcher,
+  toast,
+} from "./dom.js";
 import { number, size } from "./format.js";
 import { historyView } from "./history.js";
 import { leaseLink } from "./leases.js";
@@ -31,7 +44,8 @@ export function keyPanel(key, signal, onChange) {
 
   /** Loads the key; returns whether it has changed. */
   async function load() {
-    if (pair && (await store.get(key, { keys_only: true }, signal)).revision === pair.revision) return false;
+    if (pair && (await store.get(key, { keys_only: true }, signal)).revision === pair.revision)
+      return false;
     const current = await store.get(key, {}, signal);
     if (pair && !pair.revision !== !current.revision) onChange();
     pair = current;
@@ -66,7 +80,8 @@ export function keyPanel(key, signal, onChange) {
   async function remove() {
     const seen = pair;
     const text = [h("code", escapeBytes(key)), " can be restored until its history is compacted."];
-    if (await confirmDialog("Delete this key?", text, "Delete", () => store.remove(seen))) await finish();
+    if (await confirmDialog("Delete this key?", text, "Delete", () => store.remove(seen)))
+      await finish();
   }
 
   function showSummary() {
@@ -129,5 +144,11 @@ function editForm({ base, editor }, onClose) {
   }
 
   const saveButton = button("Save", () => save(base), { tone: "primary" });
-  return form("stack", () => saveButton.click(), editor.element, actions(saveButton, button("Cancel", close)), problem);
+  return form(
+    "stack",
+    () => saveButton.click(),
+    editor.element,
+    actions(saveButton, button("Cancel", close)),
+    problem,
+  );
 }

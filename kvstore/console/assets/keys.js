@@ -15,7 +15,11 @@ import { Tree } from "./tree.js";
 import { valueEditor } from "./value.js";
 
 const COUNT_INTERVAL_MS = 10000;
-const SEARCH_MODES = { keys: "Key contains", prefix: "Key starts with", values: "Key or value contains" };
+const SEARCH_MODES = {
+  keys: "Key contains",
+  prefix: "Key starts with",
+  values: "Key or value contains",
+};
 
 function open({ key, folder }) {
   location.hash = href("keys", { [folder ? "prefix" : "key"]: escapeBytes(key) });
@@ -32,7 +36,10 @@ export function keysPage(parameters, signal) {
     shown = new AbortController();
     const { key, folder } = selection;
     const closed = AbortSignal.any([signal, shown.signal]);
-    fill(detail, folder ? prefixPanel(key, closed, reload) : keyPanel(key, closed, () => tree.reload()));
+    fill(
+      detail,
+      folder ? prefixPanel(key, closed, reload) : keyPanel(key, closed, () => tree.reload()),
+    );
   }
 
   function navigate(parameters) {
@@ -49,14 +56,17 @@ export function keysPage(parameters, signal) {
     return tree.reload();
   }
 
-  const prefix = () => selection.key.slice(0, selection.folder ? undefined : selection.key.lastIndexOf("/") + 1);
+  const prefix = () =>
+    selection.key.slice(0, selection.folder ? undefined : selection.key.lastIndexOf("/") + 1);
   const title = heading(
     h("h1", "Keys"),
     button("Refresh", reload),
     button("Export", () => exportDialog(prefix())),
     canWrite() && [
       button("Import", () => importDialog().then(reload)),
-      button("New key", () => newKeyDialog(prefix()).then(() => tree.reload()), { tone: "primary" }),
+      button("New key", () => newKeyDialog(prefix()).then(() => tree.reload()), {
+        tone: "primary",
+      }),
     ],
   );
   navigate(parameters);
@@ -92,14 +102,22 @@ function browser(tree, signal) {
   document.addEventListener("keydown", focusInput, { signal });
   const modes = Object.entries(SEARCH_MODES).map(([value, text]) => h("option", { value }, text));
   const mode = h("select", { name: "mode", ariaLabel: "Search mode" }, modes);
-  return h("section.card", { ariaLabel: "Browse" }, form("search", search, input, mode, h("button", "Search")), listing);
+  return h(
+    "section.card",
+    { ariaLabel: "Browse" },
+    form("search", search, input, mode, h("button", "Search")),
+    listing,
+  );
 }
 
 function prefixPanel(prefix, signal, onChange) {
   const name = escapeBytes(prefix);
   const render = async () => {
     const { count, revision } = await store.count(prefix, { signal });
-    return facts("facts", { [session.root ? "Keys" : "Keys you may read"]: number(count), Revision: number(revision) });
+    return facts("facts", {
+      [session.root ? "Keys" : "Keys you may read"]: number(count),
+      Revision: number(revision),
+    });
   };
   const remove = async () => (await deletePrefixDialog(prefix)) && onChange();
   return [
@@ -126,7 +144,12 @@ function newKeyDialog(prefix) {
   return formDialog({
     title: "New key",
     content: [
-      field("Key", { name: "name", value: escapeBytes(prefix), required: true, hint: "Write \\xNN for any byte, and \\\\ for a backslash." }),
+      field("Key", {
+        name: "name",
+        value: escapeBytes(prefix),
+        required: true,
+        hint: "Write \\xNN for any byte, and \\\\ for a backslash.",
+      }),
       editor.element,
       field("Lease ID", { name: "lease", placeholder: "None" }),
     ],
@@ -134,7 +157,10 @@ function newKeyDialog(prefix) {
     async submit({ name, lease }) {
       const key = unescapeBytes(name);
       try {
-        await store.put({ key, revision: 0, lease: lease.trim() ? parseLeaseId(lease) : 0 }, editor.read());
+        await store.put(
+          { key, revision: 0, lease: lease.trim() ? parseLeaseId(lease) : 0 },
+          editor.read(),
+        );
       } catch (error) {
         throw error instanceof store.Conflict ? new Error("This key exists already.") : error;
       }

@@ -2,14 +2,27 @@
 
 import { ApiError, call, change } from "./api.js";
 import { confirmDialog, formDialog } from "./dialogs.js";
-import { actions, button, empty, field, form, h, heading, href, keyLink, table, toast } from "./dom.js";
+import {
+  actions,
+  button,
+  empty,
+  field,
+  form,
+  h,
+  heading,
+  href,
+  keyLink,
+  table,
+  toast,
+} from "./dom.js";
 import { duration, hexId, number, parseLeaseId, plural } from "./format.js";
 import { liveView } from "./live.js";
 import { session } from "./session.js";
 
 const INLINE_KEYS_MAX = 3;
 
-export const leaseLink = (id) => h("a.mono", { href: href("leases", { id: hexId(id) }) }, hexId(id));
+export const leaseLink = (id) =>
+  h("a.mono", { href: href("leases", { id: hexId(id) }) }, hexId(id));
 
 export function leasesPage(parameters, signal) {
   const wanted = parameters.get("id")?.trim() ?? "";
@@ -20,7 +33,10 @@ export function leasesPage(parameters, signal) {
     const id = hexId(lease.id);
     return [
       h("code", id),
-      [duration(lease.ttl), h("progress", { max: lease.granted, value: lease.ttl, ariaLabel: "Remaining time" })],
+      [
+        duration(lease.ttl),
+        h("progress", { max: lease.granted, value: lease.ttl, ariaLabel: "Remaining time" }),
+      ],
       duration(lease.granted),
       keyList(lease),
       actions(
@@ -39,14 +55,24 @@ export function leasesPage(parameters, signal) {
   }
 
   const view = liveView(signal, async () => {
-    const result = await call("leases", wanted ? { id: parseLeaseId(wanted) } : { page }, signal).catch(explain);
+    const result = await call(
+      "leases",
+      wanted ? { id: parseLeaseId(wanted) } : { page },
+      signal,
+    ).catch(explain);
     if (!result.leases.length) {
-      return h("section.card", empty(wanted ? "This lease does not exist. It may have expired." : "No leases."));
+      return h(
+        "section.card",
+        empty(wanted ? "This lease does not exist. It may have expired." : "No leases."),
+      );
     }
     return h(
       "section.card",
       heading(h("h2", plural(result.total, "lease")), result.pages > 1 && pager(result)),
-      table(["ID", "Remaining", "Granted", "Keys", !session.readOnly && "Actions"], result.leases.map(row)),
+      table(
+        ["ID", "Remaining", "Granted", "Keys", !session.readOnly && "Actions"],
+        result.leases.map(row),
+      ),
     );
   });
   const filter = form(
@@ -55,13 +81,17 @@ export function leasesPage(parameters, signal) {
     field("Lease ID", { name: "id", value: wanted, placeholder: "All leases" }),
     h("button", "Find"),
   );
-  const title = heading(h("h1", "Leases"), !session.readOnly && command("Grant lease", grant, { tone: "primary" }));
+  const title = heading(
+    h("h1", "Leases"),
+    !session.readOnly && command("Grant lease", grant, { tone: "primary" }),
+  );
   return { content: [title, filter, view.element] };
 }
 
 function explain(error) {
   if (error.message === "permission denied") {
-    error.message += ": a lease has keys that you may not read. Open your leases by their IDs, or from their keys";
+    error.message +=
+      ": a lease has keys that you may not read. Open your leases by their IDs, or from their keys";
   }
   throw error;
 }
@@ -76,9 +106,16 @@ function keyList({ keys, count }) {
 function grant() {
   return formDialog({
     title: "Grant lease",
-    content: field("Time to live in seconds", { name: "TTL", type: "number", min: 1, value: 60, required: true }),
+    content: field("Time to live in seconds", {
+      name: "TTL",
+      type: "number",
+      min: 1,
+      value: 60,
+      required: true,
+    }),
     action: "Grant",
-    submit: async (values) => toast(`Granted lease ${hexId((await change("lease/grant", values)).ID)}.`),
+    submit: async (values) =>
+      toast(`Granted lease ${hexId((await change("lease/grant", values)).ID)}.`),
   });
 }
 
@@ -91,5 +128,7 @@ async function renew({ id }) {
 
 function revoke({ id, count }) {
   const text = `This deletes the lease and its ${plural(count, "key")}.`;
-  return confirmDialog(`Revoke lease ${hexId(id)}?`, text, "Revoke", () => change("lease/revoke", { ID: id }));
+  return confirmDialog(`Revoke lease ${hexId(id)}?`, text, "Revoke", () =>
+    change("lease/revoke", { ID: id }),
+  );
 }

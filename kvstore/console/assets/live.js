@@ -23,7 +23,8 @@ export function patch(target, source) {
     const old = present[index];
     if (!old) return target.append(node);
     if (old.open) node.open = true;
-    if (old.ariaBusy && old.ariaLabel === node.ariaLabel && old.textContent === node.textContent) return;
+    if (old.ariaBusy && old.ariaLabel === node.ariaLabel && old.textContent === node.textContent)
+      return;
     if (!old.cloneNode().isEqualNode(node.cloneNode())) return old.replaceWith(node);
     if (old.tagName !== "BUTTON") patch(old, node);
     else if (old.isEqualNode(node)) old.action = node.action;

@@ -17,7 +17,8 @@ export function locksPage(parameters, signal) {
   const view = liveView(signal, async () => {
     const { locks, complete } = await call("locks", { prefix: btoa(prefix), ranges }, signal);
     return [
-      !complete && h("p.notice.warn", "This list is incomplete. Enter a longer prefix to see other locks."),
+      !complete &&
+        h("p.notice.warn", "This list is incomplete. Enter a longer prefix to see other locks."),
       complete && !locks.length && h("section.card", empty("No locks or elections.")),
       locks.map((lock) => lockCard(lock, view.refresh)),
     ];
@@ -46,7 +47,10 @@ function lockCard({ name, waiters, queue }, refresh) {
     heading(
       h("h2", h("span.mono", title), " ", h("span.note", plural(waiters, "waiter"))),
       canWrite(keyRange(atob(holder.key))) &&
-        button("Release", () => release(title, holder).then(refresh), { tone: "danger", label: `Release ${title}` }),
+        button("Release", () => release(title, holder).then(refresh), {
+          tone: "danger",
+          label: `Release ${title}`,
+        }),
     ),
     table(["Position", "Key", "Lease", "Revision"], queue.map(row)),
     unlisted > 0 && h("p.note", `and ${number(unlisted)} more`),
@@ -54,7 +58,8 @@ function lockCard({ name, waiters, queue }, refresh) {
 }
 
 function release(title, { key, revision }) {
-  const text = "The next waiter gets the lock. The current holder is not stopped, and may still act as if it had the lock.";
+  const text =
+    "The next waiter gets the lock. The current holder is not stopped, and may still act as if it had the lock.";
   return confirmDialog(`Release ${title}?`, text, "Release", async () => {
     const { succeeded } = await change("kv/txn", {
       compare: [{ key, target: "CREATE", result: "EQUAL", create_revision: revision }],

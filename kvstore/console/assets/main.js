@@ -22,8 +22,10 @@ const PAGES = new Map([
   ["access", { title: "Access", create: accessPage }],
 ]);
 const SESSION_TIMEOUT_MS = 8000;
-const NO_LEADER = "This member has no leader. Its data may be outdated, and changes are not possible.";
-const LEARNER = "This member is a learner and does not serve clients. Open the console of a voting member.";
+const NO_LEADER =
+  "This member has no leader. Its data may be outdated, and changes are not possible.";
+const LEARNER =
+  "This member is a learner and does not serve clients. Open the console of a voting member.";
 
 const main = document.querySelector("main");
 const nav = document.querySelector("nav");
@@ -91,7 +93,10 @@ theme.onchange = () => {
   localStorage.setItem("theme", theme.value);
 };
 document.getElementById("skip").onclick = () => main.focus();
-fill(nav, Array.from(PAGES, ([name, { title }]) => h("a", { href: `#${name}` }, title)));
+fill(
+  nav,
+  Array.from(PAGES, ([name, { title }]) => h("a", { href: `#${name}` }, title)),
+);
 addEventListener("hashchange", () => current && showPage());
 while (true) {
   await checkSession();

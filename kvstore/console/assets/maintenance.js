@@ -12,14 +12,25 @@ export async function addMember() {
   const added = await formDialog({
     title: "Add member",
     content: [
-      field("Name", { name: "name", required: true, pattern: "[^\\s,=]+", title: "No spaces, commas or equals signs" }),
+      field("Name", {
+        name: "name",
+        required: true,
+        pattern: "[^\\s,=]+",
+        title: "No spaces, commas or equals signs",
+      }),
       field("Peer URLs", { name: "urls", required: true, placeholder: "https://10.0.1.13:2380" }),
-      checkbox("Add as a learner, which does not count for the majority until it is promoted", { name: "learner", checked: true }),
+      checkbox("Add as a learner, which does not count for the majority until it is promoted", {
+        name: "learner",
+        checked: true,
+      }),
     ],
     action: "Add",
     async submit({ name, urls, learner }) {
       const peerURLs = urls.split(/[\s,;]+/).filter(Boolean);
-      const response = await change("cluster/member/add", { peerURLs, isLearner: Boolean(learner) });
+      const response = await change("cluster/member/add", {
+        peerURLs,
+        isLearner: Boolean(learner),
+      });
       settings = startSettings(name, response);
     },
   });
@@ -27,7 +38,10 @@ export async function addMember() {
   await formDialog({
     title: "Start the new member",
     content: [
-      h("p", "Start it with an empty data directory, its listen and client URLs, and these variables:"),
+      h(
+        "p",
+        "Start it with an empty data directory, its listen and client URLs, and these variables:",
+      ),
       h("pre", { tabIndex: 0 }, settings),
     ],
     action: "Done",
@@ -70,7 +84,10 @@ export async function moveLeader(member) {
 export function defragment(member) {
   return formDialog({
     title: `Defragment ${nameOf(member)}?`,
-    content: h("p", `The member copies its database, which needs about ${size(member.status.dbSizeInUse)} of free disk space. It continues to serve requests.`),
+    content: h(
+      "p",
+      `The member copies its database, which needs about ${size(member.status.dbSizeInUse)} of free disk space. It continues to serve requests.`,
+    ),
     action: "Defragment",
     async submit() {
       await change("defragment", { id: member.ID });
@@ -83,8 +100,17 @@ export function compact(current) {
   return formDialog({
     title: "Compact history",
     content: [
-      h("p", "Values that were replaced or deleted up to this revision can no longer be read, watched or restored."),
-      field("Revision", { name: "revision", type: "number", min: 1, value: current, required: true }),
+      h(
+        "p",
+        "Values that were replaced or deleted up to this revision can no longer be read, watched or restored.",
+      ),
+      field("Revision", {
+        name: "revision",
+        type: "number",
+        min: 1,
+        value: current,
+        required: true,
+      }),
     ],
     action: "Compact",
     danger: true,

@@ -45,4 +45,5 @@ export function fromFields({ key = "", range_end = "" }) {
 }
 
 /** Returns the argument "ranges" of the console's operations. */
-export const toArgument = (ranges) => ranges.map(toFields).map((each) => [each.key, each.range_end]);
+export const toArgument = (ranges) =>
+  ranges.map(toFields).map((each) => [each.key, each.range_end]);

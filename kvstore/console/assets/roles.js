@@ -17,20 +17,26 @@ export function rolesCard(roles, command) {
       badge(ACCESS[each.permType ?? "READ"]),
       h("code", describe(each)),
       role !== "root" &&
-        command("Revoke", () => revoke(role, each), { label: `Revoke ${describe(each)} from ${role}`, tone: "link" }),
+        command("Revoke", () => revoke(role, each), {
+          label: `Revoke ${describe(each)} from ${role}`,
+          tone: "link",
+        }),
     );
   const row = ({ name, perm = [] }) => [
     h("strong", name),
     perm.length ? perm.map((each) => permission(name, each)) : h("span.note", "None"),
     actions(
-      name !== "root" && command("Grant permission", () => grant(name), { label: `Grant permission to ${name}` }),
+      name !== "root" &&
+        command("Grant permission", () => grant(name), { label: `Grant permission to ${name}` }),
       command("Delete", () => deleteRole(name), { label: `Delete role ${name}`, tone: "danger" }),
     ),
   ];
   return h(
     "section.card",
     heading(h("h2", "Roles"), command("Add role", addRole)),
-    roles.length ? table(["Role", "Permissions", canAdminister() && "Actions"], roles.map(row)) : empty("No roles."),
+    roles.length
+      ? table(["Role", "Permissions", canAdminister() && "Actions"], roles.map(row))
+      : empty("No roles."),
   );
 }
 
@@ -52,7 +58,10 @@ function addRole() {
 }
 
 function grant(name) {
-  const endField = field("Range end", { name: "end", hint: "The first key after the range; empty for no end." });
+  const endField = field("Range end", {
+    name: "end",
+    hint: "The first key after the range; empty for no end.",
+  });
   endField.hidden = true;
   return formDialog({
     title: `Grant permission to ${name}`,
@@ -70,7 +79,11 @@ function grant(name) {
     submit({ permType, scope, key, end }) {
       const start = unescapeBytes(key);
       if (!start && scope !== "prefix") throw new Error("Enter a key.");
-      const range = { prefix: prefixRange(start), key: keyRange(start), range: [start, unescapeBytes(end) || END] }[scope];
+      const range = {
+        prefix: prefixRange(start),
+        key: keyRange(start),
+        range: [start, unescapeBytes(end) || END],
+      }[scope];
       if (range[0] >= range[1]) throw new Error("The range end must come after the key.");
       return change("auth/role/grant", { name, perm: { permType, ...toFields(range) } });
     },
@@ -80,10 +93,14 @@ function grant(name) {
 function revoke(role, permission) {
   const { key, range_end } = permission;
   const text = [`The role ${role} loses its access to `, h("code", describe(permission)), "."];
-  return confirmDialog("Revoke this permission?", text, "Revoke", () => change("auth/role/revoke", { role, key, range_end }));
+  return confirmDialog("Revoke this permission?", text, "Revoke", () =>
+    change("auth/role/revoke", { role, key, range_end }),
+  );
 }
 
 function deleteRole(role) {
   const text = "Its users lose its permissions at once.";
-  return confirmDialog(`Delete role ${role}?`, text, "Delete", () => change("auth/role/delete", { role }));
+  return confirmDialog(`Delete role ${role}?`, text, "Delete", () =>
+    change("auth/role/delete", { role }),
+  );
 }

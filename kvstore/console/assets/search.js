@@ -19,7 +19,10 @@ export function searchResults(text, mode, signal) {
   async function run() {
     const wanted = list.children.length + RESULTS_PER_RUN;
     let stopped = false;
-    fill(footer, button("Stop", () => (stopped = true)));
+    fill(
+      footer,
+      button("Stop", () => (stopped = true)),
+    );
     try {
       while (next !== null && !stopped && list.children.length < wanted) {
         const page = await readPage("search", prefix, next, options, signal);

@@ -42,13 +42,19 @@ export function signInDialog({ cancelable = false } = {}) {
   return formDialog({
     title: "Sign in",
     content: [
-      field("User", { name: "user", value: userName() ?? "", required: true, autocomplete: "username" }),
+      field("User", {
+        name: "user",
+        value: userName() ?? "",
+        required: true,
+        autocomplete: "username",
+      }),
       field("Password", { name: "password", type: "password", autocomplete: "current-password" }),
     ],
     action: "Sign in",
     cancelable,
-    submit: ({ user, password }) => signIn(user, password).catch((error) => {
-      if (error.message !== "authentication is not enabled") throw error;
-    }),
+    submit: ({ user, password }) =>
+      signIn(user, password).catch((error) => {
+        if (error.message !== "authentication is not enabled") throw error;
+      }),
   });
 }

@@ -29,15 +29,20 @@ async function exportKeys(prefix, { signal, progress }) {
   if (!count) throw new Error("There are no keys with this prefix.");
   const parts = [fileStart(prefix, revision)];
   let done = 0;
-  for (let from = ""; from !== null; ) {
+  for (let from = ""; from !== null;) {
     const { entries, next } = await store.readPage("export", prefix, from, { revision }, signal);
-    const lines = entries.map(({ key, value }) => (done++ ? "," : "") + fileEntry(key, atob(value)));
+    const lines = entries.map(
+      ({ key, value }) => (done++ ? "," : "") + fileEntry(key, atob(value)),
+    );
     parts.push(new Blob([lines.join("")]));
     progress(`${number(done)} of ${plural(count, "key")}`);
     from = next;
   }
   const name = prefix.slice(0, 100).match(/\w+/g)?.join("-") ?? "keys";
-  download(`${name}-${revision}.json`, new Blob([...parts, FILE_END], { type: "application/json" }));
+  download(
+    `${name}-${revision}.json`,
+    new Blob([...parts, FILE_END], { type: "application/json" }),
+  );
   toast(`Exported ${plural(done, "key")}.`);
 }
 
@@ -51,7 +56,8 @@ export function importDialog() {
     fill(preview);
     if (!file) return;
     try {
-      if (file.size > FILE_BYTES_MAX) throw new Error(`The file is larger than ${size(FILE_BYTES_MAX)}.`);
+      if (file.size > FILE_BYTES_MAX)
+        throw new Error(`The file is larger than ${size(FILE_BYTES_MAX)}.`);
       parsed = parseFile(await file.arrayBuffer());
       target.form.elements.destination.value = escapeBytes(parsed.prefix);
       fill(preview, h("p.note", `The file has ${plural(parsed.pairs.length, "key")}.`));
@@ -63,7 +69,12 @@ export function importDialog() {
   return formDialog({
     title: "Import keys",
     content: [
-      field("File", { type: "file", required: true, onchange: readFile, hint: "An export, or the output of kvctl get -w json." }),
+      field("File", {
+        type: "file",
+        required: true,
+        onchange: readFile,
+        hint: "An export, or the output of kvctl get -w json.",
+      }),
       preview,
       field("Prefix", { name: "destination", hint: "Replaces the prefix that was exported." }),
       checkbox("Overwrite existing keys", { name: "overwrite" }),
@@ -72,7 +83,10 @@ export function importDialog() {
     submit({ destination, overwrite }, task) {
       if (!parsed) throw new Error("Choose a valid file.");
       const prefix = unescapeBytes(destination);
-      const pairs = parsed.pairs.map(([key, value]) => [prefix + key.slice(parsed.prefix.length), value]);
+      const pairs = parsed.pairs.map(([key, value]) => [
+        prefix + key.slice(parsed.prefix.length),
+        value,
+      ]);
       return importKeys(pairs, overwrite, task);
     },
   });
@@ -85,14 +99,20 @@ async function importKeys(pairs, overwrite, { signal, progress }) {
   while (done < pairs.length && !signal.aborted) {
     const batch = fitting(pairs.slice(done, done + limit));
     try {
-      const { responses } = await change("kv/txn", { success: batch.map((pair) => putOperation(pair, overwrite)) });
-      skipped += responses.filter(({ response_txn }) => response_txn && !response_txn.succeeded).length;
+      const { responses } = await change("kv/txn", {
+        success: batch.map((pair) => putOperation(pair, overwrite)),
+      });
+      skipped += responses.filter(
+        ({ response_txn }) => response_txn && !response_txn.succeeded,
+      ).length;
       done += batch.length;
       progress(`${number(done)} of ${plural(pairs.length, "key")}`);
     } catch (error) {
       // The member may have lower limits than the default ones.
-      if (batch.length > 1 && /too many operations|large/.test(error.message)) limit = batch.length >> 1;
-      else throw new Error(`${sentence(error)} Stopped at ${escapeBytes(batch[0][0])}. ${outcome()}`);
+      if (batch.length > 1 && /too many operations|large/.test(error.message))
+        limit = batch.length >> 1;
+      else
+        throw new Error(`${sentence(error)} Stopped at ${escapeBytes(batch[0][0])}. ${outcome()}`);
     }
   }
   toast(done < pairs.length ? `Canceled. ${outcome()}` : outcome());
@@ -101,7 +121,9 @@ async function importKeys(pairs, overwrite, { signal, progress }) {
 /** Returns the first pairs that fit into one request, and at least one. */
 function fitting(pairs) {
   let bytes = 0;
-  return pairs.filter(([key, value], index) => (bytes += key.length + value.length) <= BATCH_BYTES || !index);
+  return pairs.filter(
+    ([key, value], index) => (bytes += key.length + value.length) <= BATCH_BYTES || !index,
+  );
 }
 
 function putOperation([key, value], overwrite) {

@@ -86,7 +86,11 @@ export class Tree {
   }
 
   #item(row, activate) {
-    const item = h("li", { role: "treeitem", tabIndex: -1, ariaLabel: row.firstChild.textContent }, row);
+    const item = h(
+      "li",
+      { role: "treeitem", tabIndex: -1, ariaLabel: row.firstChild.textContent },
+      row,
+    );
     row.onclick = () => this.#run(item, activate);
     return item;
   }
@@ -103,7 +107,11 @@ export class Tree {
   #entryItem(prefix, { key, count }) {
     const entry = { key, folder: Boolean(count) };
     const name = escapeBytes((key.slice(prefix.length) || key).slice(0, NAME_BYTES_MAX));
-    const row = h("div.row", h("span.mono", { title: name }, name), count && h("small", number(count)));
+    const row = h(
+      "div.row",
+      h("span.mono", { title: name }, name),
+      count && h("small", number(count)),
+    );
     const item = this.#item(row, async () => {
       this.#onSelect(entry);
       if (item.ariaExpanded === "false") await this.#expand(item);

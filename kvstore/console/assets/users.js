@@ -19,7 +19,9 @@ export function usersCard(users, allRoles, command) {
   return h(
     "section.card",
     heading(h("h2", "Users"), command("Add user", addUser)),
-    users.length ? table(["User", "Roles", canAdminister() && "Actions"], users.map(row)) : empty("No users."),
+    users.length
+      ? table(["User", "Roles", canAdminister() && "Actions"], users.map(row))
+      : empty("No users."),
   );
 }
 
@@ -41,12 +43,18 @@ function addUser() {
     title: "Add user",
     content: [
       field("Name", { name: "name", required: true }),
-      passwordFields({ hint: "Without a password, the user needs a client certificate and cannot use the console." }),
+      passwordFields({
+        hint: "Without a password, the user needs a client certificate and cannot use the console.",
+      }),
     ],
     action: "Add",
     submit(values) {
       const password = confirmedPassword(values);
-      return change("auth/user/add", { name: values.name.trim(), password, options: { no_password: !password } });
+      return change("auth/user/add", {
+        name: values.name.trim(),
+        password,
+        options: { no_password: !password },
+      });
     },
   });
 }
@@ -70,7 +78,9 @@ function editRoles(name, current, allRoles) {
   const granted = new Set(current);
   return formDialog({
     title: `Roles of ${name}`,
-    content: roles.map((role, index) => checkbox(role, { name: `role${index}`, checked: granted.has(role) })),
+    content: roles.map((role, index) =>
+      checkbox(role, { name: `role${index}`, checked: granted.has(role) }),
+    ),
     action: "Save",
     async submit(values) {
       // root is last: users who revoke it from themselves can make no further change.
@@ -90,5 +100,7 @@ function editRoles(name, current, allRoles) {
 
 function deleteUser(name) {
   const text = "Its clients lose their access at once.";
-  return confirmDialog(`Delete user ${name}?`, text, "Delete", () => change("auth/user/delete", { name }));
+  return confirmDialog(`Delete user ${name}?`, text, "Delete", () =>
+    change("auth/user/delete", { name }),
+  );
 }

@@ -28,21 +28,33 @@ export function valueViewer(bytes, preference) {
 
   function show(format, whole = false) {
     if (!bytes) return fill(output, empty("The value is empty."));
-    const render = { Text: () => text ?? escapeBytes(bytes), JSON: () => indentJson(text), Hex: () => hexDump(bytes) };
+    const render = {
+      Text: () => text ?? escapeBytes(bytes),
+      JSON: () => indentJson(text),
+      Hex: () => hexDump(bytes),
+    };
     const all = render[format]();
     if (all === null) return fill(output, empty("The value is not JSON."));
     const part = whole ? all : all.slice(0, SHOWN_CHARACTERS);
     const colored = format === "JSON" && all.length <= SHOWN_CHARACTERS;
     fill(
       output,
-      h(format === "Hex" ? "pre.value.hex" : "pre.value", { tabIndex: 0 }, colored ? highlight(part) : part),
+      h(
+        format === "Hex" ? "pre.value.hex" : "pre.value",
+        { tabIndex: 0 },
+        colored ? highlight(part) : part,
+      ),
       part !== all && button(`Show all ${size(bytes.length)}`, () => show(format, true)),
     );
   }
 
   const format = preference.format ?? detectFormat(text);
   show(format);
-  return h("div.stack", switcher("Format", FORMATS, format, (chosen) => show((preference.format = chosen))), output);
+  return h(
+    "div.stack",
+    switcher("Format", FORMATS, format, (chosen) => show((preference.format = chosen))),
+    output,
+  );
 }
 
 /** A text area has only one kind of line end, so text with mixed ones is edited as hex. */
@@ -52,21 +64,28 @@ function editableText(bytes) {
 
 /** Returns { element, focus, read }; read() returns the bytes, or throws if the input is invalid. */
 export function valueEditor(bytes) {
-  const area = h("textarea", { ariaLabel: "Value", rows: 12, spellcheck: false, autocapitalize: "off" });
+  const area = h("textarea", {
+    ariaLabel: "Value",
+    rows: 12,
+    spellcheck: false,
+    autocapitalize: "off",
+  });
   const problem = h("div");
   let format;
   let lineEnd;
 
   function load(value, wanted) {
     const text = wanted === "Hex" ? toHex(value) : editableText(value);
-    if (text === null) throw new Error("The value is binary or has mixed line ends. Edit it as hex.");
+    if (text === null)
+      throw new Error("The value is binary or has mixed line ends. Edit it as hex.");
     area.value = text;
     format = wanted;
     lineEnd = value.includes("\r\n") ? "\r\n" : "\n";
     indent.hidden = format !== "JSON";
   }
 
-  const parse = () => (format === "Hex" ? fromHex(area.value) : fromText(area.value.replaceAll("\n", lineEnd)));
+  const parse = () =>
+    format === "Hex" ? fromHex(area.value) : fromText(area.value.replaceAll("\n", lineEnd));
 
   function read() {
     try {
@@ -87,11 +106,19 @@ export function valueEditor(bytes) {
     return !problem.hasChildNodes();
   }
 
-  const indent = button("Indent", () => attempt(() => read() && (area.value = indentJson(area.value))));
+  const indent = button("Indent", () =>
+    attempt(() => read() && (area.value = indentJson(area.value))),
+  );
   area.onkeydown = (event) => {
     if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) area.form.requestSubmit();
   };
   load(bytes, detectFormat(editableText(bytes)));
-  const formats = switcher("Format", FORMATS, format, (wanted) => attempt(() => load(parse(), wanted)));
-  return { element: h("div.stack", h("div.actions", formats, indent), area, problem), focus: () => area.focus(), read };
+  const formats = switcher("Format", FORMATS, format, (wanted) =>
+    attempt(() => load(parse(), wanted)),
+  );
+  return {
+    element: h("div.stack", h("div.actions", formats, indent), area, problem),
+    focus: () => area.focus(),
+    read,
+  };
 }

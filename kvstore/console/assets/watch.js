@@ -2,7 +2,20 @@
 
 import { ApiError, replaceToken, stream, token } from "./api.js";
 import { escapeBytes, toText, unescapeBytes } from "./bytes.js";
-import { badge, button, empty, errorBox, field, fill, form, h, heading, keyLink, table, tableRow } from "./dom.js";
+import {
+  badge,
+  button,
+  empty,
+  errorBox,
+  field,
+  fill,
+  form,
+  h,
+  heading,
+  keyLink,
+  table,
+  tableRow,
+} from "./dom.js";
 import { number, plural } from "./format.js";
 import { sleep } from "./live.js";
 import { keyRange, prefixRange, toFields } from "./ranges.js";
@@ -21,9 +34,15 @@ const RENDER_MS = 100;
 async function follow(positions, signal, onEvents, onConnected) {
   while (!signal.aborted) {
     const requests = positions.map(({ range, revision }, index) => ({
-      create_request: { ...toFields(range), start_revision: revision, watch_id: index + 1, progress_notify: true },
+      create_request: {
+        ...toFields(range),
+        start_revision: revision,
+        watch_id: index + 1,
+        progress_notify: true,
+      },
     }));
     const sent = token();
+    let waiting = positions.length;
     try {
       for await (const response of stream("watch", requests, signal)) {
         if (signal.aborted) return;
@@ -32,7 +51,7 @@ async function follow(positions, signal, onEvents, onConnected) {
         const position = positions[watch_id - 1];
         const next = Number(events?.at(-1).kv.mod_revision ?? header.revision) + 1;
         position.revision = created ? position.revision || next : Math.max(position.revision, next);
-        if (created) onConnected(true);
+        if (created && --waiting === 0) onConnected(true);
         if (events) onEvents(events);
       }
     } catch (error) {
@@ -47,7 +66,9 @@ async function follow(positions, signal, onEvents, onConnected) {
 
 function cancellation({ compact_revision, cancel_reason = "the watch was canceled" }) {
   if (!compact_revision) return new ApiError({ message: cancel_reason });
-  return new Error(`The history before revision ${number(compact_revision)} was compacted. Start at a later revision.`);
+  return new Error(
+    `The history before revision ${number(compact_revision)} was compacted. Start at a later revision.`,
+  );
 }
 
 function preview(bytes) {
@@ -76,7 +97,12 @@ function eventLog() {
 
   function render() {
     const time = new Date().toTimeString().slice(0, 8);
-    rows.prepend(...pending.splice(0).reverse().map((event) => eventRow(event, time)));
+    rows.prepend(
+      ...pending
+        .splice(0)
+        .reverse()
+        .map((event) => eventRow(event, time)),
+    );
     while (rows.children.length > ROWS_MAX) rows.lastChild.remove();
     fill(counter, plural(total, "event"), total > ROWS_MAX && `, the last ${ROWS_MAX} shown`);
     events.hidden = !total;
@@ -118,7 +144,8 @@ export function watchPage(parameters, signal) {
     running = new AbortController();
     fill(toggle, "Pause");
     fill(problem);
-    const onConnected = (live) => fill(state, live ? badge("Live", "good") : badge("Reconnecting", "warn"));
+    const onConnected = (live) =>
+      fill(state, live ? badge("Live", "good") : badge("Reconnecting", "warn"));
     try {
       if (!positions.length) throw new Error("You may not read these keys.");
       await follow(positions, AbortSignal.any([signal, running.signal]), log.add, onConnected);
@@ -142,10 +169,16 @@ export function watchPage(parameters, signal) {
     "filter",
     start,
     field("Key or prefix", { name: "name", value: name, placeholder: "All keys" }),
-    field("Match", { name: "scope", value: scope, options: { prefix: "Prefix", key: "Exact key" } }),
+    field("Match", {
+      name: "scope",
+      value: scope,
+      options: { prefix: "Prefix", key: "Exact key" },
+    }),
     field("From revision", { name: "revision", type: "number", min: 1, placeholder: "Now" }),
     h("button.primary", "Start"),
   );
   const controls = heading(h("div", state, " ", log.counter), toggle, button("Clear", log.clear));
-  return { content: [heading(h("h1", "Watch")), filter, problem, h("section.card", controls, log.content)] };
+  return {
+    content: [heading(h("h1", "Watch")), filter, problem, h("section.card", controls, log.content)],
+  };
 }
