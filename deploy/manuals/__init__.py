@@ -1,0 +1,1 @@
+"""Generates man pages and shell completions from the definitions of the commands."""
