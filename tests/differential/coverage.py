@@ -48,7 +48,7 @@ REQUIRED_ERRORS: Final = (
 _AUTH: Final = "needs users: tests of them ask etcd and kvstore the same"
 _MEMBERS: Final = "changes members, which would end the comparison: own tests meet it"
 _LEADERSHIP: Final = "moves leadership: tests with etcdctl meet it"
-_DOWNGRADE: Final = "Downgrade is not there yet"
+_DOWNGRADE: Final = "etcd 3.4 has no Downgrade: tests of kvstore alone call it"
 _FAULT: Final = "needs a fault: tests of chaos and of the server meet it"
 _NEWER: Final = "etcd 3.4 does not have it: tests of kvstore alone meet it"
 
