@@ -131,7 +131,7 @@ class Hedge(Generic[Answer]):
 
     Args:
         search: returns the answer, or None if there is none.
-        delay_s: time before the search begins.
+        delay_s: time from the construction until the search begins.
     """
 
     def __init__(
@@ -142,14 +142,14 @@ class Hedge(Generic[Answer]):
         self._patience_s = delay_s
         self.answer: asyncio.Task[Answer | None] | None = None
         self._is_over = False
-
-    def __enter__(self) -> Self:
         task = asyncio.current_task()
         if task is None:
             raise RuntimeError("calls are made in tasks only")
         self._task = task
         self._cancelling = task.cancelling()
         self._timer = asyncio.get_running_loop().call_later(self._patience_s, self._begin)
+
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(

@@ -6,6 +6,7 @@ import abc
 from contextlib import suppress
 from typing import Final
 
+import attrs
 import grpc
 
 from chaos.cluster.cluster import ClusterFailed
@@ -18,11 +19,13 @@ CALL_TIMEOUT_S: Final = 5.0
 LEADER_TIMEOUT_S: Final = 2.0
 
 
+@attrs.define(eq=False)
 class AdminCall(Injector):
     """Repeats a call on all targets. Calls may fail; one that succeeds shows the effect."""
 
+    _last: str = ""
+
     async def start(self) -> None:
-        self._last = ""
         self.start_loop(self._repeat())
 
     async def _repeat(self) -> None:

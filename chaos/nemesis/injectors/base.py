@@ -9,6 +9,8 @@ from contextlib import suppress
 from random import Random
 from typing import ClassVar, Final, TypeVar
 
+import attrs
+
 from chaos.cluster.cluster import Cluster
 from chaos.history.recorder import Recorder
 from chaos.nemesis.faults import Value
@@ -19,6 +21,7 @@ PROBE_TIMEOUT_S: Final = 0.4
 _T = TypeVar("_T", bound=Value)
 
 
+@attrs.define(eq=False)
 class Injector(abc.ABC):
     """Applies one fault to real processes.
 
@@ -29,21 +32,13 @@ class Injector(abc.ABC):
     evidence_timeout_s: ClassVar[float] = 10.0
     """How long a fault lasts at most while no effect is observed."""
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        fault: PlannedFault,
-        targets: Sequence[str],
-        rng: Random,
-        recorder: Recorder,
-    ) -> None:
-        self.cluster = cluster
-        self.recorder = recorder
-        self.fault = fault
-        self.targets = list(targets)
-        self.rng = rng
-        self._loop: asyncio.Task[None] | None = None
-        self._ending = asyncio.Event()
+    cluster: Cluster
+    fault: PlannedFault
+    targets: list[str]
+    rng: Random
+    recorder: Recorder
+    _loop: asyncio.Task[None] | None = None
+    _ending: asyncio.Event = attrs.field(factory=asyncio.Event)
 
     @abc.abstractmethod
     async def start(self) -> None:

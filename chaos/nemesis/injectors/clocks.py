@@ -5,13 +5,18 @@ from __future__ import annotations
 import os
 import struct
 
+import attrs
+
 from chaos.nemesis.injectors.base import Injector
 from consensus.runtime.clock import CLOCK_FILE
 
 _OFFSET = struct.Struct("<q")
 
 
+@attrs.define(eq=False)
 class Skew(Injector):
+    _before: dict[str, int] = attrs.field(factory=dict)
+
     async def start(self) -> None:
         self._before = self._count_reads()
         self._set_offset(self.option("by_ms", int))

@@ -13,6 +13,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
+import attrs
+
 from chaos.lossyfs.volatile import CrashMode
 from chaos.nemesis.injectors.base import Injector
 from chaos.nemesis.injectors.processes import RestartAtEnd
@@ -24,8 +26,11 @@ BLOCK_BYTES: Final = 4096
 POLL_S: Final = 0.1
 
 
+@attrs.define(eq=False)
 class PowerLoss(RestartAtEnd):
     """disk.power_loss: all targets are killed before any disk loses its unsynced writes."""
+
+    _lost: dict[str, int] = attrs.field(factory=dict)
 
     async def start(self) -> None:
         await self.cluster.kill(self.targets, self)
@@ -55,6 +60,7 @@ class _ServingInjector(Injector):
         return True
 
 
+@attrs.define(eq=False)
 class FailingDisk(_ServingInjector):
     """Faults that are a setting of the lossy disk, which counts their effects."""
 
@@ -66,6 +72,8 @@ class FailingDisk(_ServingInjector):
         "disk.slow": ("sync_delay_ms", "delay_ms", "slow syncs"),
     }
     """The disk's setting for each fault, the option with its value, and the disk's counter."""
+
+    _before: dict[str, int] = attrs.field(factory=dict)
 
     async def start(self) -> None:
         self._before = await self._counts()
@@ -105,8 +113,16 @@ class FailingDisk(_ServingInjector):
         }
 
 
+@attrs.define(eq=False)
 class Damage(_ServingInjector):
     """disk.bit_flip and disk.truncate."""
+
+    _change: str = ""
+    _file: Path | None = None
+
+    @property
+    def _copy(self) -> Path:
+        return self.cluster.directory / f"undamaged-{self.targets[0]}"
 
     async def start(self) -> None:
         target = self.targets[0]
@@ -128,7 +144,7 @@ class Damage(_ServingInjector):
 
     async def stop(self) -> None:
         target = self.targets[0]
-        if await self.serves_soon(target) or not self._change:
+        if await self.serves_soon(target) or self._file is None:
             return
         await self.cluster.kill([target], self)
         await asyncio.to_thread(shutil.copy2, self._copy, self._file)
@@ -141,7 +157,6 @@ class Damage(_ServingInjector):
         if not files:
             return ""
         self._file = self.rng.choice(files)
-        self._copy = self.cluster.directory / f"undamaged-{target}"
         shutil.copy2(self._file, self._copy)
         data = bytearray(self._file.read_bytes())
         name = f"{target}'s {self._file.relative_to(directory)}"
@@ -188,10 +203,13 @@ def written_files(directory: Path, which: str) -> list[Path]:
 
 
 class Wipe(Injector):
+    @property
+    def _saved(self) -> Path:
+        return self.cluster.directory / f"aside-{self.targets[0]}"
+
     async def start(self) -> None:
         target = self.targets[0]
         await self.cluster.kill([target], self)
-        self._saved = self.cluster.directory / f"aside-{target}"
         self._saved.mkdir()
         await asyncio.to_thread(_move_all, self.cluster.data_directory(target), self._saved)
 

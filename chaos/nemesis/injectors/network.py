@@ -7,6 +7,8 @@ import time
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final, cast
 
+import attrs
+
 from chaos.cluster.links import client_link, peer_link, peer_links, states_of
 from chaos.nemesis.injectors.base import Injector
 from chaos.nemesis.shapes import flows_of
@@ -31,8 +33,12 @@ _TOXICS: Final[Mapping[str, tuple[str, Mapping[str, str]]]] = {
 """The toxic for each fault, and the option that sets each attribute."""
 
 
+@attrs.define(eq=False)
 class LinkInjector(Injector):
     """The base class of faults of links."""
+
+    _links: list[str] = attrs.field(factory=list)
+    _before: dict[str, int] = attrs.field(factory=dict)
 
     async def stop(self) -> None:
         await self.end_loop()
@@ -84,7 +90,10 @@ class LinkInjector(Injector):
         return ""
 
 
+@attrs.define(eq=False)
 class Partition(LinkInjector):
+    _states: dict[str, LinkState] = attrs.field(factory=dict)
+
     async def start(self) -> None:
         mode, shape = self.option("mode", str), self.option("shape", str)
         if shape == "clients":
@@ -117,11 +126,13 @@ class Stall(LinkInjector):
         return await self.counted(CUT, self._links, self._before, "data was held back")
 
 
+@attrs.define(eq=False)
 class Flap(LinkInjector):
+    _refused: str = ""
+    _times: int = 0
+
     async def start(self) -> None:
         self._links = self.target_links()
-        self._refused = ""
-        self._times = 0
         self.start_loop(self._flap())
 
     async def _flap(self) -> None:
@@ -141,8 +152,11 @@ class Flap(LinkInjector):
         return f"{self._refused}; the links closed {self._times} times"
 
 
+@attrs.define(eq=False)
 class Toxic(LinkInjector):
     """All faults that are one toxic in both directions of some links."""
+
+    _names: list[str] = attrs.field(factory=list)
 
     async def start(self) -> None:
         where = self.option("links", str)

@@ -5,6 +5,8 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
+import attrs
+
 from chaos.cluster.cluster import ClusterFailed
 from chaos.nemesis.injectors.base import Injector
 from consensus.runtime import failpoints
@@ -48,9 +50,11 @@ class Pause(Injector):
         await self.cluster.resume(self.targets, self)
 
 
+@attrs.define(eq=False)
 class Starve(Pause):
+    _slices: int = 0
+
     async def start(self) -> None:
-        self._slices = 0
         self.start_loop(self._starve())
 
     async def _starve(self) -> None:
@@ -69,9 +73,11 @@ class Starve(Pause):
         return f"{self.targets[0]} was paused and resumed {self._slices} times"
 
 
+@attrs.define(eq=False)
 class RestartLoop(RestartAtEnd):
+    _kills: int = 0
+
     async def start(self) -> None:
-        self._kills = 0
         self.start_loop(self._repeat())
 
     async def _repeat(self) -> None:
@@ -89,11 +95,13 @@ class RestartLoop(RestartAtEnd):
         return f"{self.targets[0]} was killed {self._kills} times and has started {starts} times"
 
 
+@attrs.define(eq=False)
 class RollingRestart(RestartAtEnd):
     """proc.rolling_restart; it lasts until all targets were restarted."""
 
+    _restarted: list[str] = attrs.field(factory=list)
+
     async def start(self) -> None:
-        self._restarted: list[str] = []
         self.start_loop(self._restart_all())
 
     async def _restart_all(self) -> None:
@@ -110,7 +118,11 @@ class RollingRestart(RestartAtEnd):
         return f"{', '.join(self._restarted)} ended and started again" if self._restarted else ""
 
 
+@attrs.define(eq=False)
 class Failpoint(Injector):
+    _log_line: str = ""
+    _log_sizes: dict[str, int] = attrs.field(factory=dict)
+
     async def start(self) -> None:
         point, action = self.option("point", str), self.option("action", str)
         nth = self.option("nth", int)
