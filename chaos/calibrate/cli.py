@@ -36,13 +36,11 @@ EXIT_CODES: Final = {"found": 0, "missed": 1, "false-alarm": 1, "invalid": 2}
 @click.option(
     "--time-limit",
     type=click.FloatRange(min=1),
-    default=None,
     help="Start no scenario after this many seconds.",
 )
 @click.option(
     "--out",
     type=click.Path(file_okay=False, path_type=Path),
-    default=None,
     help="Directory for histories and logs [default: runs/calibrate-DATE-TIME].",
 )
 @click.option(

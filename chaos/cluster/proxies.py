@@ -125,12 +125,10 @@ class Proxies:
         return name
 
     def update_toxic(
-        self, proxy: str, toxic: str, attributes: Mapping[str, float], toxicity: float | None = None
+        self, proxy: str, toxic: str, attributes: Mapping[str, float]
     ) -> dict[str, Any]:
         """Change attributes of a toxic and return the toxic as it is now."""
-        body: dict[str, Any] = {"attributes": dict(attributes)}
-        if toxicity is not None:
-            body["toxicity"] = toxicity
+        body = {"attributes": dict(attributes)}
         changed: dict[str, Any] = self._request(
             "PATCH", f"/proxies/{proxy}/toxics/{toxic}", body
         ).json()

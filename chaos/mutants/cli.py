@@ -34,19 +34,17 @@ ERROR_CHARS_MAX: Final = 110
 
 @click.command()
 @click.argument("names", nargs=-1)
-@click.option("--seeds", type=click.IntRange(min=0), default=SEEDS, show_default=True)
+@click.option("--seeds", type=click.IntRange(min=0), default=SEEDS)
 @click.option(
     "--seconds",
     type=click.FloatRange(min=10, max=3600),
     default=20.0,
-    show_default=True,
     help="Simulated length of each seed.",
 )
 @click.option(
     "--states",
     type=click.IntRange(min=0),
     default=STATES,
-    show_default=True,
     help="States checked in each scope of the model checker; 0 for none.",
 )
 @click.option(

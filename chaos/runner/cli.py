@@ -141,7 +141,7 @@ def _proxy_program(choice: str) -> str | None:
     help="Duration of the load in each cell.",
 )
 @click.option("--seed", type=int, help="Random seed [default: random].")
-@click.option("--nodes", type=click.IntRange(3, NODES_MAX), default=3, show_default=True)
+@click.option("--nodes", type=click.IntRange(3, NODES_MAX), default=3)
 @click.option("--clients", type=click.IntRange(1, 100), help="[default: the workload's]")
 @click.option(
     "--rate",

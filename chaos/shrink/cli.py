@@ -33,27 +33,23 @@ PASSED, VIOLATED, INVALID = 0, 1, 2
     "--repeats",
     type=click.IntRange(1, 100),
     default=REPEATS,
-    show_default=True,
     help="For a run: runs of each try; it fails if one of them does.",
 )
 @click.option(
     "--time-limit",
     type=click.FloatRange(min=1),
-    default=None,
     help="Real seconds after which the best result so far is printed "
     f"[default: {TIME_LIMIT_S:g} for a seed, {RUN_TIME_LIMIT_S:g} for a run].",
 )
 @click.option(
     "--out",
     type=click.Path(path_type=Path),
-    default=None,
     help="For a seed: file for the schedule [default: shrunk-SEED.json]. For a run: directory for "
     "the plan and the tries [default: runs/shrink-DATE-TIME].",
 )
 @click.option(
     "--replay",
     type=click.Path(dir_okay=False, path_type=Path),
-    default=None,
     help="Replay the schedule of a shrunk seed, and print all events.",
 )
 def shrink(

@@ -40,14 +40,12 @@ seconds_option = click.option(
     "--seconds",
     type=click.FloatRange(min=10, max=3600),
     default=SECONDS,
-    show_default=True,
     help="Simulated length of each run.",
 )
 profile_option = click.option(
     "--profile",
     type=click.Choice(PROFILES),
     default=SWARM,
-    show_default=True,
     help="swarm: each seed draws its faults. kill-all: all members lose power at once.",
 )
 
@@ -61,15 +59,10 @@ def refuse_options(reason: str, *names: str) -> None:
 
 
 @click.command()
-@click.option(
-    "--seeds", type=click.IntRange(min=0), default=200, show_default=True, help="How many seeds."
-)
-@click.option(
-    "--start", type=click.IntRange(min=0), default=0, show_default=True, help="The first seed."
-)
+@click.option("--seeds", type=click.IntRange(min=0), default=200, help="How many seeds.")
+@click.option("--start", type=click.IntRange(min=0), default=0, help="The first seed.")
 @click.option(
     "--from-commit",
-    default=None,
     metavar="HASH",
     help="Continue with seeds drawn from this commit id until the time limit.",
 )
@@ -78,7 +71,6 @@ def refuse_options(reason: str, *names: str) -> None:
 @click.option(
     "--time-limit",
     type=click.FloatRange(min=1),
-    default=None,
     help="Start no more seeds after this many real seconds.",
 )
 @click.option(
@@ -87,12 +79,11 @@ def refuse_options(reason: str, *names: str) -> None:
     default=0,
     help="Run this many of the seeds again in another process, and compare the traces.",
 )
-@click.option("--seed", type=click.IntRange(min=0), default=None, help="Run this one seed only.")
+@click.option("--seed", type=click.IntRange(min=0), help="Run this one seed only.")
 @click.option(
     "--engine",
     type=click.Choice(ENGINES),
     default=NATIVE,
-    show_default=True,
     help="native, or the unmodified PySyncObj library, which loses data.",
 )
 @profile_option
@@ -100,7 +91,6 @@ def refuse_options(reason: str, *names: str) -> None:
     "--plan",
     "plan_path",
     type=click.Path(dir_okay=False, path_type=Path),
-    default=None,
     help="Inject the faults of this plan (see chaos plan) instead of random ones.",
 )
 @click.option("--trace", is_flag=True, help="With --seed: print all events.")

@@ -19,7 +19,6 @@ jobs_option = click.option(
     "--jobs",
     type=click.IntRange(1, JOBS_MAX),
     default=2,
-    show_default=True,
     help="Number of processes.",
 )
 

@@ -16,7 +16,6 @@ import contextlib
 import os
 import secrets
 import time
-from types import TracebackType
 from typing import Final, Self
 
 from kvstore.client import rpcs
@@ -148,12 +147,7 @@ class Lease:
         self._renewals = asyncio.create_task(self._renew())
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         if self._process_id != os.getpid():
             return
         timeout_s = REVOKE_TIMEOUT_S if self.is_lost else None

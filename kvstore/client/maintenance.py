@@ -7,7 +7,6 @@ import hashlib
 import os
 from contextlib import aclosing
 from pathlib import Path
-from types import TracebackType
 from typing import Final, Self
 
 from kvstore.client import rpcs
@@ -123,12 +122,7 @@ class SnapshotFile:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self._file.close()
         self._part.unlink(missing_ok=True)
 

@@ -16,7 +16,6 @@ import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from functools import partial
-from types import TracebackType
 from typing import Final, Self, TypeVar
 
 from kvstore.client.connection import BACKOFF_MAX_S
@@ -124,18 +123,13 @@ class Candidacy:
                     return
             self._lease = Lease(self._calls, self._ttl_s)
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         # Wake the next contender even if the revocation below fails.
         with contextlib.suppress(EtcdError):
             if not self._lease.is_lost:
                 await self._calls.txn(when=[self.held()], then=[Delete(self.key)], repeatable=True)
         self._released = True
-        await self._lease.__aexit__(kind, error, traceback)
+        await self._lease.__aexit__()
 
     async def _wait_until_holder(self) -> int:
         """Wait until this contender is the holder; return the fencing token.

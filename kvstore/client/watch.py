@@ -12,7 +12,6 @@ import contextlib
 import os
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
-from types import TracebackType
 from typing import Any, Final, Self
 
 import attrs
@@ -168,12 +167,7 @@ class Watch:
             await self._next_message()
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self.close()
 
     def __aiter__(self) -> AsyncIterator[Event]:

@@ -30,12 +30,9 @@ STATES: Final = 1_000_000
     "--states",
     type=click.IntRange(min=1),
     default=STATES,
-    show_default=True,
     help="Stop after this many distinct states, divided among the scopes.",
 )
-@click.option(
-    "--time-limit", type=click.FloatRange(min=1), default=None, help="Stop after these seconds."
-)
+@click.option("--time-limit", type=click.FloatRange(min=1), help="Stop after these seconds.")
 @jobs_option
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document, for programs.")
 def explore(

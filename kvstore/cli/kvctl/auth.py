@@ -66,8 +66,6 @@ def auth() -> None:
 @click.pass_context
 def enable(ctx: click.Context, args: tuple[str, ...]) -> None:
     """Enable authentication. The user root must exist."""
-    from kvstore.client import rpcs
-
     if args:
         raise BadArguments("auth enable command does not accept any arguments")
 
@@ -81,7 +79,7 @@ def enable(ctx: click.Context, args: tuple[str, ...]) -> None:
             if ROOT not in await client.role_list():
                 await client.role_add(ROOT)
             await client.user_grant_role(ROOT, ROOT)
-            await client.connection.call(rpcs.AUTH_ENABLE, pb.AuthEnableRequest())
+            await client.auth_enable()
 
     settings_of(ctx).run(turn_on)
     print("Authentication Enabled")

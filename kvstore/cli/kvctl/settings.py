@@ -133,10 +133,7 @@ class Duration(click.ParamType[float]):
 
 def settings_of(ctx: click.Context) -> Settings:
     """Return the settings, which all contexts of a run share."""
-    found = ctx.find_root().ensure_object(Settings)
-    if not isinstance(found, Settings):
-        raise TypeError(f"the root context carries {found!r}")
-    return found
+    return ctx.find_root().ensure_object(Settings)
 
 
 def _store(ctx: click.Context, param: click.Parameter, value: Any) -> None:
