@@ -79,11 +79,7 @@ class MemberClient:
         self, rpc: Rpc[_Request, _Response], request: _Request, timeout_s: float | None = None
     ) -> _Response:
         """Make a call that ``kvstore.client.rpcs`` describes."""
-        call = self._channel.unary_unary(
-            rpc.path,
-            request_serializer=rpc.request.SerializeToString,
-            response_deserializer=rpc.response.FromString,
-        )
+        call = self._channel.unary_unary(*rpc.stub_args)
         try:
             response: _Response = await call(request, timeout=timeout_s or self.timeout_s)
         except grpc.aio.AioRpcError as error:
@@ -102,11 +98,7 @@ class MemberClient:
         )
 
     async def snapshot_bytes(self) -> int:
-        stream = self._channel.unary_stream(
-            rpcs.SNAPSHOT.path,
-            request_serializer=pb.SnapshotRequest.SerializeToString,
-            response_deserializer=pb.SnapshotResponse.FromString,
-        )
+        stream = self._channel.unary_stream(*rpcs.SNAPSHOT.stub_args)
         size = 0
         try:
             async for part in stream(pb.SnapshotRequest(), timeout=self.timeout_s):
@@ -125,11 +117,7 @@ class MemberClient:
         """
         if last < first:
             return
-        watch = self._channel.stream_stream(
-            rpcs.WATCH.path,
-            request_serializer=pb.WatchRequest.SerializeToString,
-            response_deserializer=pb.WatchResponse.FromString,
-        )()
+        watch = self._channel.stream_stream(*rpcs.WATCH.stub_args)()
         create = pb.WatchCreateRequest(key=b"\0", range_end=b"\0", start_revision=first)
         try:
             await watch.write(pb.WatchRequest(create_request=create))

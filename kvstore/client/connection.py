@@ -279,11 +279,9 @@ class Connection:
         deadline = _now() + (self.timeout_s if timeout_s is None else timeout_s)
         link = await self._first_reachable(endpoint, deadline)
         credentials = await self._metadata(link, deadline)
-        call = link.channel.stream_stream(
-            rpc.path,
-            request_serializer=rpc.request.SerializeToString,
-            response_deserializer=rpc.response.FromString,
-        )(metadata=(*credentials, *metadata), timeout=timeout_s)
+        call = link.channel.stream_stream(*rpc.stub_args)(
+            metadata=(*credentials, *metadata), timeout=timeout_s
+        )
         try:
             with link.guarded(call):
                 yield call
@@ -312,11 +310,7 @@ class Connection:
         for last in (False, True):
             link = await self._first_reachable(endpoint, _now() + self.timeout_s)
             metadata = await self._metadata(link, _now() + self.timeout_s)
-            call = link.channel.unary_stream(
-                rpc.path,
-                request_serializer=rpc.request.SerializeToString,
-                response_deserializer=rpc.response.FromString,
-            )(request, metadata=metadata)
+            call = link.channel.unary_stream(*rpc.stub_args)(request, metadata=metadata)
             try:
                 async for answer in call:
                     yield answer

@@ -184,11 +184,7 @@ async def _connection_error(channel: grpc.aio.Channel) -> str | None:
 
     gRPC reports the reason only for a failed call, so this makes a health check.
     """
-    probe = channel.unary_unary(
-        HEALTH.path,
-        request_serializer=HEALTH.request.SerializeToString,
-        response_deserializer=HEALTH.response.FromString,
-    )
+    probe = channel.unary_unary(*HEALTH.stub_args)
     try:
         await probe(HEALTH.request(), timeout=PROBE_TIMEOUT_S)
     except grpc.aio.AioRpcError as error:

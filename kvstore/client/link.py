@@ -206,17 +206,13 @@ async def _ask(
     timeout_s: float,
     metadata: Metadata,
 ) -> Response:
-    codecs = {
-        "request_serializer": rpc.request.SerializeToString,
-        "response_deserializer": rpc.response.FromString,
-    }
     answer: Response
     if not rpc.streaming:
-        answer = await channel.unary_unary(rpc.path, **codecs)(
+        answer = await channel.unary_unary(*rpc.stub_args)(
             request, timeout=timeout_s, metadata=metadata
         )
         return answer
-    call = channel.stream_stream(rpc.path, **codecs)(timeout=timeout_s, metadata=metadata)
+    call = channel.stream_stream(*rpc.stub_args)(timeout=timeout_s, metadata=metadata)
     try:
         await call.write(request)
         with suppress(grpc.aio.InternalError):  # the server has ended the call: ``read`` says why

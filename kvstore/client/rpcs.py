@@ -6,6 +6,7 @@ endpoint.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final, Generic, TypeVar
 
 import attrs
@@ -27,6 +28,11 @@ class Rpc(Generic[Request, Response]):
     response: type[Response]
     repeatable: bool = False
     streaming: bool = False
+
+    @property
+    def stub_args(self) -> tuple[str, Callable[[Request], bytes], Callable[[bytes], Response]]:
+        """Path, serializer and deserializer, for the methods of a gRPC channel."""
+        return self.path, self.request.SerializeToString, self.response.FromString
 
 
 RANGE: Final = Rpc("/etcdserverpb.KV/Range", pb.RangeRequest, pb.RangeResponse, repeatable=True)

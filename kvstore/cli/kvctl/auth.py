@@ -17,34 +17,6 @@ from kvstore.pb import etcdserverpb_pb2 as pb
 if TYPE_CHECKING:
     from kvstore.client import AsyncClient
 
-_HELP = """Enable and disable authentication.
-
-\b
-Example: a user who can only read /config/:
-  kvctl user add root                  asks for the password
-  kvctl auth enable
-  kvctl --user root role add reader
-  kvctl --user root role grant-permission reader read /config/ --prefix
-  kvctl --user root user add ann
-  kvctl --user root user grant-role ann reader
-"""
-
-_USER_HELP = """Manage users and their roles.
-
-\b
-Example:
-  kvctl user add ann                   asks for the password
-  kvctl user grant-role ann reader
-"""
-
-_ROLE_HELP = """Manage roles and their permissions.
-
-\b
-Example:
-  kvctl role add reader
-  kvctl role grant-permission reader read /config/ --prefix
-"""
-
 
 def _change(ctx: click.Context, rpc: str, request: Any, message: str) -> None:
     """Change users or roles, and print a message."""
@@ -56,9 +28,19 @@ def _change(ctx: click.Context, rpc: str, request: Any, message: str) -> None:
 # -- auth ----------------------------------------------------------------------------------------
 
 
-@click.group(help=_HELP, short_help="Authentication", no_args_is_help=True)
+@click.group(short_help="Authentication", no_args_is_help=True)
 def auth() -> None:
-    """The group."""
+    """Enable and disable authentication.
+
+    \b
+    Example: a user who can only read /config/:
+      kvctl user add root                  asks for the password
+      kvctl auth enable
+      kvctl --user root role add reader
+      kvctl --user root role grant-permission reader read /config/ --prefix
+      kvctl --user root user add ann
+      kvctl --user root user grant-role ann reader
+    """
 
 
 @auth.command()
@@ -111,9 +93,15 @@ def auth_status(ctx: click.Context, args: tuple[str, ...]) -> None:
 # -- user ----------------------------------------------------------------------------------------
 
 
-@click.group(help=_USER_HELP, short_help="Users", no_args_is_help=True)
+@click.group(short_help="Users", no_args_is_help=True)
 def user() -> None:
-    """The group."""
+    """Manage users and their roles.
+
+    \b
+    Example:
+      kvctl user add ann                   asks for the password
+      kvctl user grant-role ann reader
+    """
 
 
 def _one_user(args: tuple[str, ...], command: str) -> str:
@@ -270,9 +258,15 @@ def revoke_role(ctx: click.Context, args: tuple[str, ...]) -> None:
 # -- role ----------------------------------------------------------------------------------------
 
 
-@click.group(help=_ROLE_HELP, short_help="Roles", no_args_is_help=True)
+@click.group(short_help="Roles", no_args_is_help=True)
 def role() -> None:
-    """The group."""
+    """Manage roles and their permissions.
+
+    \b
+    Example:
+      kvctl role add reader
+      kvctl role grant-permission reader read /config/ --prefix
+    """
 
 
 def _one_role(args: tuple[str, ...], command: str) -> str:

@@ -5,8 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 import time
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -19,24 +18,19 @@ if TYPE_CHECKING:
     from kvstore.cli.kvctl.printers import Health
     from kvstore.client import AsyncClient
 
-R = TypeVar("R")
 
-
-_ENDPOINT_HELP = """Query each server in --endpoints, or with --cluster every member.
-
-\b
-Examples:
-  kvctl endpoint health --cluster
-  kvctl endpoint status --cluster -w table
-  kvctl endpoint hashkv --cluster                     must be equal on all members
-"""
-
-
-@click.group(help=_ENDPOINT_HELP, short_help="Servers", no_args_is_help=True)
+@click.group(short_help="Servers", no_args_is_help=True)
 @click.option("--cluster", is_flag=True, help="Query every member of the cluster.")
 @click.pass_context
 def endpoint(ctx: click.Context, cluster: bool) -> None:
-    """The option may stand before or after the command's name."""
+    """Query each server in --endpoints, or with --cluster every member.
+
+    \b
+    Examples:
+      kvctl endpoint health --cluster
+      kvctl endpoint status --cluster -w table
+      kvctl endpoint hashkv --cluster                     must be equal on all members
+    """
     ctx.meta[_CLUSTER] = cluster
 
 
@@ -64,18 +58,23 @@ async def _endpoints(client: AsyncClient, ctx: click.Context) -> list[str]:
     return list(dict.fromkeys(url for each in members for url in each.client_urls))
 
 
-async def _query_each(
-    client: AsyncClient, ctx: click.Context, ask: Callable[[str], Any], failed: str
+def _query_each(
+    ctx: click.Context, rpc: str, request: Any, what: str
 ) -> tuple[list[tuple[str, Any]], bool]:
-    """Query each endpoint and print errors. Returns the answers, and whether all succeeded."""
-    answers, good = [], True
-    for address in await _endpoints(client, ctx):
-        try:
-            answers.append((address, await ask(address)))
-        except EtcdError as error:
-            print(f"{failed.format(address)} ({error})", file=sys.stderr)
-            good = False
-    return answers, good
+    """Call each endpoint and print errors. Returns the answers, and whether all succeeded."""
+    from kvstore.client import rpcs
+
+    async def query(client: AsyncClient) -> tuple[list[tuple[str, Any]], bool]:
+        answers, addresses = [], await _endpoints(client, ctx)
+        for address in addresses:
+            try:
+                answer = await client.connection.call(getattr(rpcs, rpc), request, endpoint=address)
+                answers.append((address, answer))
+            except EtcdError as error:
+                print(f"Failed to get the {what} of endpoint {address} ({error})", file=sys.stderr)
+        return answers, len(answers) == len(addresses)
+
+    return settings_of(ctx).run(query)
 
 
 @endpoint.command()
@@ -125,20 +124,8 @@ def status(ctx: click.Context, args: tuple[str, ...]) -> int:
     In this order: endpoint, ID, version, size, is leader, is learner, raft term, raft index, raft
     applied index, errors.
     """
-    from kvstore.client import rpcs
-
-    settings = settings_of(ctx)
-    printer = settings.printer()
-    answers, good = settings.run(
-        lambda client: _query_each(
-            client,
-            ctx,
-            lambda address: client.connection.call(
-                rpcs.STATUS, pb.StatusRequest(), endpoint=address
-            ),
-            "Failed to get the status of endpoint {}",
-        )
-    )
+    printer = settings_of(ctx).printer()
+    answers, good = _query_each(ctx, "STATUS", pb.StatusRequest(), "status")
     printer.endpoint_status(answers)
     return 0 if good else EXIT_ERROR
 
@@ -150,27 +137,15 @@ def status(ctx: click.Context, args: tuple[str, ...]) -> int:
 @click.pass_context
 def hashkv(ctx: click.Context, args: tuple[str, ...], rev: int) -> int:
     """Show the hash of each server's key history."""
-    from kvstore.client import rpcs
-
-    settings = settings_of(ctx)
-    printer = settings.printer()
-    answers, good = settings.run(
-        lambda client: _query_each(
-            client,
-            ctx,
-            lambda address: client.connection.call(
-                rpcs.HASH_KV, pb.HashKVRequest(revision=rev), endpoint=address
-            ),
-            "Failed to get the hash of endpoint {}",
-        )
-    )
+    printer = settings_of(ctx).printer()
+    answers, good = _query_each(ctx, "HASH_KV", pb.HashKVRequest(revision=rev), "hash")
     printer.endpoint_hashkv(answers)
     return 0 if good else EXIT_ERROR
 
 
-@click.group(help="Alarms that members have raised.", short_help="Alarms", no_args_is_help=True)
+@click.group(short_help="Alarms", no_args_is_help=True)
 def alarm() -> None:
-    """The group."""
+    """List and disarm the alarms that members have raised."""
 
 
 @alarm.command("list")

@@ -133,23 +133,20 @@ async def _run(program: list[str], held: Candidacy) -> None:
         raise Failure("session expired")
 
 
-_ELECT_HELP = """Campaign in the election NAME with PROPOSAL, or observe it with -l.
-
-Prints the leader's key and proposal. A candidate leads until interrupted.
-
-\b
-Examples:
-  kvctl elect /election/scheduler node1
-  kvctl elect -l /election/scheduler
-"""
-
-
-@click.command(help=_ELECT_HELP, short_help="Elect a leader")
+@click.command(short_help="Elect a leader")
 @click.argument("args", metavar="NAME [PROPOSAL]", nargs=-1)
 @click.option("-l", "--listen", is_flag=True, help="Only observe the leaders.")
 @click.pass_context
 def elect(ctx: click.Context, args: tuple[str, ...], listen: bool) -> None:
-    """Campaign in an election or observe it."""
+    """Campaign in the election NAME with PROPOSAL, or observe it with -l.
+
+    Prints the leader's key and proposal. A candidate leads until interrupted.
+
+    \b
+    Examples:
+      kvctl elect /election/scheduler node1
+      kvctl elect -l /election/scheduler
+    """
     if not 1 <= len(args) <= 2:
         raise BadArguments(
             "elect takes one election name argument and an optional proposal argument"

@@ -102,20 +102,7 @@ def range_request(args: tuple[bytes, ...], **options: Any) -> pb.RangeRequest:
     )
 
 
-_GET_HELP = """Read a key, the range [KEY, RANGE_END), all keys with a prefix, or all from a key on.
-
-\b
-Examples:
-  kvctl get /config/title
-  kvctl get /config/ --prefix --keys-only
-  kvctl get "" --from-key --limit 10          the first ten keys of all
-  kvctl get /config/title --rev 42            as it was at revision 42
-  kvctl get /config/ --prefix --sort-by MODIFY --order DESCEND
-  kvctl get /config/title -w json
-"""
-
-
-@click.command(help=_GET_HELP, short_help="Read keys")
+@click.command(short_help="Read keys")
 @click.argument("args", metavar="KEY [RANGE_END]", nargs=-1, type=Bytes())
 @click.option("--prefix", is_flag=True, help="Read all keys that start with KEY.")
 @click.option("--from-key", is_flag=True, help="Read all keys from KEY on, in byte order.")
@@ -135,7 +122,17 @@ Examples:
 def get(
     ctx: click.Context, /, args: tuple[bytes, ...], print_value_only: bool, **options: Any
 ) -> None:
-    """Read keys and print them."""
+    """Read a key, the range [KEY, RANGE_END), all keys with a prefix, or all from a key on.
+
+    \b
+    Examples:
+      kvctl get /config/title
+      kvctl get /config/ --prefix --keys-only
+      kvctl get "" --from-key --limit 10          the first ten keys of all
+      kvctl get /config/title --rev 42            as it was at revision 42
+      kvctl get /config/ --prefix --sort-by MODIFY --order DESCEND
+      kvctl get /config/title -w json
+    """
     settings = settings_of(ctx)
     request = range_request(args, **options)
     printer = settings.printer()
@@ -170,18 +167,7 @@ def put_request(args: tuple[bytes, ...], stdin: bool = True, **options: Any) -> 
     )
 
 
-_PUT_HELP = """Store VALUE at KEY; without VALUE, store standard input.
-
-\b
-Examples:
-  kvctl put /config/title tizi365
-  kvctl put /config/nginx < nginx.conf
-  kvctl put -- /key -value-with-a-dash
-  kvctl put /services/web/1 10.0.1.10:80 --lease 694d77aa9e38260f
-"""
-
-
-@click.command(help=_PUT_HELP, short_help="Store a value")
+@click.command(short_help="Store a value")
 @click.argument("args", metavar="KEY [VALUE]", nargs=-1, type=Bytes())
 @click.option("--lease", default="0", help="ID of the lease to attach, in hexadecimal.")
 @click.option("--prev-kv", is_flag=True, help="Print the pair as it was before.")
@@ -189,7 +175,15 @@ Examples:
 @click.option("--ignore-lease", is_flag=True, help="Keep the lease, change the value only.")
 @click.pass_context
 def put(ctx: click.Context, /, args: tuple[bytes, ...], **options: Any) -> None:
-    """Store a value."""
+    """Store VALUE at KEY; without VALUE, store standard input.
+
+    \b
+    Examples:
+      kvctl put /config/title tizi365
+      kvctl put /config/nginx < nginx.conf
+      kvctl put -- /key -value-with-a-dash
+      kvctl put /services/web/1 10.0.1.10:80 --lease 694d77aa9e38260f
+    """
     settings = settings_of(ctx)
     request = put_request(args, **options)
     printer = settings.printer()
@@ -207,46 +201,40 @@ def delete_request(args: tuple[bytes, ...], **options: Any) -> pb.DeleteRangeReq
     return pb.DeleteRangeRequest(key=key, range_end=range_end, prev_kv=options["prev_kv"])
 
 
-_DEL_HELP = """Delete a key, a range, all keys with a prefix, or all from a key on.
-
-Prints how many keys there were. A range is [KEY, RANGE_END).
-
-\b
-Examples:
-  kvctl del /config/title
-  kvctl del /config/ --prefix --prev-kv
-"""
-
-
-@click.command("del", help=_DEL_HELP, short_help="Delete keys")
+@click.command("del", short_help="Delete keys")
 @click.argument("args", metavar="KEY [RANGE_END]", nargs=-1, type=Bytes())
 @click.option("--prefix", is_flag=True, help="Delete all keys that start with KEY.")
 @click.option("--from-key", is_flag=True, help="Delete all keys from KEY on, in byte order.")
 @click.option("--prev-kv", is_flag=True, help="Print the deleted pairs.")
 @click.pass_context
 def delete(ctx: click.Context, /, args: tuple[bytes, ...], **options: Any) -> None:
-    """Delete keys and print their number."""
+    """Delete a key, a range, all keys with a prefix, or all from a key on.
+
+    Prints how many keys there were. A range is [KEY, RANGE_END).
+
+    \b
+    Examples:
+      kvctl del /config/title
+      kvctl del /config/ --prefix --prev-kv
+    """
     settings = settings_of(ctx)
     request = delete_request(args, **options)
     printer = settings.printer()
     printer.delete(settings.call("DELETE_RANGE", request))
 
 
-_COMPACTION_HELP = """Delete the history before REVISION; current values are kept.
-
-\b
-Examples:
-  kvctl compaction 1042
-  kvctl compaction 1042 --physical            wait until the space is free
-"""
-
-
-@click.command(help=_COMPACTION_HELP, short_help="Delete history")
+@click.command(short_help="Delete history")
 @click.argument("args", metavar="REVISION", nargs=-1)
 @click.option("--physical", is_flag=True, help="Wait until the space is free.")
 @click.pass_context
 def compaction(ctx: click.Context, args: tuple[str, ...], physical: bool) -> None:
-    """Delete the history before a revision."""
+    """Delete the history before REVISION; current values are kept.
+
+    \b
+    Examples:
+      kvctl compaction 1042
+      kvctl compaction 1042 --physical            wait until the space is free
+    """
     if len(args) != 1:
         raise BadArguments("compaction command needs 1 argument")
     try:

@@ -17,20 +17,18 @@ if TYPE_CHECKING:
     from kvstore.cli.kvctl.printers import Printer
     from kvstore.client import AsyncClient
 
-_HELP = """Manage leases. The keys of a lease are deleted when it expires.
 
-\b
-Example:
-  kvctl lease grant 60                                prints the lease's ID
-  kvctl put /services/web/1 10.0.1.10:80 --lease ID
-  kvctl lease keep-alive ID                           until interrupted
-  kvctl lease revoke ID                               deletes its keys
-"""
-
-
-@click.group(help=_HELP, short_help="Leases", no_args_is_help=True)
+@click.group(short_help="Leases", no_args_is_help=True)
 def lease() -> None:
-    """The group."""
+    """Manage leases. The keys of a lease are deleted when it expires.
+
+    \b
+    Example:
+      kvctl lease grant 60                                prints the lease's ID
+      kvctl put /services/web/1 10.0.1.10:80 --lease ID
+      kvctl lease keep-alive ID                           until interrupted
+      kvctl lease revoke ID                               deletes its keys
+    """
 
 
 def _one_id(args: tuple[str, ...], command: str) -> int:

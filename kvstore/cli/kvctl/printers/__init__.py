@@ -68,6 +68,18 @@ class Printer:
         """Print the result of a transaction."""
         self._message(answer)
 
+    def _operation(self, response: pb.ResponseOp) -> None:
+        """Print the result of one operation of a transaction."""
+        match response.WhichOneof("response"):
+            case "response_range":
+                self.get(response.response_range)
+            case "response_put":
+                self.put(response.response_put)
+            case "response_delete_range":
+                self.delete(response.response_delete_range)
+            case _:
+                self.txn(response.response_txn)
+
     def watch(self, answer: pb.WatchResponse) -> None:
         """Print the events of a watch."""
         self._message(answer)

@@ -62,15 +62,7 @@ class FieldsPrinter(Printer):
         self._header(answer.header)
         self._field("Succeeded", answer.succeeded)
         for response in answer.responses:
-            match response.WhichOneof("response"):
-                case "response_range":
-                    self.get(response.response_range)
-                case "response_put":
-                    self.put(response.response_put)
-                case "response_delete_range":
-                    self.delete(response.response_delete_range)
-                case _:
-                    self.txn(response.response_txn)
+            self._operation(response)
 
     def watch(self, answer: pb.WatchResponse) -> None:
         self._header(answer.header)

@@ -101,15 +101,7 @@ class SimplePrinter(Printer):
         self.write("SUCCESS" if answer.succeeded else "FAILURE")
         for response in answer.responses:
             self.write("")
-            match response.WhichOneof("response"):
-                case "response_range":
-                    self.get(response.response_range)
-                case "response_put":
-                    self.put(response.response_put)
-                case "response_delete_range":
-                    self.delete(response.response_delete_range)
-                case _:
-                    self.txn(response.response_txn)
+            self._operation(response)
 
     def watch(self, answer: pb.WatchResponse) -> None:
         for event in answer.events:
