@@ -36,20 +36,15 @@ class ProxyServerError(Exception):
     """The proxy server cannot be reached, or refused a request; the text names the request."""
 
 
-def _checked(response: requests.Response) -> requests.Response:
-    if response.status_code >= 500 or response.status_code in (403, 405, 413):
-        raise ProxyServerError(
-            f"{response.request.method} {response.request.url}: "
-            f"{response.status_code} {response.text.strip()}"
-        )
-    return response
-
-
 def _bounded(method: str) -> Callable[..., requests.Response]:
     """Return a function of ``requests`` that has a timeout and raises server errors."""
 
     def call(url: str, **kwargs: Any) -> requests.Response:
-        return _checked(requests.request(method, url, timeout=CALL_TIMEOUT_S, **kwargs))
+        response = requests.request(method, url, timeout=CALL_TIMEOUT_S, **kwargs)
+        status = response.status_code
+        if status >= 500 or status in (403, 405, 413):
+            raise ProxyServerError(f"{method.upper()} {url}: {status} {response.text.strip()}")
+        return response
 
     return call
 

@@ -13,29 +13,9 @@ from typing import Any, Final
 
 from chaos.toxid.frames import Frames
 from chaos.toxid.proxy import STREAMS, Proxy, split_address
-from chaos.toxid.toxics import (
-    Bandwidth,
-    Corrupt,
-    Latency,
-    LimitData,
-    PacketLoss,
-    ResetPeer,
-    Retransmit,
-    Slicer,
-    SlowClose,
-    Timeout,
-    Toxic,
-    ToxicBehaviour,
-    build,
-)
+from chaos.toxid.toxics import TOXICS, Toxic, ToxicBehaviour, build
 
-TYPES: Final[Mapping[str, type[ToxicBehaviour]]] = {
-    kind.type: kind
-    for kind in (
-        *(Latency, Bandwidth, SlowClose, Timeout, ResetPeer, Slicer, LimitData, PacketLoss),
-        *(Retransmit, Corrupt, Frames),
-    )
-}
+TYPES: Final[Mapping[str, type[ToxicBehaviour]]] = {one.type: one for one in (*TOXICS, Frames)}
 
 
 class ApiError(Exception):

@@ -236,6 +236,12 @@ class Corrupt(ToxicBehaviour):
         yield bytes(damaged)
 
 
+TOXICS: Final[tuple[type[ToxicBehaviour], ...]] = (
+    *(Latency, Bandwidth, SlowClose, Timeout, ResetPeer, Slicer, LimitData),
+    *(PacketLoss, Retransmit, Corrupt),
+)
+
+
 def build(
     kind: type[ToxicBehaviour], attributes: Mapping[str, Any], base: ToxicBehaviour | None = None
 ) -> ToxicBehaviour:

@@ -76,13 +76,6 @@ class Endpoint:
             )
         host, colon, port = rest.rpartition(":")
         if not colon or not host or not port.isdigit() or not 0 < int(port) < 65536 or "/" in host:
-            raise ValueError(
-                f"endpoint {text!r}: write it as host:port, for example {_suggestion(rest)}"
-            )
+            host = rest.split("/")[0].split(":")[0] or "127.0.0.1"
+            raise ValueError(f"endpoint {text!r}: write it as host:port, for example {host}:2379")
         return cls(text.strip(), rest, scheme == "https")
-
-
-def _suggestion(rest: str) -> str:
-    """Return a valid endpoint for an error message, based on the user's input if possible."""
-    host = rest.split("/")[0].split(":")[0]
-    return f"{host}:2379" if host else DEFAULT_ENDPOINT

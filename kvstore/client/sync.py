@@ -29,34 +29,22 @@ R = TypeVar("R")
 Held = TypeVar("Held")
 
 
-class _Loop:
-    """An event loop in a background thread."""
-
-    def __init__(self) -> None:
-        self._loop = asyncio.new_event_loop()
-        self._thread = threading.Thread(
-            target=self._loop.run_forever, name="kvstore-client", daemon=True
-        )
-        self._thread.start()
-
-    def run(self, work: Coroutine[Any, Any, R]) -> R:
-        """Run a coroutine in the loop and return its result; an interrupt cancels it."""
-        future = asyncio.run_coroutine_threadsafe(work, self._loop)
-        try:
-            return future.result()
-        except BaseException:
-            future.cancel()
-            raise
-
-
 @functools.cache
-def _loop_of(process_id: int) -> _Loop:
-    return _Loop()
+def _loop_of(process_id: int) -> asyncio.AbstractEventLoop:
+    """Return the event loop of a process, which runs in a background thread."""
+    loop = asyncio.new_event_loop()
+    threading.Thread(target=loop.run_forever, name="kvstore-client", daemon=True).start()
+    return loop
 
 
-def _loop() -> _Loop:
-    """Return the event loop of this process."""
-    return _loop_of(os.getpid())
+def _run(work: Coroutine[Any, Any, R]) -> R:
+    """Run a coroutine in the background loop and return its result; an interrupt cancels it."""
+    future = asyncio.run_coroutine_threadsafe(work, _loop_of(os.getpid()))
+    try:
+        return future.result()
+    except BaseException:
+        future.cancel()
+        raise
 
 
 def _blocking(
@@ -65,7 +53,7 @@ def _blocking(
     """Return a blocking version of a method of ``AsyncClient``."""
 
     def call(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> R:
-        return _loop().run(method(self._client, *args, **kwargs))
+        return _run(method(self._client, *args, **kwargs))
 
     functools.update_wrapper(call, method)
     return call
@@ -84,7 +72,7 @@ class SyncWatch:
         self._watch = watch
 
     def __enter__(self) -> Self:
-        _loop().run(self._watch.__aenter__())
+        _run(self._watch.__aenter__())
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -94,14 +82,14 @@ class SyncWatch:
         return self
 
     def __next__(self) -> Event:
-        event = _loop().run(_next(self._watch))
+        event = _run(_next(self._watch))
         if event is None:
             raise StopIteration
         return event
 
     def close(self) -> None:
         """End the watch."""
-        _loop().run(self._watch.close())
+        _run(self._watch.close())
 
 
 async def _next(items: AsyncIterator[R]) -> R | None:
@@ -120,7 +108,7 @@ class SyncHeld(Generic[Held]):
         self._manager: AbstractAsyncContextManager[Held, None] | None = None
 
     def __enter__(self) -> Held:
-        self._manager, held = _loop().run(self._enter())
+        self._manager, held = _run(self._enter())
         return held
 
     async def _enter(self) -> tuple[AbstractAsyncContextManager[Held, None], Held]:
@@ -134,7 +122,7 @@ class SyncHeld(Generic[Held]):
         traceback: TracebackType | None,
     ) -> None:
         if self._manager is not None:
-            _loop().run(self._manager.__aexit__(kind, error, traceback))
+            _run(self._manager.__aexit__(kind, error, traceback))
 
 
 class Client:
@@ -176,7 +164,7 @@ class Client:
         """Close the connections. Closing twice is allowed."""
         if not self._closed:
             self._closed = True
-            _loop().run(self._client.close())
+            _run(self._client.close())
 
     put = _blocking(AsyncClient.put)
     get = _blocking(AsyncClient.get)
@@ -252,13 +240,13 @@ class Client:
 
     def proclaim(self, leadership: Leadership, value: Text) -> PutResult:
         """Change the leader's value, as ``Leadership.proclaim``."""
-        return _loop().run(leadership.proclaim(value))
+        return _run(leadership.proclaim(value))
 
     def observe(self, name: Text) -> Iterator[KeyValue]:
         """Iterate the leaders of an election, as ``AsyncClient.observe``."""
         leaders = self._client.observe(name)
         try:
-            while (leader := _loop().run(_next(leaders))) is not None:
+            while (leader := _run(_next(leaders))) is not None:
                 yield leader
         finally:
-            _loop().run(leaders.aclose())
+            _run(leaders.aclose())

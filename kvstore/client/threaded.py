@@ -14,7 +14,7 @@ import os
 import queue
 import threading
 import weakref
-from collections.abc import AsyncIterator, Callable, Generator, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Generator, Sequence
 from typing import Any, Final, TypeVar
 
 import grpc
@@ -132,7 +132,7 @@ class ThreadedChannel:
 
         def call(**options: Any) -> _StreamCall:
             requests: queue.SimpleQueue[Any] = queue.SimpleQueue()
-            return self._track(_StreamCall(make(_until_end(requests), **options), requests))
+            return self._track(_StreamCall(make(iter(requests.get, _END), **options), requests))
 
         return call
 
@@ -142,12 +142,6 @@ class ThreadedChannel:
 
 
 _END: Final = object()
-
-
-def _until_end(requests: queue.SimpleQueue[Any]) -> Iterator[Any]:
-    """Yield requests to gRPC's sending thread."""
-    while (request := requests.get()) is not _END:
-        yield request
 
 
 class _UnaryCall:

@@ -21,8 +21,7 @@ if TYPE_CHECKING:
 def _change(ctx: click.Context, rpc: str, request: Any, message: str) -> None:
     """Change users or roles, and print a message."""
     settings = settings_of(ctx)
-    printer = settings.printer()
-    printer.changed_users(message, settings.call(rpc, request))
+    settings.printer().changed_users(message, settings.call(rpc, request))
 
 
 # -- auth ----------------------------------------------------------------------------------------
@@ -86,8 +85,7 @@ def auth_status(ctx: click.Context, args: tuple[str, ...]) -> None:
     if args:
         raise BadArguments("auth status command does not accept any arguments")
     settings = settings_of(ctx)
-    printer = settings.printer()
-    printer.auth_status(settings.call("AUTH_STATUS", pb.AuthStatusRequest()))
+    settings.printer().auth_status(settings.call("AUTH_STATUS", pb.AuthStatusRequest()))
 
 
 # -- user ----------------------------------------------------------------------------------------
@@ -215,8 +213,7 @@ def user_list(ctx: click.Context, args: tuple[str, ...]) -> None:
     if args:
         raise BadArguments("user list command requires no arguments")
     settings = settings_of(ctx)
-    printer = settings.printer()
-    printer.user_list(settings.call("USER_LIST", pb.AuthUserListRequest()))
+    settings.printer().user_list(settings.call("USER_LIST", pb.AuthUserListRequest()))
 
 
 @user.command("passwd")
@@ -300,8 +297,7 @@ def role_get(ctx: click.Context, args: tuple[str, ...]) -> None:
     """Show a role's permissions."""
     name = _one_role(args, "get")
     settings = settings_of(ctx)
-    printer = settings.printer()
-    printer.role_get(name, settings.call("ROLE_GET", pb.AuthRoleGetRequest(role=name)))
+    settings.printer().role_get(name, settings.call("ROLE_GET", pb.AuthRoleGetRequest(role=name)))
 
 
 @role.command("list")
@@ -312,8 +308,7 @@ def role_list(ctx: click.Context, args: tuple[str, ...]) -> None:
     if args:
         raise BadArguments("role list command requires no arguments")
     settings = settings_of(ctx)
-    printer = settings.printer()
-    printer.role_list(settings.call("ROLE_LIST", pb.AuthRoleListRequest()))
+    settings.printer().role_list(settings.call("ROLE_LIST", pb.AuthRoleListRequest()))
 
 
 _prefix = click.option("--prefix", is_flag=True, help="All keys that begin with KEY.")

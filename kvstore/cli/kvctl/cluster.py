@@ -156,8 +156,7 @@ def alarm_list(ctx: click.Context, args: tuple[str, ...]) -> None:
     if args:
         raise BadArguments("alarm list command accepts no arguments")
     settings = settings_of(ctx)
-    printer = settings.printer()
-    printer.alarm(settings.call("ALARM", pb.AlarmRequest()))
+    settings.printer().alarm(settings.call("ALARM", pb.AlarmRequest()))
 
 
 @alarm.command("disarm")

@@ -186,8 +186,7 @@ def put(ctx: click.Context, /, args: tuple[bytes, ...], **options: Any) -> None:
     """
     settings = settings_of(ctx)
     request = put_request(args, **options)
-    printer = settings.printer()
-    printer.put(settings.call("PUT", request))
+    settings.printer().put(settings.call("PUT", request))
 
 
 def delete_request(args: tuple[bytes, ...], **options: Any) -> pb.DeleteRangeRequest:
@@ -219,8 +218,7 @@ def delete(ctx: click.Context, /, args: tuple[bytes, ...], **options: Any) -> No
     """
     settings = settings_of(ctx)
     request = delete_request(args, **options)
-    printer = settings.printer()
-    printer.delete(settings.call("DELETE_RANGE", request))
+    settings.printer().delete(settings.call("DELETE_RANGE", request))
 
 
 @click.command(short_help="Delete history")

@@ -56,8 +56,7 @@ def grant(ctx: click.Context, args: tuple[str, ...]) -> None:
             f'bad TTL (strconv.ParseInt: parsing "{args[0]}": invalid syntax)'
         ) from None
     settings = settings_of(ctx)
-    printer = settings.printer()
-    printer.grant(settings.call("LEASE_GRANT", request))
+    settings.printer().grant(settings.call("LEASE_GRANT", request))
 
 
 @lease.command()
