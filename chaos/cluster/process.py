@@ -10,6 +10,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+import attrs
+
 from chaos import guardian
 
 STOP_TIMEOUT_S: Final = 5.0
@@ -20,6 +22,7 @@ class ProcessFailed(Exception):
     """A process did not start, or ended unexpectedly; the text ends with its log."""
 
 
+@attrs.define(eq=False)
 class ManagedProcess:
     """A child process whose output goes to a file; it ends when this process ends.
 
@@ -28,20 +31,13 @@ class ManagedProcess:
         environment: added to this process's own environment.
     """
 
-    def __init__(
-        self,
-        name: str,
-        command: Sequence[str],
-        log_path: Path,
-        environment: Mapping[str, str] | None = None,
-    ) -> None:
-        self.name = name
-        self.command = tuple(command)
-        self.log_path = log_path
-        self.starts = 0
-        self.paused = False
-        self._environment = dict(environment or {})
-        self._process: subprocess.Popen[bytes] | None = None
+    name: str
+    command: Sequence[str]
+    log_path: Path
+    _environment: Mapping[str, str] = attrs.field(factory=dict)
+    starts: int = 0
+    paused: bool = False
+    _process: subprocess.Popen[bytes] | None = None
 
     @property
     def pid(self) -> int:

@@ -35,138 +35,72 @@ class Rpc(Generic[Request, Response]):
         return self.path, self.request.SerializeToString, self.response.FromString
 
 
-RANGE: Final = Rpc("/etcdserverpb.KV/Range", pb.RangeRequest, pb.RangeResponse, repeatable=True)
-PUT: Final = Rpc("/etcdserverpb.KV/Put", pb.PutRequest, pb.PutResponse)
-DELETE_RANGE: Final = Rpc(
-    "/etcdserverpb.KV/DeleteRange", pb.DeleteRangeRequest, pb.DeleteRangeResponse
-)
-TXN: Final = Rpc("/etcdserverpb.KV/Txn", pb.TxnRequest, pb.TxnResponse)
-COMPACT: Final = Rpc("/etcdserverpb.KV/Compact", pb.CompactionRequest, pb.CompactionResponse)
+def _rpc(
+    request: type[Request], response: type[Response], repeatable: bool = False
+) -> Rpc[Request, Response]:
+    """Look up the call with these messages in the protobuf descriptors."""
+    (method,) = (
+        method
+        for service in pb.DESCRIPTOR.services_by_name.values()
+        for method in service.methods
+        if method.output_type is response.DESCRIPTOR
+    )
+    path = f"/{method.containing_service.full_name}/{method.name}"
+    return Rpc(path, request, response, repeatable, method.client_streaming)
 
-WATCH: Final = Rpc(
-    "/etcdserverpb.Watch/Watch", pb.WatchRequest, pb.WatchResponse, repeatable=True, streaming=True
-)
 
-LEASE_GRANT: Final = Rpc(
-    "/etcdserverpb.Lease/LeaseGrant", pb.LeaseGrantRequest, pb.LeaseGrantResponse
-)
-LEASE_REVOKE: Final = Rpc(
-    "/etcdserverpb.Lease/LeaseRevoke", pb.LeaseRevokeRequest, pb.LeaseRevokeResponse
-)
-LEASE_KEEP_ALIVE: Final = Rpc(
-    "/etcdserverpb.Lease/LeaseKeepAlive",
-    pb.LeaseKeepAliveRequest,
-    pb.LeaseKeepAliveResponse,
-    repeatable=True,
-    streaming=True,
-)
-LEASE_TIME_TO_LIVE: Final = Rpc(
-    "/etcdserverpb.Lease/LeaseTimeToLive",
-    pb.LeaseTimeToLiveRequest,
-    pb.LeaseTimeToLiveResponse,
-    repeatable=True,
-)
-LEASE_LEASES: Final = Rpc(
-    "/etcdserverpb.Lease/LeaseLeases",
-    pb.LeaseLeasesRequest,
-    pb.LeaseLeasesResponse,
-    repeatable=True,
-)
+RANGE: Final = _rpc(pb.RangeRequest, pb.RangeResponse, repeatable=True)
+PUT: Final = _rpc(pb.PutRequest, pb.PutResponse)
+DELETE_RANGE: Final = _rpc(pb.DeleteRangeRequest, pb.DeleteRangeResponse)
+TXN: Final = _rpc(pb.TxnRequest, pb.TxnResponse)
+COMPACT: Final = _rpc(pb.CompactionRequest, pb.CompactionResponse)
 
-MEMBER_LIST: Final = Rpc(
-    "/etcdserverpb.Cluster/MemberList",
-    pb.MemberListRequest,
-    pb.MemberListResponse,
-    repeatable=True,
-)
+WATCH: Final = _rpc(pb.WatchRequest, pb.WatchResponse, repeatable=True)
 
-MEMBER_ADD: Final = Rpc(
-    "/etcdserverpb.Cluster/MemberAdd", pb.MemberAddRequest, pb.MemberAddResponse
+LEASE_GRANT: Final = _rpc(pb.LeaseGrantRequest, pb.LeaseGrantResponse)
+LEASE_REVOKE: Final = _rpc(pb.LeaseRevokeRequest, pb.LeaseRevokeResponse)
+LEASE_KEEP_ALIVE: Final = _rpc(pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse, repeatable=True)
+LEASE_TIME_TO_LIVE: Final = _rpc(
+    pb.LeaseTimeToLiveRequest, pb.LeaseTimeToLiveResponse, repeatable=True
 )
-MEMBER_REMOVE: Final = Rpc(
-    "/etcdserverpb.Cluster/MemberRemove", pb.MemberRemoveRequest, pb.MemberRemoveResponse
-)
-MEMBER_UPDATE: Final = Rpc(
-    "/etcdserverpb.Cluster/MemberUpdate", pb.MemberUpdateRequest, pb.MemberUpdateResponse
-)
-MEMBER_PROMOTE: Final = Rpc(
-    "/etcdserverpb.Cluster/MemberPromote", pb.MemberPromoteRequest, pb.MemberPromoteResponse
-)
-MOVE_LEADER: Final = Rpc(
-    "/etcdserverpb.Maintenance/MoveLeader", pb.MoveLeaderRequest, pb.MoveLeaderResponse
-)
+LEASE_LEASES: Final = _rpc(pb.LeaseLeasesRequest, pb.LeaseLeasesResponse, repeatable=True)
 
-ALARM: Final = Rpc(
-    "/etcdserverpb.Maintenance/Alarm", pb.AlarmRequest, pb.AlarmResponse, repeatable=True
-)
-STATUS: Final = Rpc(
-    "/etcdserverpb.Maintenance/Status", pb.StatusRequest, pb.StatusResponse, repeatable=True
-)
-DEFRAGMENT: Final = Rpc(
-    "/etcdserverpb.Maintenance/Defragment", pb.DefragmentRequest, pb.DefragmentResponse
-)
-HASH_KV: Final = Rpc(
-    "/etcdserverpb.Maintenance/HashKV", pb.HashKVRequest, pb.HashKVResponse, repeatable=True
-)
-SNAPSHOT: Final = Rpc(
-    "/etcdserverpb.Maintenance/Snapshot", pb.SnapshotRequest, pb.SnapshotResponse, repeatable=True
-)
+MEMBER_LIST: Final = _rpc(pb.MemberListRequest, pb.MemberListResponse, repeatable=True)
 
-AUTHENTICATE: Final = Rpc(
-    "/etcdserverpb.Auth/Authenticate",
-    pb.AuthenticateRequest,
-    pb.AuthenticateResponse,
-    repeatable=True,
+MEMBER_ADD: Final = _rpc(pb.MemberAddRequest, pb.MemberAddResponse)
+MEMBER_REMOVE: Final = _rpc(pb.MemberRemoveRequest, pb.MemberRemoveResponse)
+MEMBER_UPDATE: Final = _rpc(pb.MemberUpdateRequest, pb.MemberUpdateResponse)
+MEMBER_PROMOTE: Final = _rpc(pb.MemberPromoteRequest, pb.MemberPromoteResponse)
+MOVE_LEADER: Final = _rpc(pb.MoveLeaderRequest, pb.MoveLeaderResponse)
+
+ALARM: Final = _rpc(pb.AlarmRequest, pb.AlarmResponse, repeatable=True)
+STATUS: Final = _rpc(pb.StatusRequest, pb.StatusResponse, repeatable=True)
+DEFRAGMENT: Final = _rpc(pb.DefragmentRequest, pb.DefragmentResponse)
+HASH_KV: Final = _rpc(pb.HashKVRequest, pb.HashKVResponse, repeatable=True)
+SNAPSHOT: Final = _rpc(pb.SnapshotRequest, pb.SnapshotResponse, repeatable=True)
+
+AUTHENTICATE: Final = _rpc(pb.AuthenticateRequest, pb.AuthenticateResponse, repeatable=True)
+AUTH_ENABLE: Final = _rpc(pb.AuthEnableRequest, pb.AuthEnableResponse)
+AUTH_DISABLE: Final = _rpc(pb.AuthDisableRequest, pb.AuthDisableResponse)
+AUTH_STATUS: Final = _rpc(pb.AuthStatusRequest, pb.AuthStatusResponse, repeatable=True)
+USER_ADD: Final = _rpc(pb.AuthUserAddRequest, pb.AuthUserAddResponse)
+USER_GET: Final = _rpc(pb.AuthUserGetRequest, pb.AuthUserGetResponse, repeatable=True)
+USER_LIST: Final = _rpc(pb.AuthUserListRequest, pb.AuthUserListResponse, repeatable=True)
+USER_DELETE: Final = _rpc(pb.AuthUserDeleteRequest, pb.AuthUserDeleteResponse)
+USER_CHANGE_PASSWORD: Final = _rpc(
+    pb.AuthUserChangePasswordRequest, pb.AuthUserChangePasswordResponse
 )
-AUTH_ENABLE: Final = Rpc(
-    "/etcdserverpb.Auth/AuthEnable", pb.AuthEnableRequest, pb.AuthEnableResponse
+USER_GRANT_ROLE: Final = _rpc(pb.AuthUserGrantRoleRequest, pb.AuthUserGrantRoleResponse)
+USER_REVOKE_ROLE: Final = _rpc(pb.AuthUserRevokeRoleRequest, pb.AuthUserRevokeRoleResponse)
+ROLE_ADD: Final = _rpc(pb.AuthRoleAddRequest, pb.AuthRoleAddResponse)
+ROLE_GET: Final = _rpc(pb.AuthRoleGetRequest, pb.AuthRoleGetResponse, repeatable=True)
+ROLE_LIST: Final = _rpc(pb.AuthRoleListRequest, pb.AuthRoleListResponse, repeatable=True)
+ROLE_DELETE: Final = _rpc(pb.AuthRoleDeleteRequest, pb.AuthRoleDeleteResponse)
+ROLE_GRANT_PERMISSION: Final = _rpc(
+    pb.AuthRoleGrantPermissionRequest, pb.AuthRoleGrantPermissionResponse
 )
-AUTH_DISABLE: Final = Rpc(
-    "/etcdserverpb.Auth/AuthDisable", pb.AuthDisableRequest, pb.AuthDisableResponse
-)
-AUTH_STATUS: Final = Rpc(
-    "/etcdserverpb.Auth/AuthStatus", pb.AuthStatusRequest, pb.AuthStatusResponse, repeatable=True
-)
-USER_ADD: Final = Rpc("/etcdserverpb.Auth/UserAdd", pb.AuthUserAddRequest, pb.AuthUserAddResponse)
-USER_GET: Final = Rpc(
-    "/etcdserverpb.Auth/UserGet", pb.AuthUserGetRequest, pb.AuthUserGetResponse, repeatable=True
-)
-USER_LIST: Final = Rpc(
-    "/etcdserverpb.Auth/UserList", pb.AuthUserListRequest, pb.AuthUserListResponse, repeatable=True
-)
-USER_DELETE: Final = Rpc(
-    "/etcdserverpb.Auth/UserDelete", pb.AuthUserDeleteRequest, pb.AuthUserDeleteResponse
-)
-USER_CHANGE_PASSWORD: Final = Rpc(
-    "/etcdserverpb.Auth/UserChangePassword",
-    pb.AuthUserChangePasswordRequest,
-    pb.AuthUserChangePasswordResponse,
-)
-USER_GRANT_ROLE: Final = Rpc(
-    "/etcdserverpb.Auth/UserGrantRole", pb.AuthUserGrantRoleRequest, pb.AuthUserGrantRoleResponse
-)
-USER_REVOKE_ROLE: Final = Rpc(
-    "/etcdserverpb.Auth/UserRevokeRole", pb.AuthUserRevokeRoleRequest, pb.AuthUserRevokeRoleResponse
-)
-ROLE_ADD: Final = Rpc("/etcdserverpb.Auth/RoleAdd", pb.AuthRoleAddRequest, pb.AuthRoleAddResponse)
-ROLE_GET: Final = Rpc(
-    "/etcdserverpb.Auth/RoleGet", pb.AuthRoleGetRequest, pb.AuthRoleGetResponse, repeatable=True
-)
-ROLE_LIST: Final = Rpc(
-    "/etcdserverpb.Auth/RoleList", pb.AuthRoleListRequest, pb.AuthRoleListResponse, repeatable=True
-)
-ROLE_DELETE: Final = Rpc(
-    "/etcdserverpb.Auth/RoleDelete", pb.AuthRoleDeleteRequest, pb.AuthRoleDeleteResponse
-)
-ROLE_GRANT_PERMISSION: Final = Rpc(
-    "/etcdserverpb.Auth/RoleGrantPermission",
-    pb.AuthRoleGrantPermissionRequest,
-    pb.AuthRoleGrantPermissionResponse,
-)
-ROLE_REVOKE_PERMISSION: Final = Rpc(
-    "/etcdserverpb.Auth/RoleRevokePermission",
-    pb.AuthRoleRevokePermissionRequest,
-    pb.AuthRoleRevokePermissionResponse,
+ROLE_REVOKE_PERMISSION: Final = _rpc(
+    pb.AuthRoleRevokePermissionRequest, pb.AuthRoleRevokePermissionResponse
 )
 HEALTH: Final = Rpc(
     "/grpc.health.v1.Health/Check",

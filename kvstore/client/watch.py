@@ -39,27 +39,22 @@ class WatchBatch:
     events: tuple[Event, ...]
 
 
+@attrs.define(eq=False)
 class _Feed:
     """The messages of a watch, from all its streams.
 
     It has no reference to the ``Watch``, so that a watch without references is freed and ends.
     """
 
-    def __init__(
-        self,
-        connection: Connection,
-        request: pb.WatchCreateRequest,
-        reconnect_timeout_s: float | None,
-    ) -> None:
-        self.next_revision = request.start_revision
-        self.created = False
-        self.closed = False
-        self.call: Any = None
-        self.on_stream = False
-        self._connection = connection
-        self._request = request
-        self._reconnect_timeout_s = reconnect_timeout_s
-        self._with_new_token = False
+    _connection: Connection
+    _request: pb.WatchCreateRequest
+    _reconnect_timeout_s: float | None
+    next_revision: int
+    created: bool = False
+    closed: bool = False
+    call: Any = None
+    on_stream: bool = False
+    _with_new_token: bool = False
 
     async def messages(self) -> AsyncGenerator[pb.WatchResponse, None]:
         """Yield messages and reconnect when a stream ends."""
@@ -151,7 +146,7 @@ class Watch:
         request: pb.WatchCreateRequest,
         reconnect_timeout_s: float | None = None,
     ) -> None:
-        self._feed = _Feed(connection, request, reconnect_timeout_s)
+        self._feed = _Feed(connection, request, reconnect_timeout_s, request.start_revision)
         self._messages = self._feed.messages()
         self._process_id = os.getpid()
         self._inherited: list[object] = []

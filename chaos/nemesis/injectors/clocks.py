@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import struct
 
 import attrs
@@ -35,11 +34,8 @@ class Skew(Injector):
 
     def _set_offset(self, offset_ms: int) -> None:
         for target in self.targets:
-            handle = os.open(self.cluster.clocks[target], os.O_WRONLY)
-            try:
-                os.pwrite(handle, _OFFSET.pack(offset_ms), 0)
-            finally:
-                os.close(handle)
+            with self.cluster.clocks[target].open("r+b") as file:
+                file.write(_OFFSET.pack(offset_ms))
 
     def _count_reads(self) -> dict[str, int]:
         clocks = self.cluster.clocks
