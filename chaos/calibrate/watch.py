@@ -14,6 +14,7 @@ import grpc.aio
 
 from chaos.calibrate.scenario import ScenarioRun
 from chaos.history.format import Notice, SeenEvent, Watcher
+from kvstore.client import rpcs
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb import mvccpb_pb2
 
@@ -36,11 +37,7 @@ class RecordedWatch:
             run.cluster.direct_addresses[member],
             options=(("grpc.use_local_subchannel_pool", 1), ("grpc.enable_http_proxy", 0)),
         )
-        self._stream = self._channel.stream_stream(
-            "/etcdserverpb.Watch/Watch",
-            request_serializer=pb.WatchRequest.SerializeToString,
-            response_deserializer=pb.WatchResponse.FromString,
-        )()
+        self._stream = self._channel.stream_stream(*rpcs.WATCH.stub_args)()
         self._created = asyncio.Event()
         self._reading: asyncio.Task[None] | None = None
 

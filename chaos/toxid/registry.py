@@ -15,7 +15,7 @@ from chaos.toxid.frames import Frames
 from chaos.toxid.proxy import STREAMS, Proxy, split_address
 from chaos.toxid.toxics import TOXICS, Toxic, ToxicBehaviour, build
 
-TYPES: Final[Mapping[str, type[ToxicBehaviour]]] = {one.type: one for one in (*TOXICS, Frames)}
+TYPES: Final = {one.type: one for one in TOXICS} | {Frames.type: Frames}
 
 
 class ApiError(Exception):
