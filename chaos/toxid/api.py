@@ -172,7 +172,7 @@ def _field(body: Any, name: str, kind: type, default: Any) -> Any:
     """Return a field of a JSON object, which must have a type; ``default`` if it is missing."""
     if not isinstance(body, dict):
         raise ApiError(400, "bad request body: it should be a JSON object")
-    value = body.get(name)
+    value = {key.lower(): each for key, each in body.items()}.get(name)  # any case, as in Go
     if value is None:
         return default
     if kind is float and type(value) is int:

@@ -65,7 +65,7 @@ class Connection:
         def touched() -> None:
             self._effects[toxic.name] += 1
 
-        link, rng = self.links[toxic.stream], self._rng_for(toxic.name)
+        link, rng = self.links[toxic.direction], self._rng_for(toxic.name)
         stage = link.stages[toxic.name] = Stage(link, toxic.choose, rng, touched, fresh)
         self._stages.append(stage)
 
@@ -159,17 +159,17 @@ class Proxy:
     def update_toxic(self, toxic: Toxic) -> None:
         """Let all connections use a toxic's new attributes."""
         for connection in self._connections:
-            connection.links[toxic.stream].update(toxic.name)
+            connection.links[toxic.direction].update(toxic.name)
 
     def remove_toxic(self, name: str) -> None:
         toxic = self.toxics.pop(name)
         del self.effects[name]
         for connection in self._connections:
-            connection.links[toxic.stream].remove(name)
+            connection.links[toxic.direction].remove(name)
 
     def as_json(self) -> dict[str, Any]:
         """Return the proxy in the API's form, with upstream toxics first."""
-        ordered = sorted(self.toxics.values(), key=lambda toxic: STREAMS.index(toxic.stream))
+        ordered = sorted(self.toxics.values(), key=lambda toxic: STREAMS.index(toxic.direction))
         return {
             "name": self.name,
             "listen": self.listen,

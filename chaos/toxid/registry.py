@@ -138,7 +138,7 @@ class Registry:
         toxicity: float,
         attributes: Mapping[str, Any],
     ) -> Toxic:
-        if stream not in STREAMS:
+        if stream.lower() not in STREAMS:
             raise ApiError(400, "stream was invalid, can be either upstream or downstream")
         if kind not in TYPES:
             types = ", ".join(sorted(TYPES))

@@ -35,6 +35,13 @@ class ToxicBehaviour(Behaviour):
 
 
 @attrs.define(slots=True)
+class Noop(ToxicBehaviour):
+    """Forward all data unchanged."""
+
+    type = "noop"
+
+
+@attrs.define(slots=True)
 class Latency(ToxicBehaviour):
     """Delay every chunk by ``latency`` +- ``jitter`` milliseconds."""
 
@@ -237,7 +244,7 @@ class Corrupt(ToxicBehaviour):
 
 
 TOXICS: Final[tuple[type[ToxicBehaviour], ...]] = (
-    *(Latency, Bandwidth, SlowClose, Timeout, ResetPeer, Slicer, LimitData),
+    *(Noop, Latency, Bandwidth, SlowClose, Timeout, ResetPeer, Slicer, LimitData),
     *(PacketLoss, Retransmit, Corrupt),
 )
 
@@ -247,6 +254,7 @@ def build(
 ) -> ToxicBehaviour:
     """Create a behaviour; raise ValueError for a bad attribute. Missing ones are ``base``'s."""
     fields = attrs.fields_dict(kind)
+    attributes = {name.lower(): value for name, value in attributes.items()}
     for name, value in attributes.items():
         if name not in fields:
             raise ValueError(
@@ -269,6 +277,11 @@ class Toxic:
     stream: str
     toxicity: float
     behaviour: ToxicBehaviour
+
+    @property
+    def direction(self) -> str:
+        """``stream`` in lower case; the API returns it as the client wrote it."""
+        return self.stream.lower()
 
     def choose(self, rng: Random) -> Behaviour:
         """Return the behaviour, or by the toxicity one that does nothing."""

@@ -231,6 +231,30 @@ def test_toxics_of_the_library_objects(proxies: Proxies, listen: str) -> None:
     assert toxic.attributes == {"latency": 5, "jitter": 2}
 
 
+def test_noop(proxies: Proxies, listen: str) -> None:
+    proxies.add_toxic("echo", "noop", {})
+    host, _, port = listen.rpartition(":")
+    with socket.create_connection((host, int(port)), timeout=30) as connection:
+        connection.sendall(b"x")
+        assert connection.recv(1) == b"x"
+
+
+def test_fields_and_stream_in_any_case(proxies: Proxies, listen: str) -> None:
+    body = {"Type": "limit_data", "STREAM": "DownStream", "Attributes": {"Bytes": 1}}
+    url = f"http://{proxies.address}/proxies/echo/toxics"
+    assert requests.post(url, json=body, timeout=30).json() == {
+        "name": "limit_data_DownStream",
+        "type": "limit_data",
+        "stream": "DownStream",
+        "toxicity": 1,
+        "attributes": {"bytes": 1},
+    }
+    host, _, port = listen.rpartition(":")
+    with socket.create_connection((host, int(port)), timeout=30) as connection:
+        connection.sendall(b"xyz")
+        assert connection.recv(3) == b"x"
+
+
 def test_refusals(proxies: Proxies, listen: str) -> None:
     with pytest.raises(InvalidToxic, match="invalid toxic type"):
         proxies.add_toxic("echo", "gremlin", {})
