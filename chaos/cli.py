@@ -20,7 +20,7 @@ from chaos.toxid.cli import toxid
 def main() -> None:
     """Inject faults into clusters and check whether they keep their guarantees.
 
-    Exit status: 0 no violation, 1 violation, 2 no result (too little load, a fault without effect,
+    Exit status: 0 no violation, 1 violation, 2 inconclusive (too little load, too few faults,
     an undecided check, or a run that could not start).
     """
 

@@ -6,6 +6,7 @@ from typing import Final
 
 import attrs
 
+from chaos.checkers.achieved import achieved_faults, achieved_load
 from chaos.checkers.verdict import CheckResult, Findings, Kind, Verdict
 from chaos.history.format import HEAL, LISTED, REMOVED, History, Outcome
 
@@ -19,6 +20,8 @@ class LoadFloor:
     ok_per_s: float = 10.0
     writes: int = 10
     reads: int = 10
+    rate_applies: bool = True
+    """False if clients wait for each other, so that the requested rate is only an upper limit."""
 
 
 def check_assumptions(history: History, floor: LoadFloor) -> CheckResult:
@@ -26,6 +29,7 @@ def check_assumptions(history: History, floor: LoadFloor) -> CheckResult:
     findings = Findings()
     _check_well_formed(history, findings)
     _check_load(history, floor, findings)
+    _check_shares(history, findings)
     for fault in history.faults:
         if fault.phase == "effect" and not fault.effective:
             text = f"{fault.kind} of {', '.join(fault.target)}: {fault.evidence or 'no effect'}"
@@ -90,6 +94,20 @@ def _check_well_formed(history: History, findings: Findings) -> None:
                 text = f"the value {operation.value!r} is written twice"
                 findings.add(Kind.BROKEN_HISTORY, text, (operation.id,))
             written.add(operation.value)
+
+
+def _check_shares(history: History, findings: Findings) -> None:
+    needed = history.header.get("min_share", 0.0)
+    for kind, achieved, what in (
+        (Kind.TOO_LITTLE_LOAD, achieved_load(history), "requested operations succeeded"),
+        (Kind.TOO_FEW_FAULTS, achieved_faults(history), "planned faults were injected"),
+    ):
+        if achieved.share < needed:
+            text = (
+                f"{achieved.count} of {achieved.requested} {what} ({achieved.share:.1%}); "
+                f"at least {needed:.0%} are needed (--min-share)"
+            )
+            findings.add(kind, text)
 
 
 def _check_load(history: History, floor: LoadFloor, findings: Findings) -> None:

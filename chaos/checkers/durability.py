@@ -86,12 +86,22 @@ def _compare_states(states: Sequence[MemberState], findings: Findings) -> bool:
         other = first.setdefault((state.position, state.compact_revision), state)
         compared |= other is not state
         if state.hash != other.hash:
-            text = (
-                f"at {state.position} the state of {other.member} hashes to {other.hash}, that of "
-                f"{state.member} to {state.hash}"
-            )
+            text = _describe_difference(other, state)
             findings.add(Kind.MEMBERS_DISAGREE, text, (), state.position)
     return compared
+
+
+def _describe_difference(one: MemberState, other: MemberState) -> str:
+    for path, value in one.parts.items():
+        if other.parts.get(path, value) != value:
+            return (
+                f"after the same {one.position} commands, {path} is {value} on {one.member} but "
+                f"{other.parts[path]} on {other.member}"
+            )
+    return (
+        f"at {one.position} the state of {one.member} hashes to {one.hash}, that of "
+        f"{other.member} to {other.hash}"
+    )
 
 
 def _compare_logs(

@@ -42,11 +42,11 @@ def _as_json(answer: Any) -> Any:
 
 def check_against(history: History, model: SequentialModel) -> CheckResult:
     """Search for an order of the calls that explains all answers."""
-    operations = {
-        operation.id: operation
+    operations = [
+        operation
         for operation in history.operations
         if isinstance(operation.input, dict) and "method" in operation.input
-    }
+    ]
 
     def step(state: Any, operation: Operation) -> Any:
         call = operation.input
@@ -55,19 +55,22 @@ def check_against(history: History, model: SequentialModel) -> CheckResult:
             return None
         return following
 
-    result = check_wgl(
-        [*operations.values()], model.initial(), step, model.per_key, steps_max=STEPS_MAX
-    )
-    findings = []
-    for finding in result.findings:
-        calls = "".join(_describe(operations[number]) for number in finding.operations)
-        findings.append(attrs.evolve(finding, text=finding.text + calls))
+    def describe(state: Any, operation: Operation) -> str:
+        call = operation.input
+        _, expected = model.step(state, call["method"], call["args"])
+        return (
+            f"{describe_call(call)}, which was answered with {operation.output!r}; "
+            f"the model expects {expected!r}"
+        )
+
+    result = check_wgl(operations, model.initial(), step, model.per_key, STEPS_MAX, describe)
+    findings = list(result.findings)
     if result.verdict is Verdict.UNKNOWN:
         findings.append(Finding(Kind.UNDECIDED, "the search for an order exceeded its limit"))
     return attrs.evolve(result, checker=CHECKER, findings=tuple(findings))
 
 
-def _describe(operation: Operation) -> str:
-    call = operation.input
+def describe_call(call: dict[str, Any]) -> str:
+    """Return the ``input`` of an operation as a Python call."""
     arguments = ", ".join(f"{name}={value!r}" for name, value in call["args"].items())
-    return f": {call['method']}({arguments}) was answered {operation.output!r}"
+    return f"{call['method']}({arguments})"

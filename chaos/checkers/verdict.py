@@ -25,6 +25,11 @@ class Verdict(enum.Enum):
     UNKNOWN = "unknown"
     INVALID = "invalid"
 
+    @property
+    def label(self) -> str:
+        """The verdict in reports; JSON has the value."""
+        return self.value if self in (Verdict.OK, Verdict.VIOLATED) else "inconclusive"
+
 
 _SEVERITY: Final = (Verdict.VIOLATED, Verdict.INVALID, Verdict.UNKNOWN, Verdict.OK)
 
@@ -97,6 +102,7 @@ class Kind(enum.Enum):
     NOT_RECOVERED = "the cluster does not serve after the faults ended"
     UNDECIDED = "the check could not decide"
     TOO_LITTLE_LOAD = "too little load to test anything"
+    TOO_FEW_FAULTS = "too few faults were injected"
     FAULT_WITHOUT_EFFECT = "a fault had no visible effect"
     BROKEN_HISTORY = "the history is not well formed"
 

@@ -51,6 +51,7 @@ def check_wgl(
     step: Step[S],
     per_key: bool = False,
     steps_max: int = STEPS_MAX,
+    describe: Callable[[S, Operation], str] = lambda _, operation: f"operation {operation.id}",
 ) -> CheckResult:
     """Search for an order of ``operations`` that a model and real time allow.
 
@@ -60,6 +61,7 @@ def check_wgl(
         step: the model.
         per_key: whether keys are independent, so that each has its own state and search.
         steps_max: limit of model steps for all keys together; ``unknown`` if it is reached.
+        describe: returns a text for an operation that is impossible in a state.
     """
     findings = Findings()
     relevant = [
@@ -73,16 +75,16 @@ def check_wgl(
         groups.setdefault(operation.key if per_key else "", []).append(operation)
     undecided = False
     for key, group in sorted(groups.items()):
-        verdict, steps, furthest = _search(group, initial, step, steps_max)
+        verdict, steps, (state, blocked) = _search(group, initial, step, steps_max)
         steps_max -= steps
         if verdict is Verdict.UNKNOWN:
             undecided = True
         elif verdict is Verdict.VIOLATED:
             text = (
                 f"no order of the {len(group)} operations{f' on {key}' if key else ''} explains "
-                f"their results; the search got as far as operation {furthest}"
+                f"their results; the best order fails at {describe(state, blocked)}"
             )
-            findings.add(Kind.NOT_LINEARIZABLE, text, (furthest,))
+            findings.add(Kind.NOT_LINEARIZABLE, text, (blocked.id,))
     return findings.result(CHECKER, Verdict.UNKNOWN if undecided else Verdict.OK)
 
 
@@ -126,13 +128,13 @@ def _restore(entry: _Entry) -> None:
 
 def _search(
     operations: Sequence[Operation], state: S, step: Step[S], steps_max: int
-) -> tuple[Verdict, int, int]:
-    """Return the verdict, the number of steps, and the last operation that blocked the search."""
+) -> tuple[Verdict, int, tuple[S, Operation]]:
+    """Return the verdict, the step count, and the state and operation at the deepest failure."""
     head = _build(operations)
     applied, required = 0, sum(op.outcome is Outcome.OK for op in operations)
     seen: set[tuple[int, S]] = set()
     undo: list[tuple[_Entry, S]] = []
-    steps, deepest, furthest = 0, -1, operations[0].id if operations else 0
+    steps, deepest, furthest = 0, -1, (state, operations[0])
     entry = head.after
     while required:
         assert entry is not None and entry.operation is not None
@@ -152,7 +154,7 @@ def _search(
                 entry = entry.after
             continue
         if len(undo) > deepest and entry.operation is not None:
-            deepest, furthest = len(undo), entry.operation.id
+            deepest, furthest = len(undo), (state, entry.operation)
         if not undo:
             return Verdict.VIOLATED, steps, furthest
         last, state = undo.pop()

@@ -25,9 +25,10 @@ from chaos.cluster.links import (
     states_of,
 )
 from chaos.cluster.lossydisk import LossyDisk
+from chaos.cluster.ports import ReservedPorts, is_in_use
 from chaos.cluster.process import ManagedProcess
 from chaos.cluster.proxies import Proxies
-from chaos.cluster.proxyserver import ProxyServer, free_ports
+from chaos.cluster.proxyserver import ProxyServer
 from chaos.cluster.rpc import CallFailed, MemberStatus
 from chaos.cluster.targets.base import Control, Feature, Layout, MemberAddresses, Target
 from chaos.toxid.registry import LinkState
@@ -94,6 +95,10 @@ class Cluster:
         self.processes: dict[str, ManagedProcess] = {}
         self.disks: dict[str, LossyDisk] = {}
         self.clocks: dict[str, Path] = {}
+        self.port_conflicts: list[str] = []
+        """After ``stop``: the cluster's addresses on which other programs listen."""
+
+        self._ports = ReservedPorts()
         self._wants = wants
         self._server = ProxyServer(
             directory / "logs" / "proxies.log", options.seed, options.proxy_program
@@ -135,6 +140,8 @@ class Cluster:
             *(asyncio.to_thread(process.kill) for process in self.processes.values())
         )
         await asyncio.to_thread(self._server.stop)
+        addresses = (self._server.address, *self._ports.release())
+        self.port_conflicts = list(filter(is_in_use, addresses))
         await asyncio.gather(*(asyncio.to_thread(disk.unmount) for disk in self.disks.values()))
 
     async def __aenter__(self) -> Cluster:
@@ -157,21 +164,22 @@ class Cluster:
         return self._layout.data_directory(member)
 
     def _create_links(self) -> Layout:
-        ports = iter(free_ports(2 * len(self._names)))
-        addresses = {
-            member: MemberAddresses(f"127.0.0.1:{next(ports)}", f"127.0.0.1:{next(ports)}")
-            for member in self._names
-        }
+        reserve = self._ports.reserve
+        addresses = {member: MemberAddresses(reserve(), reserve()) for member in self._names}
         dial = {}
         for source, target in peer_links(self._names):
             peer = addresses[target].peer
             listen = self.target.link_address(source, target, self._names.index(source) + 1, peer)
+            if listen.endswith(":0"):
+                listen = reserve()
             link = peer_link(source, target)
             dial[source, target] = self.proxies.create(link, peer, listen)
             self.link_addresses[link] = dial[source, target]
         for member in self._names:
             link = client_link(member)
-            self.link_addresses[link] = self.proxies.create(link, addresses[member].client)
+            self.link_addresses[link] = self.proxies.create(
+                link, addresses[member].client, reserve()
+            )
         return attrs.evolve(self._layout, members=addresses, dial=dial)
 
     async def _launch(self, member: str, layout: Layout) -> None:

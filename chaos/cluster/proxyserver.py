@@ -2,41 +2,19 @@
 
 from __future__ import annotations
 
-import secrets
 import shutil
-import socket
 import sys
 import time
-from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
 import requests
 
+from chaos.cluster.ports import free_ports
 from chaos.cluster.process import ManagedProcess, ProcessFailed
 
 START_TIMEOUT_S: Final = 60.0
 TOXIPROXY_PROGRAM: Final = "toxiproxy-server"
-
-PORTS: Final = range(24_000, 32_000)
-"""Below the kernel's ephemeral ports: an outgoing connection could otherwise take the port of a
-stopped member before the member restarts."""
-
-PORT_ATTEMPTS_MAX: Final = 1000
-
-
-def free_ports(count: int, host: str = "127.0.0.1") -> list[int]:
-    """Return different TCP ports that are free now."""
-    with ExitStack() as sockets:
-        found: list[int] = []
-        for _ in range(PORT_ATTEMPTS_MAX):
-            port = secrets.choice(PORTS)
-            with suppress(OSError):
-                sockets.enter_context(socket.create_server((host, port)))
-                found.append(port)
-            if len(found) == count:
-                return found
-        raise OSError(f"{host} has no {count} free ports between {PORTS[0]} and {PORTS[-1]}")
 
 
 class ProxyServer:

@@ -246,12 +246,14 @@ class MemberState:
     Args:
         position: revision or index of the state.
         compact_revision: oldest revision that the hash covers.
+        parts: values of the parts that differ between the members, by path.
     """
 
     member: str
     position: int
     hash: str
     compact_revision: int = 0
+    parts: dict[str, str] = attrs.field(factory=dict, hash=False)
 
 
 @attrs.define(slots=True)

@@ -7,6 +7,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
+import attrs
+
 from chaos.history.format import (
     FORMAT_VERSION,
     Compaction,
@@ -91,7 +93,7 @@ def _add_line(
             _add_response(history, line)
         case "state":
             state = MemberState(line["member"], line["position"], line["hash"], line["compact"])
-            history.states.append(state)
+            history.states.append(attrs.evolve(state, parts=dict(line.get("parts", {}))))
         case "fault":
             target = tuple(line["target"])
             optional = line.get("evidence", ""), line.get("effective", True), line.get("n", 0)

@@ -133,6 +133,7 @@ class Recorder:
             "position": state.position,
             "hash": state.hash,
             "compact": state.compact_revision,
+            "parts": state.parts,
         }
         self._write("state", fields)
 

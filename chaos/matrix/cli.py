@@ -17,6 +17,7 @@ from rich.live import Live
 from rich.markup import escape
 from rich.table import Table
 
+from chaos.checkers.achieved import MIN_SHARE
 from chaos.checkers.verdict import Verdict
 from chaos.matrix.cells import ENGINES, MatrixCell, NoSuchCell, choose, controls_first, full, smoke
 from chaos.matrix.page import JSON_NAME, write_pages
@@ -139,6 +140,12 @@ class _Screen:
     help="Minimum number of cells that must run.",
 )
 @click.option(
+    "--min-share",
+    type=click.FloatRange(0, 1),
+    help="Share of the requested load and faults below which a cell is inconclusive "
+    f"[default: {MIN_SHARE:g} divided by --jobs; 0 with --smoke].",
+)
+@click.option(
     "--out",
     type=click.Path(file_okay=False, path_type=Path),
     help="Directory for pages, histories and logs [default: runs/matrix-DATE-TIME].",
@@ -159,6 +166,7 @@ def matrix(
     jobs: int,
     time_limit: float | None,
     at_least: int,
+    min_share: float | None,
     out: Path | None,
     resume: bool,
     as_json: bool,
@@ -200,7 +208,9 @@ def matrix(
         "load": f"{seconds:g} s in each cell, {jobs} cells at the same time",
         "date": f"{datetime.now():%Y-%m-%d}",
     }
-    options = MatrixOptions(out, seconds, seed, jobs, time_limit, at_least, about)
+    if min_share is None:
+        min_share = 0.0 if is_smoke else MIN_SHARE / jobs
+    options = MatrixOptions(out, seconds, seed, jobs, time_limit, at_least, about, min_share)
     cells = chosen if is_smoke else controls_first(chosen)
     screen = _Screen(as_json, len(cells))
 

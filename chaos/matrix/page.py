@@ -17,8 +17,8 @@ MEANINGS: Final = {
     CellStatus.OK: "no violation",
     CellStatus.EXPECTED: "a violation that the engine or the workload declares; see below",
     CellStatus.VIOLATED: "a violation",
-    CellStatus.UNKNOWN: "a check could not decide",
-    CellStatus.INVALID: "the run did not test enough",
+    CellStatus.UNKNOWN: "inconclusive: a check could not decide",
+    CellStatus.INVALID: "inconclusive: the run did not test enough",
     CellStatus.ABSENT: "cannot run here; see below",
 }
 

@@ -47,6 +47,7 @@ class MatrixOptions:
     Args:
         time_limit_s: no cell starts that would end later; None for no limit.
         needed: minimum number of cells that must have run.
+        min_share: see ``CellOptions``.
     """
 
     directory: Path
@@ -56,6 +57,7 @@ class MatrixOptions:
     time_limit_s: float | None = None
     needed: int = 1
     about: Mapping[str, str] = attrs.field(factory=dict)
+    min_share: float = 0.0
 
 
 async def run_matrix(
@@ -144,6 +146,7 @@ async def _run(
         "seconds": options.seconds,
         "seed": seed,
         "replay": replay,
+        "min_share": options.min_share,
     }
     progress(cell, "starting" if attempt == 1 else "starting again")
     try:

@@ -43,6 +43,7 @@ def run(spec: dict[str, Any]) -> dict[str, Any]:
             workload=cell.workload,
             floor=attrs.evolve(floor, ok_per_s=min(floor.ok_per_s, OK_PER_S_MIN)),
             replay=spec["replay"],
+            min_share=spec["min_share"],
         )
         result = asyncio.run(run_cell(options, Path(spec["directory"]), _print_progress))
     except TargetUnavailable as error:

@@ -220,8 +220,15 @@ _TYPES: Final = (
         _FRAMES,
         rate=Option(0.01, "probability for each read of up to 32 KiB", high=1),
     ),
-    _fault("proc.kill", "SIGKILL; restarted at the end.", ROLES, _CRASH),
-    _fault("proc.pause", "SIGSTOP; SIGCONT at the end.", ROLES, Fault.PAUSE),
+    _fault(
+        "proc.kill", "The process is killed (SIGKILL), and restarted at the end.", ROLES, _CRASH
+    ),
+    _fault(
+        "proc.pause",
+        "The process is frozen (SIGSTOP), and continues at the end.",
+        ROLES,
+        Fault.PAUSE,
+    ),
     _fault(
         "proc.starve",
         "The target runs only in short time slices.",
@@ -246,7 +253,7 @@ _TYPES: Final = (
     ),
     _fault(
         "proc.failpoint",
-        "The target is restarted with a failpoint, and without it at the end.",
+        "The target is restarted so that it crashes, fails or waits at one step of its code.",
         _ONE,
         _CRASH,
         frozenset({Feature.FAILPOINTS}),
@@ -257,7 +264,7 @@ _TYPES: Final = (
     ),
     _fault(
         "disk.power_loss",
-        "SIGKILL, and unsynced writes are lost; restarted at the end.",
+        "Power failure: the process is killed and unsynced writes are lost; restarted at the end.",
         _ANY,
         _CRASH | Fault.POWER_LOSS,
         _LOSSY_DISK,
@@ -270,7 +277,7 @@ _TYPES: Final = (
     ),
     _fault(
         "disk.sync_error",
-        "fsync returns EIO and drops the data; restarted at the end.",
+        "Flushing to disk fails (EIO) and drops the data; restarted at the end.",
         _ANY,
         _CRASH,
         _LOSSY_DISK,
@@ -278,7 +285,7 @@ _TYPES: Final = (
     ),
     _fault(
         "disk.read_error",
-        "The target is restarted, and reads return EIO; restarted at the end.",
+        "The target is restarted, and disk reads fail (EIO); restarted at the end.",
         _ANY,
         _CRASH,
         _LOSSY_DISK,
@@ -286,15 +293,15 @@ _TYPES: Final = (
     ),
     _fault(
         "disk.full",
-        "Writes return ENOSPC, as on a full copy-on-write file system.",
+        "Disk writes fail (ENOSPC), as on a full copy-on-write file system.",
         _ANY,
         _CRASH,
         _LOSSY_DISK,
     ),
-    _fault("disk.stall", "fsync blocks until the end.", _ANY, Fault.PAUSE, _LOSSY_DISK),
+    _fault("disk.stall", "Flushing to disk blocks until the end.", _ANY, Fault.PAUSE, _LOSSY_DISK),
     _fault(
         "disk.slow",
-        "fsync is slow.",
+        "Flushing to disk is slow.",
         _ANY,
         Fault.PAUSE,
         _LOSSY_DISK,

@@ -35,6 +35,12 @@ class Report:
         return total
 
     @property
+    def violations(self) -> Counter[Kind]:
+        """``counts`` without the findings that only make the run inconclusive."""
+        violated = tuple(one for one in self.results if one.verdict is Verdict.VIOLATED)
+        return Report(self.verdict, violated).counts
+
+    @property
     def findings(self) -> list[Finding]:
         return [finding for result in self.results for finding in result.findings]
 

@@ -12,12 +12,13 @@ from typing import Final
 
 import attrs
 
-from chaos.checkers.verdict import Finding, Verdict
-from chaos.history.format import History, Operation, WatchEvent
+from chaos.checkers.verdict import Finding, Kind, Verdict
+from chaos.history.format import History, Operation, Outcome, WatchEvent
 from chaos.report.checks import Report
 from chaos.report.timeline import Window
 
 OPERATIONS_EXPLAINED_MAX: Final = 12
+WRITES_BEFORE: Final = 5
 REVISIONS_AROUND: Final = 2
 """Revisions shown before and after that of the finding."""
 
@@ -76,6 +77,8 @@ def first_violation(history: History, report: Report) -> Explanation | None:
     _, result, finding = min(violations, key=lambda entry: entry[0])
     evidence = evidence_of(finding)[:OPERATIONS_EXPLAINED_MAX]
     context = _find_context(history.operations, evidence, finding.revision)
+    if finding.kind is Kind.NOT_LINEARIZABLE and evidence:
+        context += _preceding_writes(history.operations, evidence[0])
     chosen = list({operation.id: operation for operation in (*evidence, *context)}.values())
     operations = sorted(chosen[:OPERATIONS_EXPLAINED_MAX], key=lambda operation: operation.start)
     members, rows = _member_rows(history, finding.revision)
@@ -112,6 +115,14 @@ def _find_context(
             if revision is not None and operation.revision <= revision and newer:
                 last_writes[operation.key] = operation
     return chosen + list(last_writes.values())
+
+
+def _preceding_writes(operations: Sequence[Operation], last: Operation) -> list[Operation]:
+    """Return the latest operations that may have changed the key before ``last`` ended."""
+    writes = [op for op in operations if op.may_write and op.outcome is not Outcome.FAIL]
+    return [op for op in writes if op.key == last.key and op.start < last.last_time][
+        -WRITES_BEFORE:
+    ]
 
 
 def _member_rows(

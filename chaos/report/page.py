@@ -6,17 +6,21 @@ A script draws the timeline from a JSON document in the page; everything else wo
 from __future__ import annotations
 
 import json
+import shlex
 from pathlib import Path
 from typing import Any, Final
 
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
+from chaos.checkers.achieved import achieved_faults, achieved_load
 from chaos.checkers.verdict import Verdict
 from chaos.history.format import History
 from chaos.history.reader import read_history
+from chaos.nemesis.faults import FAULT_TYPES
 from chaos.report.checks import Report, check_history
 from chaos.report.diagram import draw
 from chaos.report.explain import first_violation
+from chaos.report.guide import CAUSES, guarantee_of
 from chaos.report.timeline import OPERATIONS_SHOWN_MAX, timeline, whole
 
 _ENVIRONMENT: Final = Environment(
@@ -34,7 +38,7 @@ _VERDICT_TEXTS: Final = {
     Verdict.OK: "no violation was found",
     Verdict.VIOLATED: "the system broke a guarantee",
     Verdict.UNKNOWN: "no violation was found, but a check could not decide",
-    Verdict.INVALID: "this run did not test enough; see the check of the assumptions",
+    Verdict.INVALID: "no violation was found, but this run did not test enough",
 }
 
 
@@ -81,7 +85,15 @@ def page(history: History, report: Report, source: str) -> str:
     return render(
         "report.html.j2",
         title=title_of(history),
-        verdict=report.verdict.value,
+        verdict=report.verdict,
+        guarantee_of=guarantee_of,
+        causes=CAUSES,
+        faults=data["faults"],
+        fault_types=FAULT_TYPES,
+        achieved_faults=achieved_faults(history),
+        states=[state for state in history.states if state.parts],
+        logs=Path(source).parent / "logs",
+        can_shrink=violation is not None and achieved_faults(history).requested > 1,
         verdict_text=_VERDICT_TEXTS[report.verdict],
         facts=facts_of(history),
         counts=counts,
@@ -91,7 +103,7 @@ def page(history: History, report: Report, source: str) -> str:
         findings=report.findings[:FINDINGS_SHOWN_MAX],
         findings_in_all=sum(report.counts.values()),
         replay=history.header.get("replay", ""),
-        check_again=f"chaos check {source}",
+        source=shlex.quote(source),
         data=script_json(data),
         operations_in_all=data["operations_in_all"],
         operations_shown=data["operations_shown"],
@@ -106,7 +118,8 @@ def title_of(history: History) -> str:
     if not faults:
         faults = "a plan of faults" if header.get("faults_expected") else "no faults"
     workload = header.get("workload", "register")
-    return f"{header.get('target', 'a history')}: {workload} under {faults}"
+    target = header.get("machine") or header.get("target", "a history")
+    return f"{target.rpartition(':')[2]}: {workload.rpartition(':')[2]} under {faults}"
 
 
 def facts_of(history: History) -> dict[str, str]:
@@ -116,10 +129,13 @@ def facts_of(history: History) -> dict[str, str]:
         "target": f"{header.get('target', '?')} {header.get('target_version', '')}".strip(),
         "seed": str(header.get("seed", "?")),
         "recorded": f"{(run.end - run.begin) / 1e9:.2f} s",
-        "faults planned": str(len(header.get("plan", {}).get("fault", ()))),
-        "faults started": str(sum(fault.phase == "start" for fault in history.faults)),
         "proxies": str(header.get("proxies", "?")),
     }
+    faults, load = achieved_faults(history), achieved_load(history)
+    if faults.requested:
+        facts["faults"] = f"{faults.count} of {faults.requested} planned"
+    if load.requested:
+        facts["requested load"] = f"{load.requested:,} operations"
     cluster = header.get("cluster")
     if cluster:
         text = (

@@ -174,6 +174,7 @@ def fault_bands(faults: Iterable[FaultEvent], run: Window) -> list[dict[str, Any
             used = {band["row"] for band in active.values()}
             active[key] = {
                 "kind": fault.kind,
+                "label": fault.evidence or fault.kind,
                 "target": ", ".join(fault.target),
                 "start": at,
                 "end": _us(run.end - run.begin),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from typing import Final
 
+from chaos.checkers.modelled import describe_call
 from chaos.history.format import Operation, Outcome
 
 TEXT_CHARACTERS_MAX: Final = 240
@@ -25,6 +26,8 @@ def _value(value: object) -> str:
 
 def describe_request(operation: Operation) -> str:
     """Return the request, such as ``put a=3-7``."""
+    if isinstance(operation.input, dict) and operation.input.keys() == {"method", "args"}:
+        return shorten(describe_call(operation.input), VALUE_CHARACTERS_MAX)
     text = f"{operation.f} {operation.key}".strip()
     if operation.input is not None:
         text += f" {_value(operation.input)}"

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from random import Random
 from typing import Any, Final
 
 import attrs
 
+from chaos.checkers.achieved import MIN_SHARE
 from chaos.checkers.assumptions import LoadFloor
 from chaos.checkers.expectations import split_expected
 from chaos.checkers.verdict import Kind, Verdict
@@ -19,6 +21,7 @@ from chaos.cluster.lossydisk import unavailable_reason
 from chaos.cluster.membership import check_removed_members
 from chaos.cluster.observer import observe_members
 from chaos.cluster.process import ProcessFailed
+from chaos.cluster.proxies import ProxyServerError
 from chaos.cluster.targets.base import Feature, Target, TargetUnavailable
 from chaos.history.format import HEAL, Outcome
 from chaos.history.reader import read_history
@@ -32,6 +35,7 @@ from chaos.workloads.base import Setting, Workload, WorkloadFailed, WorkloadOpti
 from chaos.workloads.register import RegisterWorkload
 from chaos.workloads.registry import find_workload
 
+ATTEMPTS_MAX: Final = 3
 RECOVERY_TIMEOUT_S: Final = 30.0
 LIVENESS_TIMEOUT_S: Final = 15.0
 """How long the clients may take to complete operations after the recovery."""
@@ -52,6 +56,7 @@ class CellOptions:
         floor: minimum load of a valid cell; None for the workload's default.
         replay: command that repeats this cell, for its report.
         given_plan: plan to carry out completely, instead of one drawn from ``faults`` and ``seed``.
+        min_share: share of the requested load and faults below which the cell is inconclusive.
     """
 
     target: Target
@@ -65,6 +70,7 @@ class CellOptions:
     floor: LoadFloor | None = None
     replay: str = ""
     given_plan: Plan | None = None
+    min_share: float = 0.0
 
     @property
     def name(self) -> str:
@@ -110,11 +116,12 @@ def run_command(options: CellOptions, faults: str) -> str:
     """
     load = options.load or find_workload(options.workload).defaults
     model = f"--model {options.model} " if options.model else ""
+    share = "" if options.min_share == MIN_SHARE else f" --min-share {options.min_share:g}"
     proxy = "toxid" if options.cluster.proxy_program is None else "toxiproxy"
     return (
         f"chaos run {options.target.run_options} --workload {options.workload} {model}{faults} "
         f"--seconds {options.seconds:g} --seed {options.seed} --nodes {options.cluster.nodes} "
-        f"--clients {load.clients} --rate {load.rate:g} --proxy {proxy}"
+        f"--clients {load.clients} --rate {load.rate:g} --proxy {proxy}{share}"
     )
 
 
@@ -172,8 +179,45 @@ async def run_cell(options: CellOptions, directory: Path, progress: Progress) ->
             f"{options.target.name} is a {options.target.api.value} server"
         )
     plan = options.plan()
+    cluster, outcomes = await _record_with_retries(options, plan, path, progress)
+    progress("checking")
+    report = await asyncio.to_thread(lambda: check_history(read_history(path)))
+    await asyncio.to_thread(write_report, path, report)
+    if report.verdict is not Verdict.VIOLATED:
+        cluster.remove_data()
+    split = split_expected(options.target.engine, plan.must_survive, report.violations)
+    seconds = time.monotonic() - began
+    return CellResult(options.name, report, path, seconds, outcomes, *split)
+
+
+async def _record_with_retries(
+    options: CellOptions, plan: Plan, path: Path, progress: Progress
+) -> tuple[Cluster, dict[str, int]]:
+    """Record a history; start again with other ports if another program took one."""
+    for attempt in range(1, ATTEMPTS_MAX + 1):
+        cluster = Cluster(options.target, path.parent, options.cluster, plan.wants, plan.newcomers)
+        try:
+            outcomes = await _record(cluster, options, plan, path, progress)
+            if not cluster.port_conflicts:
+                return cluster, outcomes
+        except (ClusterFailed, ProcessFailed, ProxyServerError, WorkloadFailed):
+            if not cluster.port_conflicts:
+                raise
+        conflict = f"another program listens on {', '.join(cluster.port_conflicts)}"
+        progress(conflict)
+        cluster.remove_data()
+        for kept in (path, path.with_name("logs")):
+            with suppress(FileNotFoundError):
+                kept.rename(f"{kept}.port-conflict-{attempt}")
+    raise ClusterFailed(f"port conflicts in {ATTEMPTS_MAX} attempts; in the last one, {conflict}")
+
+
+async def _record(
+    cluster: Cluster, options: CellOptions, plan: Plan, path: Path, progress: Progress
+) -> dict[str, int]:
+    """Run the cluster and write the history; return the number of operations by outcome."""
+    kind = find_workload(options.workload)
     load = options.load or kind.defaults
-    cluster = Cluster(options.target, directory, options.cluster, plan.wants, plan.newcomers)
     progress(f"starting {options.cluster.nodes} members")
     async with cluster:
         prepared = await kind.prepare(cluster.direct_addresses)
@@ -193,6 +237,7 @@ async def run_cell(options: CellOptions, directory: Path, progress: Progress) ->
             "load": attrs.asdict(load),
             "model": options.model,
             "floor": attrs.asdict(options.floor or kind.floor),
+            "min_share": options.min_share,
             "replay": options.replay,
             "peers": cluster.peer_urls,
             **prepared,
@@ -216,14 +261,7 @@ async def run_cell(options: CellOptions, directory: Path, progress: Progress) ->
                 await workload.close()
             outcomes = {outcome.value: n for outcome, n in recorder.outcomes.items()}
             recorder.close({"outcomes": outcomes})
-    progress("checking")
-    report = await asyncio.to_thread(lambda: check_history(read_history(path)))
-    await asyncio.to_thread(write_report, path, report)
-    if report.verdict is not Verdict.VIOLATED:
-        cluster.remove_data()
-    split = split_expected(options.target.engine, plan.must_survive, report.counts)
-    seconds = time.monotonic() - began
-    return CellResult(options.name, report, path, seconds, outcomes, *split)
+    return outcomes
 
 
 async def _run_load(

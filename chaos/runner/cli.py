@@ -15,7 +15,8 @@ from typing import Any, Final, NoReturn
 import attrs
 import click
 
-from chaos.checkers.verdict import Verdict, worst
+from chaos.checkers.achieved import MIN_SHARE
+from chaos.checkers.verdict import Kind, Verdict, worst
 from chaos.cluster.cluster import ClusterFailed, ClusterOptions
 from chaos.cluster.process import ProcessFailed
 from chaos.cluster.proxies import ProxyServerError
@@ -149,6 +150,12 @@ def _proxy_program(choice: str) -> str | None:
     help="Maximum operations per second of all clients [default: the workload's].",
 )
 @click.option(
+    "--min-share",
+    type=click.FloatRange(0, 1),
+    default=MIN_SHARE,
+    help="Share of the requested load and faults below which a cell is inconclusive.",
+)
+@click.option(
     "--proxy",
     type=click.Choice(["auto", "toxid", "toxiproxy"]),
     default="toxid",
@@ -173,6 +180,7 @@ def run(
     nodes: int,
     clients: int | None,
     rate: float | None,
+    min_share: float,
     proxy: str,
     out: Path | None,
     as_json: bool,
@@ -204,7 +212,9 @@ def run(
     packages: list[tuple[str, ...]] = [(), *([] if given_plan else _parse_faults(faults))]
     cluster = ClusterOptions(nodes=nodes, seed=seed, proxy_program=_proxy_program(proxy))
     out = out or Path("runs") / f"{datetime.now():%Y%m%d-%H%M%S}"
-    cell = CellOptions(chosen, (), seconds, seed, cluster, workload, load, model)
+    cell = CellOptions(
+        chosen, (), seconds, seed, cluster, workload, load, model, min_share=min_share
+    )
     cells = [
         attrs.evolve(
             cell,
@@ -249,14 +259,15 @@ def run(
 
 
 async def _run_cells(cells: list[CellOptions], out: Path, console: Console) -> list[CellResult]:
-    """Run the cells in order; stop if the control cell, which comes first, is not ok."""
+    """Run the cells in order; stop if the control cell, which comes first, fails."""
     results = []
     for cell in cells:
         with console.cell(cell.name) as progress:
             result = await run_cell(cell, out / cell.name, progress)
         console.finished(result)
         results.append(result)
-        if cell.is_control and result.verdict is not Verdict.OK:
+        only_slow = result.report.counts.keys() == {Kind.TOO_LITTLE_LOAD}
+        if cell.is_control and result.verdict is not Verdict.OK and not only_slow:
             console.say("the control cell is not ok; the cells with faults are skipped")
             break
     return results

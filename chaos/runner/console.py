@@ -13,7 +13,10 @@ from rich.table import Table
 
 from chaos.checkers.expectations import DECLARATIONS, flag_names, not_survived
 from chaos.checkers.verdict import Verdict
+from chaos.history.format import Outcome
 from chaos.report.checks import Report
+from chaos.report.guide import CAUSES, guarantee_of
+from chaos.report.page import REPORT_NAME
 from chaos.runner.cell import CellResult
 
 FINDINGS_SHOWN_MAX: Final = 5
@@ -27,7 +30,7 @@ _COLOURS: Final = {
 
 
 def _coloured(verdict: Verdict) -> str:
-    return f"[{_COLOURS[verdict]}]{verdict.value}[/]"
+    return f"[{_COLOURS[verdict]}]{verdict.label}[/]"
 
 
 class Console:
@@ -46,7 +49,9 @@ class Console:
             yield lambda text: status.update(escape(f"{name}: {text}"))
 
     def finished(self, result: CellResult) -> None:
-        counts = ", ".join(f"{n} {name}" for name, n in result.operations.items())
+        counts = ", ".join(
+            f"{n} {Outcome(name).name.lower()}" for name, n in result.operations.items()
+        )
         self._console.print(
             f"{escape(result.name):<24} {_coloured(result.verdict)}  {counts}, "
             f"{result.seconds:.1f} s"
@@ -88,6 +93,8 @@ class Console:
         self._console.print(f"verdict {_coloured(verdict)}")
         self.say(f"repeat: {replay}")
         for result in results:
+            self.say(f"report: {result.history_path.with_name(REPORT_NAME)}")
+        for result in results:
             self.say(f"check again: chaos check {result.history_path}")
 
     def _findings(self, report: Report) -> None:
@@ -96,3 +103,9 @@ class Console:
         more = sum(report.counts.values()) - FINDINGS_SHOWN_MAX
         if more > 0:
             self.say(f"  and {more} more")
+        violated = [one for one in report.results if one.verdict is Verdict.VIOLATED]
+        for result in violated:
+            self.say(f"  broken guarantee: {guarantee_of(result.checker)}")
+        for finding in (violated[0].findings if violated else report.findings)[:1]:
+            for cause in CAUSES[finding.kind]:
+                self.say(f"  usual cause: {cause}")

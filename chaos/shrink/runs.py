@@ -98,7 +98,7 @@ def failed_run(path: Path) -> FailedRun:
     report = check_history(history)
     if report.verdict is not Verdict.VIOLATED:
         raise DoesNotFail(f"{path}: the verdict is {report.verdict.value}: nothing to shrink")
-    return FailedRun(options, plan, frozenset(report.counts))
+    return FailedRun(options, plan, frozenset(report.violations))
 
 
 def attempt(
@@ -109,7 +109,7 @@ def attempt(
     async def run() -> frozenset[Kind]:
         async with asyncio.timeout(left_s):
             report = (await run_cell(options, directory, progress)).report
-            return frozenset(report.counts if report.verdict is Verdict.VIOLATED else ())
+            return frozenset(report.violations)
 
     try:
         return asyncio.run(run())

@@ -52,7 +52,7 @@ class LockWorkload(KvWorkload):
 
     name = "lock"
     defaults = WorkloadOptions(clients=4, rate=60.0)
-    floor = LoadFloor(ok_per_s=1.0, writes=5, reads=0)
+    floor = LoadFloor(ok_per_s=1.0, writes=5, reads=0, rate_applies=False)
     fenced: ClassVar[bool] = True
 
     def __init__(self, setting: Setting) -> None:
@@ -170,7 +170,7 @@ class ElectionWorkload(LockWorkload):
     """Candidates campaign and proclaim values; observers read the winner."""
 
     name = "election"
-    floor = LoadFloor(ok_per_s=1.0, writes=5, reads=2)
+    floor = LoadFloor(ok_per_s=1.0, writes=5, reads=2, rate_applies=False)
 
     def helpers(self) -> Sequence[Helper[AsyncClient]]:
         return [self._run_observer] * 2

@@ -11,9 +11,10 @@ import time
 from typing import Any, Final
 
 from chaos.checkers.assumptions import LoadFloor
+from chaos.checkers.statediff import differing_parts
 from chaos.cluster.rpc import CallFailed
 from chaos.cluster.targets.base import Api
-from chaos.cluster.targets.machine import machine_hash
+from chaos.cluster.targets.machine import machine_hash, machine_snapshot
 from chaos.history.format import MemberState, Operation, Outcome
 from chaos.workloads.base import Process, Workload
 from consensus import CommandFailed, ConsensusError, OutcomeUnknown
@@ -95,5 +96,13 @@ class MachineWorkload(Workload[Client]):
             if (same_index and len(found) == len(direct)) or time.monotonic() > deadline:
                 break
             await asyncio.sleep(POLL_S)
+        snapshots = {}
+        if same_index and len(set(found.values())) > 1:
+            for member, (index, _) in found.items():
+                snapshot = await machine_snapshot(direct[member], index, HASH_CALL_S)
+                if snapshot is not None:
+                    snapshots[member] = snapshot
+        parts = differing_parts(snapshots)
         for member, (index, digest) in found.items():
-            self.setting.recorder.state(MemberState(member, index, digest))
+            state = MemberState(member, index, digest, parts=parts.get(member, {}))
+            self.setting.recorder.state(state)

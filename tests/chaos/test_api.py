@@ -70,6 +70,11 @@ def test_bad(operations: list[Operation]) -> None:
     assert "was answered" in result.findings[0].text
 
 
+def test_a_finding_has_the_result_of_the_model() -> None:
+    result = check_against(History(operations=BAD["delivered twice"]), InventoryModel())
+    assert result.findings[0].text.endswith("was answered with 6; the model expects 3")
+
+
 def test_search_beyond_the_step_limit_is_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("chaos.checkers.modelled.STEPS_MAX", 100)
     operations = [call(n, (0, 100), "deliver", n + 1, n + 1) for n in range(12)]
@@ -143,6 +148,8 @@ async def test_incomplete_restore_is_found(tmp_path: Path) -> None:
     result = await run_cell(killed("ForgetfulInventory"), tmp_path, lambda said: None)
     assert result.verdict is Verdict.VIOLATED
     assert result.report.counts.keys() == {Kind.MEMBERS_DISAGREE}
+    assert "commands, deliveries is " in result.report.findings[0].text
+    assert "<td><code>deliveries</code></td>" in (tmp_path / "report.html").read_text("utf-8")
 
 
 @pytest.mark.xdist_group("chaos-clusters")

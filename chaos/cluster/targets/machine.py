@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import sys
 import tempfile
 import zlib
@@ -23,6 +24,7 @@ from chaos.cluster.targets.base import (
 )
 from consensus.client import Client
 from consensus.errors import ConfigError, ConsensusError
+from consensus.serve.application import SERVE_STATE_VARIABLE
 from consensus.serve.loading import load_machine
 from consensus.serve.wire import BadRequest
 
@@ -81,6 +83,16 @@ async def machine_hash(address: str, timeout_s: float) -> tuple[int, str]:
     return int(found["applied_index"]), str(found["hash"])
 
 
+async def machine_snapshot(address: str, index: int, timeout_s: float) -> bytes | None:
+    """Return a member's snapshot; None if it sends none, or is not at this applied index."""
+    async with httpx.AsyncClient(trust_env=False) as http:
+        try:
+            found = (await http.get(f"http://{address}/state", timeout=timeout_s)).json()
+        except (httpx.HTTPError, ValueError):
+            return None
+    return base64.b64decode(found["snapshot"]) if found.get("applied_index") == index else None
+
+
 class MachineTarget(Target):
     """Members are ``python -m consensus.cli serve MODULE:MACHINE --engine ENGINE``.
 
@@ -116,7 +128,7 @@ class MachineTarget(Target):
             *("--snapshot-count", str(min(layout.snapshot_count, SNAPSHOT_COUNT_MAX))),
             *("--engine", self.engine),
         )
-        return Launch(command, dial_environment(member, layout))
+        return Launch(command, {**dial_environment(member, layout), SERVE_STATE_VARIABLE: "1"})
 
 
 def _member_id(name: str | None) -> int:

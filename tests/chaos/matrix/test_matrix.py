@@ -171,7 +171,7 @@ async def test_resume_runs_inconclusive_cells(
         assert "--resume" in refused.output
 
 
-WORDS = ["matrix", "--workloads", "register", "--jobs", "1"]
+WORDS = ["matrix", "--min-share", "0", "--workloads", "register", "--jobs", "1"]
 
 
 def test_interrupted_matrix_can_be_resumed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -265,7 +265,16 @@ def test_unsafe_workloads_have_a_reason() -> None:
 
 @pytest.mark.xdist_group("chaos-clusters")
 def test_a_matrix_of_real_cells(tmp_path: Path) -> None:
-    words = ["matrix", "--engines", "native", "--workloads", "register", "--controls"]
+    words = [
+        "matrix",
+        "--min-share",
+        "0",
+        "--engines",
+        "native",
+        "--workloads",
+        "register",
+        "--controls",
+    ]
     words += ["--seconds", "2", "--seed", "3", "--out", str(tmp_path / "out"), "--json"]
     result = CliRunner().invoke(main, words)
     document = json.loads(result.output)

@@ -137,8 +137,10 @@ def chromium(program: str, directory: Path, width: int = 1240, height: int = 900
     script = f'exec "$@" 3<&{their_in} 4>&{their_out}'
     command = [
         *("bash", "-c", script, "bash", program, "--headless=new", "--remote-debugging-pipe"),
-        *("--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run"),
+        *(["--no-sandbox"] if os.geteuid() == 0 else []),
+        *("--disable-gpu", "--disable-dev-shm-usage", "--no-first-run"),
         *("--disable-background-networking", "--hide-scrollbars"),
+        *("--disable-quic", "--disable-component-update", "--disable-sync"),
         *(f"--window-size={width},{height}", f"--user-data-dir={directory / 'profile'}"),
     ]
     with (directory / "chromium.log").open("wb") as log:

@@ -17,8 +17,10 @@ from chaos.history.format import FaultEvent, History, Operation, Outcome, Status
 from chaos.report import timeline
 from chaos.report.checks import check_history
 from chaos.report.explain import first_violation
+from chaos.report.guide import CAUSES, guarantee_of
 from chaos.report.page import page
 from chaos.report.timeline import assign_lanes, choose_shown, curves, fault_bands, role_spans
+from chaos.workloads.registry import WORKLOADS
 from tests.chaos.report.browser import Page, chromium
 from tests.chaos.runner.test_cli import write_history
 from tests.interop import require_program
@@ -86,6 +88,37 @@ def test_page_content(tmp_path: Path) -> None:
     assert f"chaos check {path}" in html
     assert not re.search(r'(src|href)="(?!#)', html), "a page needs no other file"
     assert "url(" not in html
+
+
+def test_a_violation_is_explained() -> None:
+    history = load(50)
+    history.header["plan"] = {"fault": [{}, {}]}
+    html = page(history, check_history(history), "my runs/history.jsonl")
+    assert "Guarantee:</strong> The cluster behaves like a single server" in html
+    assert "A member answered from its own outdated data" in html
+    assert "The process is killed" in html
+    assert "1 of 2 planned" in html
+    assert "chaos shrink &#39;my runs/history.jsonl&#39;" in html
+
+
+def test_too_little_load_is_inconclusive_but_hides_no_violation() -> None:
+    history = load(50)
+    floor = {"reads": 0}
+    history.header |= {"seconds": 10, "load": {"rate": 1000}, "min_share": 0.25, "floor": floor}
+    assert check_history(history).violations.keys() == {Kind.STALE_READ}
+    history.operations.pop()
+    html = page(history, check_history(history), "history.jsonl")
+    assert "<strong>inconclusive</strong>" in html
+    assert "50 of 9120 requested operations succeeded" in html
+    assert "Lower --rate" in html
+
+
+def test_every_finding_and_check_has_an_explanation() -> None:
+    assert CAUSES.keys() == set(Kind)
+    for workload in WORKLOADS:
+        header = {"workload": workload, "bank": {"accounts": [], "total": 0}}
+        for result in check_history(History(header)).results:
+            assert "own check" not in guarantee_of(result.checker)
 
 
 def test_missing_and_invalid_histories(tmp_path: Path) -> None:

@@ -53,7 +53,7 @@ def test_exit_code_of_check(
     assert json.loads(for_programs.output)["verdict"] == verdict
     for_people = CliRunner().invoke(main, ["check", str(path)])
     assert for_people.exit_code == code
-    assert verdict in for_people.output
+    assert verdict.replace("invalid", "inconclusive") in for_people.output
 
 
 def test_check_describes_a_stale_read(tmp_path: Path) -> None:

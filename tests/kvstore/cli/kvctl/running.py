@@ -116,4 +116,7 @@ class Names:
         for raw, name in {**self._fixed, **self._leases}.items():
             text = re.sub(rf"(?<![0-9a-f]){raw}(?![0-9a-f])", name, text)
         text = re.sub(r"[0-9.]+(ms|µs|s)\b(?=\"|\n|$| \|)", "TIME", text)
+        text = re.sub(
+            r'(remaining\(|"ttl":|"TTL" : )[6-9][0-9]\b', r"\1REMAINING", text
+        )  # of 100 s
         return text.encode("utf-8", "surrogateescape")

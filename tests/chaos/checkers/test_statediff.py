@@ -1,0 +1,39 @@
+"""The parts in which snapshots differ."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from chaos.checkers.statediff import PARTS_MAX, differing_parts
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "path", "values"),
+    [
+        (b'{"a": {"x": 1, "y": 2}}', b'{"a": {"x": 1, "y": 3}}', "a['y']", ("2", "3")),
+        (b'{"a": null}', b"{}", "a", ("null", "(missing)")),
+        (b'{"a": [1]}', b'{"a": [1, 2]}', "a[1]", ("(missing)", "2")),
+        (b"1", b"1.0", "the state", ("1", "1.0")),
+        (b'"\\ud800"', b'""', "the state", ('"\\ud800"', '""')),
+        (b'{"a":1,"b":1}', b'{"b":1,"a":1}', "order of the keys of the state", ("a, b", "b, a")),
+        (b'{}\n["k", 1]\n', b'{}\n["k", 2]\n', "lines[1][1]", ("1", "2")),
+        (b"\xffa", b"\xffb", "snapshot from byte 0", (r"b'\xffa'", r"b'\xffb'")),
+    ],
+)
+def test_difference(one: bytes, other: bytes, path: str, values: tuple[str, str]) -> None:
+    found = differing_parts({"n1": one, "n2": other})
+    assert found == {"n1": {path: values[0]}, "n2": {path: values[1]}}
+
+
+def test_equal_snapshots() -> None:
+    assert differing_parts({"n1": b"[1]", "n2": b"[1]"}) == {"n1": {}, "n2": {}}
+    assert differing_parts({}) == {}
+
+
+def test_large_differences_are_cut() -> None:
+    snapshots = {name: json.dumps(["x" * 1000 + name] * 100).encode() for name in ("n1", "n2")}
+    parts = differing_parts(snapshots)["n2"]
+    assert len(parts) == PARTS_MAX
+    assert parts["[0]"] == "…" + "x" * 19 + 'n2"'
