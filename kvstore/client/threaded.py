@@ -19,6 +19,10 @@ from typing import Any, Final, TypeVar
 
 import grpc
 
+# With gRPC's default, epoll, a child that is forked during a call can abort in gRPC. gRPC reads
+# this variable when the process opens its first channel.
+os.environ.setdefault("GRPC_POLL_STRATEGY", "poll")
+
 Options = Sequence[tuple[str, int | str]]
 Codec = Callable[[Any], Any]
 Call = TypeVar("Call")
