@@ -122,7 +122,7 @@ class Dialer:
             async with asyncio.timeout(self._dial_timeout_s):
                 if channel is None:
                     channel = self._channels[endpoint] = await self._open(endpoint)
-                await self._until_ready(channel)
+                await self._until_ready(endpoint, channel)
         except TimeoutError:
             raise Unreachable(f"no connection within {self._dial_timeout_s:.3g} s") from None
         link = self._links.get(endpoint)
@@ -130,13 +130,17 @@ class Dialer:
             link = self._links[endpoint] = Link(endpoint, channel, self._retire)
         return link
 
-    async def _until_ready(self, channel: grpc.aio.Channel) -> None:
+    async def _until_ready(self, endpoint: Endpoint, channel: grpc.aio.Channel) -> None:
         while (state := channel.get_state(try_to_connect=True)) is not (
             grpc.ChannelConnectivity.READY
         ):
             if state is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
                 reason = await _connection_error(channel)
                 if reason is not None:
+                    if endpoint.secure:
+                        from kvstore.client.tlserrors import explain
+
+                        reason = explain(reason, endpoint, self._tls or Tls())
                     raise Unreachable(reason)
             else:
                 await channel.wait_for_state_change(state)

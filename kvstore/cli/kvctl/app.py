@@ -271,7 +271,9 @@ def _failed_call(error: Exception) -> int:
 
     if isinstance(error, EndpointsUnavailable):
         hint = "check that a server runs there, or set --endpoints or ETCDCTL_ENDPOINTS"
-        if "certificate" in str(error).lower():
+        if "not valid for the host name" in str(error):
+            hint = "use a name or address of its certificate in --endpoints"
+        elif "certificate" in str(error).lower():
             hint = "set --cacert to its authority, and --cert and --key to your certificate"
         click.echo(f"Error: {error}; {hint}", err=True)
     elif isinstance(error, EtcdError | SnapshotDamaged | OSError):

@@ -133,6 +133,21 @@ async def test_what_is_wrong_is_said(secure: Server, files: Files) -> None:
             await nameless.put("/tls", "1")
 
 
+async def test_errors_name_the_file_or_host(secure: Server, files: Files, tmp_path: Path) -> None:
+    foreign = Authority(tmp_path, "foreign")
+    _, key = foreign.sign("other")
+    for change, message in (
+        ({"ca_file": str(foreign.file)}, "checked against .*foreign.pem"),
+        ({"ca_file": str(key)}, "other.key has no certificates"),
+        ({"key_file": str(key)}, "other.key is not the key of the certificate in .*client.pem"),
+        ({"server_name": "wrong.test"}, "not valid for the host name 'wrong.test'"),
+    ):
+        tls = attrs.evolve(files.tls, **change)
+        async with AsyncClient(secure.endpoint, dial_timeout_s=10, tls=tls) as client:
+            with pytest.raises(EndpointsUnavailable, match=message):
+                await client.put("/tls", "1")
+
+
 def test_kvctl_over_tls(secure: Server, files: Files) -> None:
     there = f"--endpoints=https://{secure.endpoint}"
     assert kvctl(("put", "/tls", "2", there, *files.flags), {}).stdout == b"OK\n"
