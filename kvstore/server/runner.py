@@ -18,7 +18,7 @@ from kvstore.auth.tokens import SimpleTokens
 from kvstore.server.bootstrap import complete_config
 from kvstore.server.certificates import load_certificates
 from kvstore.server.config import ServerConfig
-from kvstore.server.datadir import DataDirectory
+from kvstore.server.datadir import DataDirectory, refuse_etcd_directory
 from kvstore.server.engines import build_engine
 from kvstore.server.joining import resolve_identity
 from kvstore.server.listeners import Listeners, bind_urls
@@ -63,6 +63,7 @@ class ServerRunner:
             if config.auth_token is None
             else SignedTokens(config.auth_token)
         )
+        refuse_etcd_directory(config.data_dir, config.name)
         certificates = load_certificates(config)
         ports = []
         for urls, flag in (
