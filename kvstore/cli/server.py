@@ -49,6 +49,9 @@ def run(arguments: Sequence[str]) -> int:
     """Run the command line; return the exit status."""
     if arguments and arguments[0] == "convert":
         return run_convert(arguments[1:])
+    if arguments and arguments[0] in ("gateway", "grpc-proxy"):
+        print_failure(f"there is no {arguments[0]}; run `etcd {arguments[0]}` in front of kvstore")
+        return EXIT_USAGE
     try:
         settings = read_settings(arguments, os.environ)
         if settings["version"]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import warnings
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -34,8 +35,10 @@ class Restrictions:
         if not chain:
             return "there is none"
         try:
-            certificates = [x509.load_der_x509_certificate(der) for der in chain]
-            return self._check_names(certificates[0]) or self._check_revocation(certificates)
+            # cryptography prints warnings for harmless mistakes, such as the country "USA".
+            with warnings.catch_warnings(action="ignore"):
+                certificates = [x509.load_der_x509_certificate(der) for der in chain]
+                return self._check_names(certificates[0]) or self._check_revocation(certificates)
         except (ConfigError, ValueError, x509.InvalidVersion, x509.DuplicateExtension) as error:
             return f"it cannot be checked: {error}"
 
