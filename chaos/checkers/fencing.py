@@ -92,7 +92,7 @@ def _check_writes(writes: Sequence[Operation], holders: Holders, findings: Findi
         if holder != (key, token):
             held = f"{holder[0]} held it with token {holder[1]}" if holder else "nobody held it"
             text = (
-                f"write {write.id} of process {write.process} was applied at revision "
+                f"write {write.id} of client {write.process} was applied at revision "
                 f"{write.revision} with token {token} ({key}) when {held}"
             )
             findings.add(Kind.NOT_THE_HOLDER, text, (write.id,), write.revision)

@@ -143,7 +143,7 @@ def _events_around(events: Sequence[WatchEvent], revision: int) -> dict[int, str
     found: dict[int, list[str]] = {}
     for event in events:
         if abs(event.revision - revision) <= REVISIONS_AROUND:
-            text = f"{event.key}={event.value}" if event.value is not None else f"-{event.key}"
+            text = f"delete {event.key}" if event.value is None else f"{event.key}={event.value}"
             found.setdefault(event.revision, []).append(text)
     return {number: ", ".join(texts) for number, texts in found.items()}
 
