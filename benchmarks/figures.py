@@ -2,16 +2,11 @@
 
 from __future__ import annotations
 
-import os
 import statistics
+import time
 from collections.abc import Iterable, Sequence
-from typing import Final
 
 import attrs
-
-CLOCK_TICKS: Final = os.sysconf("SC_CLK_TCK")
-UTIME_FIELD: Final = 11
-"""Where utime stands in /proc/PID/stat after the name in parentheses; stime follows (proc(5))."""
 
 
 @attrs.frozen(slots=True)
@@ -85,9 +80,8 @@ def cpu_seconds(pids: Iterable[int]) -> float:
     Raises:
         FileNotFoundError: a process is gone.
     """
-    ticks = 0
-    for pid in pids:
-        with open(f"/proc/{pid}/stat") as stat:
-            fields = stat.read().rpartition(")")[2].split()
-        ticks += int(fields[UTIME_FIELD]) + int(fields[UTIME_FIELD + 1])
-    return ticks / CLOCK_TICKS
+    try:
+        # The ID that clock_getcpuclockid(3) returns on Linux. /proc counts in steps of 10 ms.
+        return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
+    except OSError:
+        raise FileNotFoundError("a process has ended") from None

@@ -11,6 +11,7 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
+from benchmarks.peers import DIRECTORIES, etcd_path
 from consensus import __version__
 
 PACKAGES: Final = ("grpcio", "hpack", "lmdb", "protobuf", "pysyncobj", "uvicorn", "uvloop")
@@ -33,7 +34,10 @@ def describe(data: Path) -> dict[str, str]:
         "Python": python(),
         "raftyard": f"{__version__}, commit {first_line('git', 'describe', '--always', '--dirty')}",
         "packages": ", ".join(f"{name} {package_version(name)}" for name in PACKAGES),
-        "etcd": first_line("etcd", "--version").removeprefix("etcd Version: "),
+        "etcd": ", ".join(
+            first_line(path, "--version").removeprefix("etcd Version: ")
+            for path in filter(None, map(etcd_path, DIRECTORIES))
+        ),
         "Go client": go_client_version(),
         "load average": " ".join(f"{load:.1f}" for load in os.getloadavg()) + " at the start",
     }

@@ -156,14 +156,16 @@ def measure(
 
 
 @contextlib.contextmanager
-def fresh_cluster(program: Program, size: int, directory: Path) -> Iterator[Cluster]:
+def fresh_cluster(
+    program: Program, size: int, directory: Path, flags: Sequence[str] = ()
+) -> Iterator[Cluster]:
     """A cluster for one measurement, healthy, with data of its own below ``directory``.
 
     Raises:
         BenchmarkFailed: a member did not start.
     """
     with tempfile.TemporaryDirectory(dir=directory, prefix="round-") as data:
-        cluster = Cluster(program, Path(data), size=size)
+        cluster = Cluster(program, Path(data), size=size, flags=flags)
         try:
             start(cluster)
             yield cluster

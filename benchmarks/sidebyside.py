@@ -7,7 +7,6 @@ mean, and what they do not, is in README.md here.
 from __future__ import annotations
 
 import json
-import shutil
 import tempfile
 import time
 from collections.abc import Iterable, Sequence
@@ -22,6 +21,7 @@ from benchmarks.counts import counts
 from benchmarks.interrupts import end_on_signals
 from benchmarks.load import KEYS, OPERATIONS, VALUE_BYTES
 from benchmarks.machine import describe
+from benchmarks.peers import DIRECTORIES, etcd_option, etcd_programs
 from benchmarks.rounds import BenchmarkFailed, Cell, Client, Measurement, Settings, run_rounds
 from benchmarks.summary import ETCD, as_json, summarize
 from benchmarks.tables import one_line, side_by_side
@@ -44,7 +44,9 @@ FULL: Final = Length(rounds=3, seconds=4.0, warmup_s=1.0)
 QUICK: Final = Length(rounds=1, seconds=1.5, warmup_s=0.5)
 
 
-def programs_of(engines: Sequence[str], console: Console) -> list[Program]:
+def programs_of(
+    engines: Sequence[str], console: Console, releases: Iterable[str] = DIRECTORIES
+) -> list[Program]:
     """Return kvstore on each engine, and etcd where it is installed; say where it is not."""
     found = [Program.kvstore(engine) for engine in engines]
     if len(found) > 1:
@@ -52,13 +54,7 @@ def programs_of(engines: Sequence[str], console: Console) -> list[Program]:
             attrs.evolve(program, name=f"{program.name}-{engine}")
             for program, engine in zip(found, engines, strict=True)
         ]
-    if shutil.which("etcd"):
-        found.append(Program.etcd())
-    else:
-        console.print(
-            "etcd is not on PATH (`make setup` tries to install it): skipped, so no ratios"
-        )
-    return found
+    return found + etcd_programs(releases, console)
 
 
 def clients_of(names: Iterable[str], console: Console) -> list[Client]:
@@ -109,6 +105,7 @@ def measure_all(
     "--operation", "operations", type=click.Choice(OPERATIONS), multiple=True, default=OPERATIONS,
     help="Type of request; get is linearizable.",
 )  # fmt: skip
+@etcd_option
 @click.option("--callers", callback=counts, default=CALLERS, help="Requests in flight.")
 @click.option("--rounds", type=click.IntRange(min=1), help=f"Default {FULL.rounds}.")
 @click.option(
@@ -135,6 +132,7 @@ def main(
     engines: tuple[str, ...],
     clients: tuple[str, ...],
     operations: tuple[str, ...],
+    releases: tuple[str, ...],
     callers: tuple[int, ...],
     rounds: int | None,
     seconds: float | None,
@@ -156,7 +154,7 @@ def main(
         keys=keys,
         value_bytes=value,
     )
-    programs = programs_of(list(dict.fromkeys(engines)), progress)
+    programs = programs_of(list(dict.fromkeys(engines)), progress, releases)
     cells = [
         Cell(client, operation, count)
         for client in clients_of(clients, progress)

@@ -59,6 +59,8 @@ class Row:
     operation: str
     callers: int
     system: str
+    peer: str
+    """The release of etcd; empty if none was measured."""
     ours: Figures
     etcd: Figures | None
     rate_ratio: float | None
@@ -71,16 +73,17 @@ class Row:
 
 
 def summarize(measurements: Iterable[Measurement]) -> list[Row]:
-    """Return a row for each cell and each of our systems, in the order they were measured."""
+    """Return a row for each cell, each of our systems and each etcd, in the measured order."""
     cells: dict[tuple[str, str, int], dict[str, list[Measurement]]] = {}
     for one in measurements:
         systems = cells.setdefault((one.client, one.operation, one.callers), {})
         systems.setdefault(one.system, []).append(one)
     return [
-        _row(ours, systems.get(ETCD, []))
+        _row(ours, theirs)
         for systems in cells.values()
         for name, ours in systems.items()
-        if name != ETCD
+        if not name.startswith(ETCD)
+        for theirs in [systems[peer] for peer in systems if peer.startswith(ETCD)] or [[]]
     ]
 
 
@@ -98,6 +101,7 @@ def _row(ours: list[Measurement], theirs: list[Measurement]) -> Row:
         operation=first.operation,
         callers=first.callers,
         system=first.system,
+        peer=theirs[0].system if theirs else "",
         ours=Figures.of(ours),
         etcd=Figures.of(theirs) if theirs else None,
         rate_ratio=ratios(lambda one: one.load.rate),

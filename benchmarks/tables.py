@@ -12,7 +12,7 @@ from rich.console import Console
 from rich.table import Table
 
 from benchmarks.figures import LoadResult
-from benchmarks.summary import ETCD, Figures, Row
+from benchmarks.summary import Figures, Row
 
 NOTHING: Final = "–"
 BESIDE: Final = " / "
@@ -68,7 +68,7 @@ def side_by_side(rows: Sequence[Row]) -> Sheet:
                 row.client,
                 row.operation,
                 f"{row.callers}{mark}",
-                row.system + (BESIDE + ETCD if row.etcd else ""),
+                row.system + (BESIDE + row.peer if row.etcd else ""),
                 both(row, lambda figures: figures.rate, ",.0f"),
                 number(row.rate_ratio, ".2f"),
                 both(row, lambda figures: figures.p50_ms, ".2f"),
@@ -85,10 +85,10 @@ def error_notes(rows: Sequence[Row]) -> tuple[str, ...]:
     """Return a line for each row in which requests failed."""
     notes = []
     for row in rows:
-        for name, figures in ((row.system, row.ours), (ETCD, row.etcd)):
+        for name, figures in ((row.system, row.ours), (row.peer, row.etcd)):
             if figures is not None and figures.errors:
                 notes.append(error_note(row, name, figures))
-    return tuple(notes)
+    return tuple(dict.fromkeys(notes))
 
 
 def error_note(row: Row, system: str, figures: Figures) -> str:

@@ -8,6 +8,7 @@
 //	-keys K -value B
 //
 // With -operation watch the callers put while -watchers N watch, on -streams N: see watch.go.
+// With -task NAME -size N it does a fixed amount of work: see bulk.go.
 package main
 
 import (
@@ -48,17 +49,23 @@ func main() {
 	value := flag.Int("value", 256, "bytes of a value")
 	watchers := flag.Int("watchers", 1000, "how many watch (operation watch)")
 	streams := flag.Int("streams", 10, "over how many streams they are spread")
+	task := flag.String("task", "", "a task of bulk.go, instead of an operation")
+	size := flag.Int("size", 1, "keys, watches or leases in the task")
 	flag.Parse()
 
 	cli, err := clientv3.New(clientv3.Config{
 		Endpoints:   strings.Split(*endpoints, ","),
-		DialTimeout: 5 * time.Second,
+		DialTimeout: 30 * time.Second,
 	})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer cli.Close()
 	told := func() { fmt.Println("measuring") }
+	if *task != "" {
+		runTask(cli, *task, *keys, *size, *value, told)
+		return
+	}
 	if *operation == "watch" {
 		out, err := runWatch(
 			cli, *watchers, *streams, *callers, *keys, *value, *warmup, *seconds, told)

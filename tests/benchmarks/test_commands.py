@@ -14,13 +14,15 @@ from typing import Any
 
 import pytest
 
-from tests.interop import SETUP_BIN, require_program, unavailable
+from benchmarks.bulk import tasks_for
+from tests.interop import SETUP_BIN, require_etcd, require_program, unavailable
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.xdist_group("benchmarks")
 
 ROOT = Path(__file__).resolve().parents[2]
 CLIENTS = ("python", "go")
+PEERS = ("etcd-3.7", "etcd-3.4")
 TIMEOUT_S = 100.0
 
 
@@ -67,13 +69,14 @@ def users_of(directory: Path) -> list[str]:
 
 @pytest.mark.interop
 def test_side_by_side_with_both_clients(tmp_path: Path) -> None:
+    require_etcd()
     require_program("etcd")
     if not (SETUP_BIN / "load").exists():
         unavailable("the Go load generator is not built; `make setup` tries to build it")
     options = ("--rounds", "1", "--seconds", "0.3", "--warmup", "0.1", "--callers", "8")
     report = run(tmp_path, "sidebyside", *options, "--operation", "put")
     order = [(one["client"], one["system"]) for one in report["measurements"]]
-    assert order == [(client, name) for client in CLIENTS for name in ("kvstore", "etcd")]
+    assert order == [(client, name) for client in CLIENTS for name in ("kvstore", *PEERS)]
     for one in report["measurements"]:
         load = one["load"]
         assert load["operations"] > 0
@@ -82,14 +85,29 @@ def test_side_by_side_with_both_clients(tmp_path: Path) -> None:
         assert 0.25 < load["seconds"] < 5
         assert one["server_cpu_s"] > 0
         assert (one["loop_gap_s"] is not None) == (one["system"] == "kvstore")
-    assert [row["client"] for row in report["rows"]] == list(CLIENTS)
+    assert [(row["client"], row["peer"]) for row in report["rows"]] == [
+        (client, peer) for client in CLIENTS for peer in PEERS
+    ]
     for row in report["rows"]:
         assert row["rate_ratio"] > 0
         assert row["p50_ratio"] > 0
         assert row["cpu_ratio"] > 0
         assert row["loop_gap_worst_ms"] >= row["loop_gap_ms"] > 0
     assert "cores" in report["machine"]["CPU"]
-    assert "[  4/4," in report["stderr"]
+    assert "[  6/6," in report["stderr"]
+
+
+@pytest.mark.slow
+@pytest.mark.interop
+def test_bulk_runs_every_task_on_kvstore_and_etcd(tmp_path: Path) -> None:
+    require_etcd()
+    if not (SETUP_BIN / "load").exists():
+        unavailable("the Go load generator is not built; `make setup` tries to build it")
+    report = run(tmp_path, "bulk", "--keys", "2000", "--rounds", "1", "--etcd", "3.7", "--markdown")
+    found = report["measurements"]
+    assert [one["system"] for one in found] == ["kvstore", "etcd-3.7"] * len(tasks_for(2000))
+    assert all(one["cpu_ms"] > 0 and one["memory_mib"] > 0 for one in found)
+    assert "| delete 2,000 keys |" in report["stdout"]
 
 
 def test_side_by_side_without_etcd_reads_from_kvstore_alone(tmp_path: Path) -> None:
@@ -101,8 +119,10 @@ def test_side_by_side_without_etcd_reads_from_kvstore_alone(tmp_path: Path) -> N
             (empty / name).symlink_to(program)
     options = ("--quick", "--client", "python", "--seconds", "0.3", "--warmup", "0.1")
     reads = ("--operation", "get", "--operation", "serializable", "--callers", "4")
-    report = run(tmp_path, "sidebyside", *options, *reads, "--markdown", path=str(empty))
-    assert "etcd is not on PATH" in report["stderr"]
+    report = run(
+        tmp_path, "sidebyside", *options, *reads, "--etcd", "3.4", "--markdown", path=str(empty)
+    )
+    assert "etcd 3.4 is not installed" in report["stderr"]
     assert [(row["operation"], row["callers"]) for row in report["rows"]] == [
         ("get", 4),
         ("serializable", 4),

@@ -33,7 +33,7 @@ def test_median_and_ratio_pass_over_what_is_missing() -> None:
 
 def test_cpu_seconds_grow_with_work() -> None:
     before = cpu_seconds([os.getpid()])
-    while cpu_seconds([os.getpid()]) < before + 0.02:  # ends when two clock ticks were used up
+    while cpu_seconds([os.getpid()]) < before + 0.02:
         sum(range(10_000))
     assert cpu_seconds([os.getpid(), os.getpid()]) == pytest.approx(
         2 * cpu_seconds([os.getpid()]), abs=0.1
