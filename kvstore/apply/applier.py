@@ -116,9 +116,9 @@ class Applier:
             store.begin_write()
             for first in range(0, len(keys), REVOKE_BATCH_KEYS):
                 yield
-                self.commands.delete_keys(
-                    *store.live_batch(keys[first : first + REVOKE_BATCH_KEYS])
-                )
+                batch = keys[first : first + REVOKE_BATCH_KEYS]
+                heads = {key: head for key in batch if (head := store.live_head(key))}
+                self.commands.delete_keys(list(heads), list(heads.values()))
             store.end_write()
         for id in ids:
             self.lessor.remove(id)

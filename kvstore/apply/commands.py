@@ -18,7 +18,7 @@ from typing import Any, Final, cast
 from kvstore.errors import COMPACTED, KEY_NOT_FOUND, LEASE_NOT_FOUND, Status
 from kvstore.lease.lessor import Lessor
 from kvstore.mvcc.ranges import check_revision, range_now
-from kvstore.mvcc.records import HEAD_SUMMARY, TOMBSTONE, newest_names
+from kvstore.mvcc.records import TOMBSTONE, decode_head, lease_of, newest_names
 from kvstore.mvcc.store import Store, run_to_end, scan_end
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.fields import BytesField
@@ -79,8 +79,29 @@ class Commands:
         self, request: pb.DeleteRangeRequest
     ) -> pb.DeleteRangeResponse | Generator[None, None, pb.DeleteRangeResponse]:
         """Delete one key or a range; the revision does not change if there is no such key."""
+        if not request.range_end:
+            response = pb.DeleteRangeResponse()
+            self._store.begin_write()
+            self._delete_key(request, response)
+            self._store.end_write()
+            return response
         steps = self._delete_range_steps(request)
         return steps if self._deletes_many((request,)) else run_to_end(steps)
+
+    def _delete_key(self, request: pb.DeleteRangeRequest, response: pb.DeleteRangeResponse) -> None:
+        """Delete one key in the open write."""
+        store, key = self._store, request.key
+        store.operations.deletes += 1
+        head = store.live_head(key)
+        if head is not None:
+            if request.prev_kv:
+                old = decode_head(key, head)
+                response.prev_kvs.add().MergeFromString(store.payload(old.main, old.sub))
+            store.delete(key, head)
+            if lease := lease_of(head):
+                self._lessor.detach(lease, key)
+            response.deleted = 1
+        response.header.revision = store.write_revision
 
     def _deletes_many(self, requests: Sequence[pb.DeleteRangeRequest]) -> bool:
         """Whether some deletes need a sliced write. The answer does not affect their result."""
@@ -102,10 +123,10 @@ class Commands:
     def _delete_range(
         self, request: pb.DeleteRangeRequest, response: pb.DeleteRangeResponse
     ) -> Iterator[None]:
-        """Delete in the open write."""
+        """Delete a range in the open write."""
         store = self._store
         store.operations.deletes += 1
-        for keys, heads in store.live_batches(request.key, request.range_end):
+        for keys, heads in store.live_batches(request.key, scan_end(request.range_end)):
             names = newest_names(heads) if request.prev_kv else []
             while names:
                 payloads = store.payloads(names)
@@ -119,10 +140,9 @@ class Commands:
 
     def delete_keys(self, keys: Sequence[bytes], heads: Sequence[bytes]) -> None:
         """Delete a batch of live keys in the open write, and detach them from their leases."""
-        if keys:
-            self._store.delete(keys, heads)
+        self._store.delete_batch(keys, heads)
         for key, head in zip(keys, heads, strict=True):
-            if lease := HEAD_SUMMARY.unpack_from(head)[-1]:
+            if lease := lease_of(head):
                 self._lessor.detach(lease, key)
 
     def compact(self, request: pb.CompactionRequest) -> pb.CompactionResponse | Status:
@@ -200,8 +220,10 @@ class Commands:
             elif kind == "request_range":
                 # No ``Status``: its revision was checked before the first write.
                 result.response_range.CopyFrom(cast(pb.RangeResponse, range_now(store, operation)))
-            else:
+            elif operation.range_end:
                 yield from self._delete_range(operation, result.response_delete_range)
+            else:
+                self._delete_key(operation, result.response_delete_range)
         store.operations.txns += len(plan) > 1
         response.header.revision = store.end_write()
         return response

@@ -104,9 +104,9 @@ class Blocks:
     def _sum(self, first: int, last: int) -> int:
         """Return the number of live keys in the blocks [first, last)."""
         live, sums = self._live, self._group_sums
-        groups = range(-(-first // GROUP_BLOCKS), last // GROUP_BLOCKS)
-        if not groups:
+        if last - first < 2 * GROUP_BLOCKS:
             return sum(live[first:last])
+        groups = range(first // GROUP_BLOCKS + 1, last // GROUP_BLOCKS)
         total = sum(live[first : groups.start * GROUP_BLOCKS])
         for group in groups:
             if group not in sums:
@@ -118,7 +118,7 @@ class Blocks:
         """Return the numbers of heads and of live keys that the index has in [start, end)."""
         total = live = 0
         while start is not None:
-            _, heads, start = self._keyspace.batch(self._backend.txn, start, end, BLOCK_HEADS)
+            _, heads, start = self._keyspace.batch(self._backend.txn, start, end, 2 * BLOCK_HEADS)
             total += len(heads)
             live += count_live(heads)
         return total, live
@@ -128,9 +128,12 @@ class Blocks:
     def add(self, key: bytes, heads: int, live: int) -> None:
         """Add to the numbers of heads and of live keys in the block of a key."""
         at = bisect_right(self._starts, key) - 1
-        self._add_live(at, live)
+        self._live[at] += live
         self._heads[at] += heads
-        if self._heads[at] >= 2 * BLOCK_HEADS:
+        self._changed.add(self._starts[at])
+        if self._group_sums:
+            self._group_sums.pop(at // GROUP_BLOCKS, None)
+        if heads and self._heads[at] >= 2 * BLOCK_HEADS:
             self._split(at)
 
     def deleted(self, keys: Sequence[bytes]) -> None:
@@ -139,7 +142,7 @@ class Blocks:
         while done < len(keys):
             at = self._find(keys[done])
             end = bisect_left(keys, starts[at + 1], done) if at + 1 < len(starts) else len(keys)
-            self._add_live(at, done - end)
+            self.add(keys[done], 0, done - end)
             done = end
 
     def compacted(self, key: bytes) -> None:
@@ -153,12 +156,6 @@ class Blocks:
             heads[at - 1] += heads.pop(at)
             self._live[at - 1] += self._live.pop(at)
             self._group_sums.clear()
-
-    def _add_live(self, at: int, keys: int) -> None:
-        self._live[at] += keys
-        self._changed.add(self._starts[at])
-        if self._group_sums:
-            self._group_sums.pop(at // GROUP_BLOCKS, None)
 
     def _split(self, at: int) -> None:
         heads, live, start = self._read_block(self._starts[at])

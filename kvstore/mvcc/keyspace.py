@@ -17,12 +17,11 @@ damaged page. All methods raise ``Damaged``.
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from functools import partial
 from hashlib import blake2b
-from itertools import islice
-from operator import lt
+from itertools import islice, takewhile
+from operator import gt, lt
 from typing import Final
 
 import lmdb
@@ -62,7 +61,7 @@ class Keyspace:
     def get(self, txn: lmdb.Transaction[bytes], key: bytes) -> bytes | None:
         """Return the value of ``key``, or None."""
         if len(key) <= self._segment:
-            value = txn.get(key, db=self._root)
+            value = txn.get(key, None, self._root)
             if value is None:
                 verify_missing(txn, self._root, "index", key)
             return value
@@ -163,22 +162,28 @@ class Keyspace:
         start = start or b"\0"
         if end is not None and end <= start:
             return (), (), None
-        verify_scan_start(txn, self._root, "index", start)
-        with txn.cursor(db=self._root) as cursor:
-            if not cursor.set_range(start):
+        with txn.cursor(self._root) as cursor:
+            found = cursor.set_range(start)
+            if (cursor.prev() if found else cursor.last()) and cursor.key() >= start:
+                raise Damaged("index", start, OUT_OF_ORDER)
+            if not found:
                 return (), (), None
-            keys = list(islice(cursor.iternext(values=False), limit))
-            inside = len(keys) if end is None else bisect_left(keys, end)
-            del keys[inside + 1 :]  # The row after the range proves that the range ends there.
+            cursor.set_range(start)
+            names: Iterator[bytes] = islice(cursor.iternext(values=False), limit)
+            keys = list(names if end is None else takewhile(partial(gt, end), names))
+            last, value = cursor.item()  # The row after the range proves that it ends there.
             cursor.set_range(start)
             values = list(islice(cursor.iternext(keys=False), len(keys)))
-        if max(map(len, keys)) > self._segment:
+        if len(last) > self._segment or max(map(len, keys), default=0) > self._segment:
             return self._long_batch(txn, start, end, limit)
+        if last:
+            verify_checksum("index", last, value)
+        if not keys:
+            return (), (), None
         if keys[0] < start or len(values) != len(keys) or not all(map(lt, keys, keys[1:])):
             raise Damaged("index", keys[0], OUT_OF_ORDER)
         verify_checksums("index", keys, values)
-        del keys[inside:], values[inside:]
-        return keys, values, keys[-1] + b"\0" if inside == limit else None
+        return keys, values, keys[-1] + b"\0" if len(keys) == limit else None
 
     def _long_batch(
         self, txn: lmdb.Transaction[bytes], start: bytes, end: bytes | None, limit: int

@@ -9,6 +9,7 @@ not match their checksums. Every function here raises ``Damaged`` in such a case
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 import lmdb
@@ -26,31 +27,36 @@ def verify_missing(
     table: lmdb._Database,
     label: str,
     name: bytes,
-    checksum_name: Callable[[bytes], bytes | None] = lambda name: name,
+    checksum_name: Callable[[bytes], bytes | None] | None = None,
 ) -> None:
     """Check the neighbours of a name that was not found in a table.
 
     ``checksum_name`` returns the name that a row's checksum covers, or None if it is unknown.
+    By default it is the row's own name.
     """
-    with txn.cursor(db=table) as cursor:
-        if cursor.set_range(name):
-            following, value = cursor.item()
-            if following <= name:
-                raise Damaged(label, name, OUT_OF_ORDER)
-            _verify(label, checksum_name(following), value)
-            found = cursor.prev()
-        else:
-            found = cursor.last()
-        if found:
-            before, value = cursor.item()
-            if before >= name:
-                raise Damaged(label, name, OUT_OF_ORDER)
-            _verify(label, checksum_name(before), value)
+    verify = verify_checksum if checksum_name is None else partial(_verify, checksum_name)
+    cursor = txn.cursor(table)
+    if cursor.set_range(name):
+        following, value = cursor.item()
+        if following <= name:
+            raise Damaged(label, name, OUT_OF_ORDER)
+        verify(label, following, value)
+        found = cursor.prev()
+    else:
+        found = cursor.last()
+    if found:
+        before, value = cursor.item()
+        if before >= name:
+            raise Damaged(label, name, OUT_OF_ORDER)
+        verify(label, before, value)
 
 
-def _verify(label: str, name: bytes | None, value: bytes) -> None:
-    if name is not None:
-        verify_checksum(label, name, value)
+def _verify(
+    checksum_name: Callable[[bytes], bytes | None], label: str, name: bytes, value: bytes
+) -> None:
+    covered = checksum_name(name)
+    if covered is not None:
+        verify_checksum(label, covered, value)
 
 
 def verify_scan_start(

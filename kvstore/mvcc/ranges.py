@@ -15,7 +15,7 @@ from kvstore.errors import COMPACTED, FUTURE_REVISION, Status
 from kvstore.mvcc.counting import count_after_page_steps, count_steps
 from kvstore.mvcc.records import HEAD_SUMMARY, TOMBSTONE, Head, decode_head
 from kvstore.mvcc.store import (
-    BATCH_HEADS_FIRST,
+    BATCH_HEADS_MAX,
     BATCH_RECORD_BYTES,
     HeadBatch,
     Store,
@@ -55,22 +55,20 @@ def check_revision(store: Store, revision: int) -> Status | None:
 
 def range_now(store: Store, request: RangeRequest) -> RangeResponse | Status:
     """Answer a Range without pauses; in an open write it sees the changes made so far."""
-    if not request.range_end and request.revision <= 0 and not _has_filters(request):
-        return _one_key(store, request)
-    return run_to_end(range_steps(store, request))
-
-
-def _one_key(store: Store, request: RangeRequest) -> RangeResponse:
+    if request.range_end or _has_filters(request):
+        return run_to_end(range_steps(store, request))
+    key, revision = request.key, request.revision
+    if revision > 0 and (error := check_revision(store, revision)):
+        return error
     store.operations.ranges += 1
     response = RangeResponse()
-    response.header.revision = store.write_revision
-    key = request.key
+    response.header.revision = newest = store.write_revision
     head = store.head(key)
-    if head is None or head.flags & TOMBSTONE:
-        return response
-    response.count = 1
-    if not request.count_only:
-        _fill_pair(store, response.kvs.add(), key, head, request.keys_only)
+    found = None if head is None else _find(store, head, revision if revision > 0 else newest)
+    if found is not None:
+        response.count = 1
+        if not request.count_only:
+            _fill_pair(store, response.kvs.add(), key, found, request.keys_only)
     return response
 
 
@@ -116,8 +114,7 @@ def _fill_in_key_order(
 ) -> Generator[None, None, None]:
     """Read batches of keys up to the limit, and count the others."""
     limit, pairs = max(request.limit, 0), response.kvs
-    size = limit or BATCH_HEADS_FIRST if request.range_end else 2
-    for batch in store.head_batches(request.key, end, revision, size):
+    for batch in store.head_batches(request.key, end, revision, limit or BATCH_HEADS_MAX):
         if batch is None:
             yield
             continue

@@ -43,7 +43,7 @@ HEAD_SUMMARY: Final = struct.Struct(">4xBQ4xQQq")
 
 _RECORD: Final = struct.Struct(">IBQI")
 _RECORD_BODY: Final = struct.Struct(">BQI")
-_HEAD: Final = struct.Struct(">IBQIQQqQ")
+_HEAD: Final = struct.Struct(">4xBQIQQqQ")
 _HEAD_BYTES: Final = _HEAD.size
 _HEAD_REST: Final = struct.Struct(">QQqQ")
 _CRC_BYTES: Final = 4
@@ -96,7 +96,7 @@ class Head(NamedTuple):
 
 
 _new_head = tuple.__new__
-"""Makes a Head of a list of its fields in a third of the time that ``Head()`` takes."""
+"""Makes a Head of a tuple of its fields in a third of the time that ``Head()`` takes."""
 
 
 class Record(NamedTuple):
@@ -117,9 +117,7 @@ def add_checksum(name: bytes, body: bytes) -> bytes:
 def verify_checksum(table: str, name: bytes, stored: bytes) -> bytes:
     """Return the body of a value that ``add_checksum`` made."""
     body = stored[_CRC_BYTES:]
-    if len(stored) < _CRC_BYTES or crc32c(name + body) != int.from_bytes(
-        stored[:_CRC_BYTES], "big"
-    ):
+    if crc32c(name + body).to_bytes(_CRC_BYTES) != stored[:_CRC_BYTES]:
         raise Damaged(table, name, "checksum mismatch")
     return body
 
@@ -159,14 +157,12 @@ def encode_head(
 
 def decode_head(key: bytes, stored: bytes) -> Head:
     """Unmarshal a ``Head``."""
+    if crc32c(key + stored[4:]).to_bytes(4) != stored[:4]:
+        raise Damaged("index", key, "checksum mismatch")
     try:
-        crc, *fields = _HEAD.unpack_from(stored)
+        return _new_head(Head, (*_HEAD.unpack_from(stored), stored[_HEAD_BYTES:]))
     except struct.error:
         raise Damaged("index", key, "too short") from None
-    if crc32c(key + stored[4:]) != crc:
-        raise Damaged("index", key, "checksum mismatch")
-    fields.append(stored[_HEAD_BYTES:])
-    return _new_head(Head, fields)
 
 
 def count_live(heads: Sequence[bytes]) -> int:
@@ -177,6 +173,12 @@ def count_live(heads: Sequence[bytes]) -> int:
 def newest_names(heads: Sequence[bytes]) -> list[bytes]:
     """Return the name of the newest record of each verified head."""
     return [stored[5:17] for stored in heads]
+
+
+def lease_of(head: bytes) -> int:
+    """Return the lease in a verified head."""
+    lease: int = HEAD_SUMMARY.unpack_from(head)[-1]
+    return lease
 
 
 def is_live(head: bytes) -> bool:
@@ -196,7 +198,7 @@ def encode_record(
 
 def encode_tombstone(key: bytes, head: bytes, name: bytes, payload: bytes) -> tuple[bytes, bytes]:
     """Return the record ``name`` that deletes a key with a verified head, and its new head."""
-    _, _, main, sub, _, _, _, depth = _HEAD.unpack_from(head)
+    _, main, sub, _, _, _, depth = _HEAD.unpack_from(head)
     own, links = b"", head[_HEAD_BYTES:]
     depth += 1
     if not depth % SKIP_INTERVAL:

@@ -13,6 +13,8 @@ All methods that read or write the file raise ``Damaged`` if they find damage.
 
 from __future__ import annotations
 
+import os
+import threading
 import time
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import contextmanager
@@ -76,7 +78,7 @@ written meanwhile.
 HeadBatch = tuple[Sequence[bytes], Sequence[bytes]]
 """Ascending keys of the index and their encoded, verified heads."""
 
-BATCH_HEADS_FIRST: Final = 32
+BATCH_DELETES_MIN: Final = 4
 BATCH_HEADS_MAX: Final = 512
 BATCH_RECORD_BYTES: Final = 2**20
 """Bytes of records after which ``Store.payloads`` returns."""
@@ -298,8 +300,23 @@ class Store:
         if version == 1:
             self.blocks.add(key, head is None, 1)
 
-    def delete(self, keys: Sequence[bytes], heads: Sequence[bytes]) -> None:
-        """Write the tombstones of a batch of live keys, at least one."""
+    def delete(self, key: bytes, head: bytes) -> None:
+        """Write the tombstone of a live key, given its encoded and verified head."""
+        event = Event.FromString(_DELETE)
+        pair = event.kv
+        pair.key = key
+        pair.mod_revision = self._main
+        name = REVISION.pack(self._main, self._sub)
+        record, head = encode_tombstone(key, head, name, pair.SerializeToString())
+        self._append(name, record, key, head, event)
+        self.blocks.add(key, 0, -1)
+
+    def delete_batch(self, keys: Sequence[bytes], heads: Sequence[bytes]) -> None:
+        """Write the tombstones of a batch of live keys."""
+        if len(keys) < BATCH_DELETES_MIN:
+            for key, head in zip(keys, heads, strict=True):
+                self.delete(key, head)
+            return
         backend, main = self.backend, self._main
         revision_field = KeyValue(mod_revision=main).SerializeToString()
         payloads = [_KEY[len(key)] + key + revision_field for key in keys]
@@ -516,7 +533,7 @@ class Store:
         return _in_slices(lambda at: self.keyspace.scan(self.backend.txn, at, end), start)
 
     def head_batches(
-        self, start: bytes, end: bytes | None, revision: int | None, size: int = BATCH_HEADS_FIRST
+        self, start: bytes, end: bytes | None, revision: int | None, size: int = BATCH_HEADS_MAX
     ) -> Iterator[HeadBatch | None]:
         """Scan [start, end) in batches; keys that do not exist at ``revision`` may be omitted.
 
@@ -538,26 +555,19 @@ class Store:
                 yield None
                 deadline = time.perf_counter() + SLICE_S
 
-    def live_batches(self, key: bytes, range_end: bytes) -> Iterator[HeadBatch]:
-        """Yield the existing keys of a range; batches may be empty. ``range_end`` as in etcd."""
-        if not range_end:
-            yield self.live_batch((key,))
-            return
-        for batch in filter(None, self.head_batches(key, scan_end(range_end), None)):
-            live = list(map(is_live, batch[1]))
-            yield list(compress(batch[0], live)), list(compress(batch[1], live))
+    def live_batches(self, start: bytes, end: bytes | None) -> Iterator[HeadBatch]:
+        """Yield the existing keys of [start, end); batches may be empty."""
+        for keys, heads in filter(None, self.head_batches(start, end, None)):
+            live = list(map(is_live, heads))
+            yield list(compress(keys, live)), list(compress(heads, live))
 
-    def live_batch(self, keys: Sequence[bytes]) -> HeadBatch:
-        """Return those of some ascending keys that exist."""
-        found, heads = [], []
-        for key in keys:
-            head = self.keyspace.get(self.backend.txn, key)
-            if head is not None:
-                verify_checksum("index", key, head)
-                if is_live(head):
-                    found.append(key)
-                    heads.append(head)
-        return found, heads
+    def live_head(self, key: bytes) -> bytes | None:
+        """Return the encoded and verified head of a key, if the key exists."""
+        head = self.keyspace.get(self.backend.txn, key)
+        if head is None:
+            return None
+        verify_checksum("index", key, head)
+        return head if is_live(head) else None
 
     def live_keys(self, key: bytes, range_end: bytes) -> list[tuple[bytes, Head]]:
         """Return the existing keys of a range, without pauses; ``range_end`` as in etcd."""
@@ -648,11 +658,16 @@ class Store:
     def replace_file(self, replacement: Path | None) -> None:
         """Replace the database file atomically; None creates an empty store."""
         self.backend.close()
-        if replacement is None:
-            self.path.unlink()
-        else:
-            replacement.replace(self.path)
-        sync_directory(self.path.parent)
+        # The last close of a removed file frees its pages, which takes long for a large one.
+        old = os.open(self.path, os.O_RDONLY)
+        try:
+            if replacement is None:
+                self.path.unlink()
+            else:
+                replacement.replace(self.path)
+            sync_directory(self.path.parent)
+        finally:
+            threading.Thread(target=os.close, args=(old,), name="close-database").start()
         self._open()
 
     def close(self) -> None:

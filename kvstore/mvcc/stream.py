@@ -29,6 +29,7 @@ REVISIONS: Final = TABLES.index(b"revisions")
 REVISION_MAX: Final = 2**63 - 1
 
 _ROW: Final = struct.Struct(">BIQ")
+_STEP_BYTES: Final = 64 * 1024
 _END: Final = 255
 _DIGEST_BYTES: Final = 32
 
@@ -73,6 +74,20 @@ class _Reader:
         self._digest.update(taken)
         return taken
 
+    def take_rows(self) -> list[Row]:
+        """Take the complete rows of known tables at the start of the buffer, up to a limit."""
+        data = bytes(self._buffer[:_STEP_BYTES])
+        rows, start = [], 0
+        while (name := start + _ROW.size) <= len(data):
+            number, name_length, value_length = _ROW.unpack_from(data, start)
+            value = name + name_length
+            if value + value_length > len(data) or number >= len(TABLES):
+                break
+            start = value + value_length
+            rows.append((number, data[name:value], data[value:start]))
+        self.take(start)
+        return rows
+
     def check_end(self) -> Iterator[None]:
         """Check the digest, and that nothing follows it."""
         yield from self.fill(_DIGEST_BYTES)
@@ -98,6 +113,8 @@ def decode_stream(chunks: Iterable[bytes]) -> Iterator[Row | None]:
             f"its format is {header[len(MAGIC) :]!r}, this kvstore reads {STREAM_FORMAT!r}"
         )
     while True:
+        yield from reader.take_rows()
+        yield None
         yield from reader.fill(_ROW.size)
         number, name_length, value_length = _ROW.unpack(reader.take(_ROW.size))
         if number == _END:
