@@ -33,6 +33,7 @@ SLICE_RECORDS: Final = 256
 """Records read in one slice after a sort."""
 
 _KVS: Final = BytesField(RangeResponse.KVS_FIELD_NUMBER)
+_COUNT_ONE: Final = RangeResponse(count=1).SerializeToString()
 
 _SORT_KEYS: Final[dict[int, Callable[[Any], Any]]] = {
     RangeRequest.VERSION: attrgetter("version"),
@@ -61,14 +62,18 @@ def range_now(store: Store, request: RangeRequest) -> RangeResponse | Status:
     if revision > 0 and (error := check_revision(store, revision)):
         return error
     store.operations.ranges += 1
-    response = RangeResponse()
-    response.header.revision = newest = store.write_revision
+    newest = store.write_revision
     head = store.head(key)
     found = None if head is None else _find(store, head, revision if revision > 0 else newest)
-    if found is not None:
-        response.count = 1
-        if not request.count_only:
-            _fill_pair(store, response.kvs.add(), key, found, request.keys_only)
+    if found is None or request.count_only:
+        response = RangeResponse(count=int(found is not None))
+    elif isinstance(found, Head) and not request.keys_only:
+        payload = store.payload(found.main, found.sub)
+        response = RangeResponse.FromString(_COUNT_ONE + _KVS[len(payload)] + payload)
+    else:
+        response = RangeResponse(count=1)
+        _fill_pair(store, response.kvs.add(), key, found, request.keys_only)
+    response.header.revision = newest
     return response
 
 

@@ -45,7 +45,7 @@ _RECORD: Final = struct.Struct(">IBQI")
 _RECORD_BODY: Final = struct.Struct(">BQI")
 _HEAD: Final = struct.Struct(">4xBQIQQqQ")
 _HEAD_BYTES: Final = _HEAD.size
-_HEAD_REST: Final = struct.Struct(">QQqQ")
+_HEAD_BODY: Final = struct.Struct(">B12sQQqQ")
 _CRC_BYTES: Final = 4
 
 _checksum_of: Final = itemgetter(slice(_CRC_BYTES))
@@ -146,13 +146,8 @@ def encode_head(
     links: bytes,
 ) -> bytes:
     """Marshal a ``Head``; ``name`` is that of the newest record."""
-    body = b"%c%b%b%b" % (
-        flags,
-        name,
-        _HEAD_REST.pack(create_revision, version, lease, depth),
-        links,
-    )
-    return crc32c(key + body).to_bytes(4, "big") + body
+    body = _HEAD_BODY.pack(flags, name, create_revision, version, lease, depth) + links
+    return crc32c(key + body).to_bytes(4) + body
 
 
 def decode_head(key: bytes, stored: bytes) -> Head:
@@ -160,7 +155,8 @@ def decode_head(key: bytes, stored: bytes) -> Head:
     if crc32c(key + stored[4:]).to_bytes(4) != stored[:4]:
         raise Damaged("index", key, "checksum mismatch")
     try:
-        return _new_head(Head, (*_HEAD.unpack_from(stored), stored[_HEAD_BYTES:]))
+        links = (stored[_HEAD_BYTES:],)
+        return _new_head(Head, _HEAD.unpack_from(stored) + links)
     except struct.error:
         raise Damaged("index", key, "too short") from None
 
@@ -193,7 +189,7 @@ def encode_record(
     if links:
         flags |= (len(links) // REVISION.size) << LEVELS_SHIFT
     body = _RECORD_BODY.pack(flags, previous_main, previous_sub) + links + payload
-    return crc32c(name + body).to_bytes(4, "big") + body
+    return crc32c(name + body).to_bytes(4) + body
 
 
 def encode_tombstone(key: bytes, head: bytes, name: bytes, payload: bytes) -> tuple[bytes, bytes]:
@@ -223,7 +219,7 @@ def decode_record(name: bytes, stored: bytes) -> Record:
 
 def decode_live_payload(name: bytes, stored: bytes) -> bytes:
     """Return only the payload of a record that must not be a tombstone."""
-    if crc32c(name + stored[4:]) != int.from_bytes(stored[:4], "big"):
+    if crc32c(name + stored[4:]).to_bytes(4) != stored[:4]:
         raise Damaged("revision", name, "checksum mismatch")
     flags = stored[4]
     if flags & TOMBSTONE:

@@ -186,8 +186,6 @@ class Store:
     def begin_write(self) -> None:
         """Start the write of one command."""
         self._main = self.state.revision + 1
-        self._sub = 0
-        self._events = []
 
     @property
     def write_revision(self) -> int:
@@ -378,7 +376,7 @@ class Store:
     def record(self, main: int, sub: int) -> Record:
         """Return a record that must exist."""
         name = REVISION.pack(main, sub)
-        stored = self.backend.txn.get(name, db=self.backend.revisions)
+        stored = self.backend.txn.get(name, None, self.backend.revisions)
         if stored is None:
             raise Damaged("revision", name, "missing")
         return decode_record(name, stored)
@@ -386,7 +384,7 @@ class Store:
     def payload(self, main: int, sub: int) -> bytes:
         """Return the marshalled KeyValue of a record that must exist and be no tombstone."""
         name = REVISION.pack(main, sub)
-        stored = self.backend.txn.get(name, db=self.backend.revisions)
+        stored = self.backend.txn.get(name, None, self.backend.revisions)
         if stored is None:
             raise Damaged("revision", name, "missing")
         return decode_live_payload(name, stored)
@@ -495,7 +493,7 @@ class Store:
         """Yield the main revision and the record of each name, unless compaction removed it."""
         for name in names:
             main, _ = REVISION.unpack(name)
-            stored = self.backend.txn.get(name, db=self.backend.revisions)
+            stored = self.backend.txn.get(name, None, self.backend.revisions)
             if stored is not None:
                 yield main, decode_record(name, stored)
             elif main > self.compact_revision:
