@@ -110,6 +110,20 @@ def test_bulk_runs_every_task_on_kvstore_and_etcd(tmp_path: Path) -> None:
     assert "| delete 2,000 keys |" in report["stdout"]
 
 
+@pytest.mark.slow
+def test_slices_measures_each_operation() -> None:
+    result = subprocess.run(
+        command("slices", "--keys", "8000", "--markdown"),
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT_S,
+        check=True,
+    )
+    assert "| delete 4,000 keys |" in result.stdout
+    assert "| defragment |" in result.stdout
+
+
 def test_side_by_side_without_etcd_reads_from_kvstore_alone(tmp_path: Path) -> None:
     empty = tmp_path / "path"
     empty.mkdir()
