@@ -1,4 +1,4 @@
 """PySyncObj as published, with its own journal and dump, and scenarios for its known defects.
 
-The project's own engine on PySyncObj stores its log differently, and does not have these defects.
+The control of each scenario is the same program on ``consensus.syncobj``.
 """

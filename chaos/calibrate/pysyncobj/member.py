@@ -10,6 +10,8 @@ Requests and responses:
 
 - ``inside-compaction``: the journal was emptied, and the entries to keep are being written again;
 - ``after-truncation``: acknowledged entries were removed from the end, and not yet appended again.
+
+With ``SYNCOBJ_LIBRARY=native`` in the environment, the same program uses ``consensus.syncobj``.
 """
 
 from __future__ import annotations
@@ -25,6 +27,19 @@ import click
 import pysyncobj
 import pysyncobj.journal
 
+import consensus.syncobj
+from consensus.runtime import failpoints
+
+IS_NATIVE: Final = os.environ.get("SYNCOBJ_LIBRARY") == "native"
+library: Any = consensus.syncobj if IS_NATIVE else pysyncobj
+
+NATIVE_CRASH_POINTS: Final = {
+    "inside-compaction": "snapshot.after_rename=crash",
+    "after-truncation": "send.after=crash@50",
+}
+"""The nearest steps of the native engine, which never rewrites acknowledged entries: between a
+snapshot and the compaction of the log, and after a follower's acknowledgement."""
+
 WRITTEN_BEFORE_CRASH: Final = 3
 """Entries that are written again before ``inside-compaction`` kills the process."""
 KEPT_MIN: Final = 300
@@ -34,7 +49,7 @@ TRUNCATED_MIN: Final = 5
 LINE_BYTES_MAX: Final = 16 * 1024 * 1024
 
 
-class Items(pysyncobj.SyncObjConsumer):  # type: ignore[misc]
+class Items(library.SyncObjConsumer):  # type: ignore[misc]
     """The replicated state: strings in the order in which they were added."""
 
     def __init__(self, state_bytes: int) -> None:
@@ -42,7 +57,7 @@ class Items(pysyncobj.SyncObjConsumer):  # type: ignore[misc]
         self.items: list[str] = []
         self.padding = os.urandom(state_bytes)  # makes snapshots as large as a real application's
 
-    @pysyncobj.replicated  # type: ignore[untyped-decorator]
+    @library.replicated  # type: ignore[untyped-decorator]
     def add(self, item: str) -> int:
         """Add an item; ``poison`` raises, as a defect in an application would."""
         if item == "poison":
@@ -58,7 +73,9 @@ def _kill_self() -> None:
 def set_crash_point(crash_point: str) -> None:
     """Patch the library's journal to kill the process at a crash point; "" for none."""
     journal = pysyncobj.journal.FileJournal
-    if crash_point == "inside-compaction":
+    if IS_NATIVE:
+        os.environ[failpoints.VARIABLE] = NATIVE_CRASH_POINTS.get(crash_point, "")
+    elif crash_point == "inside-compaction":
         delete_to, add = journal.deleteEntriesTo, journal.add
         left: list[int] = []
 
@@ -133,7 +150,7 @@ def main(
 ) -> None:
     """Run one member until it is killed."""
     data.mkdir(parents=True, exist_ok=True)
-    settings = pysyncobj.SyncObjConf(
+    settings = library.SyncObjConf(
         journalFile=str(data / "journal"),
         fullDumpFile=str(data / "dump") if dump else None,
         logCompactionMinEntries=compact_entries,
@@ -142,9 +159,10 @@ def main(
         bindAddress=me,
     )
     items = Items(state_bytes)
-    set_crash_point(crash_point)
+    if not (IS_NATIVE and any(data.iterdir())):  # the restarted member must not crash again
+        set_crash_point(crash_point)
     others = [peer for peer in peers.split(",") if peer]
-    replica = pysyncobj.SyncObj(me, others, settings, consumers=[items])
+    replica = library.SyncObj(me, others, settings, consumers=[items])
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         async for line in reader:

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from chaos.calibrate.pysyncobj.target import PySyncObjClient, PySyncObjTarget
-from chaos.calibrate.scenario import Scenario, ScenarioRun
+from chaos.calibrate.pysyncobj.target import NativeSyncObjTarget, PySyncObjClient, PySyncObjTarget
+from chaos.calibrate.scenario import POLL_S, Scenario, ScenarioRun
 from chaos.checkers.assumptions import check_recovery
 from chaos.checkers.sets import check_set
 from chaos.checkers.verdict import Kind
 from chaos.cluster.cluster import ClusterFailed
+from chaos.cluster.rpc import CallFailed
 from chaos.history.format import HEAL, Outcome
 
 CALL_TIMEOUT_S: Final = 2.0
@@ -19,7 +21,7 @@ READ_TIMEOUT_S: Final = 10.0
 CLIENTS: Final = 40
 KILL_ROUNDS: Final = 8
 LOAD_S: Final = 2.0
-READY_TIMEOUT_S: Final = 10.0
+READY_TIMEOUT_S: Final = 30.0
 ITEMS_UNTIL_COMPACTION: Final = 10_600
 """More than twice the number of entries after which the library compacts its log."""
 STATE_BYTES: Final = 16_000_000
@@ -70,8 +72,20 @@ async def add(run: ScenarioRun, client: PySyncObjClient, process: int, item: str
     return operation.outcome
 
 
+async def wait_until_applied(run: ScenarioRun, members: tuple[str, ...]) -> None:
+    """Give all members time to apply the same entries: reads are local, and may be stale."""
+    clients = [client_of(run, member) for member in members]
+    with contextlib.suppress(TimeoutError, CallFailed):
+        async with asyncio.timeout(READY_TIMEOUT_S):
+            while len({await client.applied_index() for client in clients}) > 1:  # noqa: ASYNC110
+                await asyncio.sleep(POLL_S)
+    for client in clients:
+        await client.close()
+
+
 async def read_all(run: ScenarioRun, members: tuple[str, ...]) -> set[str] | None:
     """Read at every member, and record it; return all items found, None if no read succeeded."""
+    await wait_until_applied(run, members)
     states: list[set[str]] = []
     for member in members:
         client = client_of(run, member, READ_TIMEOUT_S)
@@ -221,6 +235,7 @@ def _scenario(
         checks=(check_set, check_recovery),
         finds=finds,
         target=lambda: PySyncObjTarget(*flags),
+        control=lambda: NativeSyncObjTarget(*flags),
         nodes=nodes,
         rounds=rounds,
         workload="set",

@@ -9,8 +9,10 @@ import sys
 import zlib
 from typing import Any, Final
 
+import attrs
 import grpc
 
+import consensus
 from chaos.calibrate.scenario import Refused
 from chaos.cluster.rpc import CallFailed, MemberStatus
 from chaos.cluster.targets.base import Api, Control, Launch, Layout, Target
@@ -41,6 +43,9 @@ class PySyncObjClient:
     async def read(self) -> list[str]:
         items: list[str] = (await self._call(op="read"))["items"]
         return items
+
+    async def applied_index(self) -> int:
+        return int((await self._call(op="status"))["applied"])
 
     async def status(self) -> MemberStatus:
         """See ``Control``. Ids are made of addresses, as PySyncObj has none."""
@@ -115,3 +120,18 @@ class PySyncObjTarget(Target):
 
     def version(self) -> str:
         return importlib.metadata.version("pysyncobj")
+
+
+class NativeSyncObjTarget(PySyncObjTarget):
+    """The same members on ``consensus.syncobj``."""
+
+    name = "consensus.syncobj"
+    engine = "native"
+
+    def launch(self, member: str, layout: Layout) -> Launch:
+        return attrs.evolve(
+            super().launch(member, layout), environment={"SYNCOBJ_LIBRARY": "native"}
+        )
+
+    def version(self) -> str:
+        return consensus.__version__

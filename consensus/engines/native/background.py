@@ -31,6 +31,7 @@ class BackgroundTasks:
     _host: EngineHost
     _services: Services
     _writing: bool = attrs.field(default=False, init=False)
+    _written: asyncio.Event = attrs.field(factory=asyncio.Event, init=False)
     _restoring: bool = attrs.field(default=False, init=False)
     _check_log: bool = attrs.field(default=False, init=False)
     _not_before_s: float = attrs.field(default=0.0, init=False)
@@ -59,7 +60,13 @@ class BackgroundTasks:
             self._driver.compact_log(position.index)
             return
         self._writing = True
+        self._written.clear()
         self._services.spawn(self._write_snapshot())
+
+    async def wait_compacted(self) -> None:
+        """Wait until the snapshot that ``compact`` has begun is written or has failed."""
+        if self._writing:
+            await self._written.wait()
 
     async def _write_snapshot(self) -> None:
         try:
@@ -75,6 +82,7 @@ class BackgroundTasks:
                 log.exception("snapshot failed; the log keeps growing")
         finally:
             self._writing = False
+            self._written.set()
 
     async def _restore(self) -> None:
         try:

@@ -23,6 +23,8 @@ class EngineConfig:
         founders: the names of the founding members; empty if data of other founders are accepted.
         origin: identifies the group that new data belong to; empty if the group is not new.
         tick_s: the length of a tick, in seconds.
+        catch_up_entries: applied commands that stay in the log when it is compacted.
+        fixed_members: ``bootstrap`` replaces the stored members at every start.
     """
 
     core: CoreConfig
@@ -35,8 +37,10 @@ class EngineConfig:
     origin: str
     tick_s: float
     snapshot_entries: int
+    catch_up_entries: int
     oldest_feature_level: int
     force_new_cluster: bool
+    fixed_members: bool = False
 
     @property
     def node_id(self) -> NodeId:

@@ -36,7 +36,7 @@ from consensus.raft.messages import (
     Propose,
     SnapshotMeta,
 )
-from consensus.raft.ready import Ready
+from consensus.raft.ready import HardState, Ready
 from consensus.runtime import failpoints
 from consensus.statemachine import StateSnapshot
 from consensus.storage.files import FileSystem
@@ -68,6 +68,7 @@ class Driver:
         distrust: why the state machine must be rebuilt from the other members; empty if not.
         force_new_cluster: continue as the only member of the group.
         has_log: whether this member has had a log before, so that an empty one means data loss.
+        fixed_members: ``bootstrap`` replaces the members at the beginning of the log.
 
     Raises:
         DataDamaged: the data cannot be used, and the other members cannot help.
@@ -92,6 +93,7 @@ class Driver:
         distrust: str = "",
         force_new_cluster: bool = False,
         has_log: bool = False,
+        fixed_members: bool = False,
     ) -> None:
         self._host = host
         self._send = send
@@ -112,6 +114,7 @@ class Driver:
                 distrust=distrust,
                 force_new_cluster=force_new_cluster,
                 has_log=has_log,
+                fixed_members=fixed_members,
             )
         except InvalidConfiguration as error:
             self._wal.close()
@@ -289,13 +292,20 @@ class Driver:
         snapshot_log_index = index_map.last_log_index_covered(command_index)
         meta = core.compact(log_index)
         index_map.compact(log_index)
-        # Committed entries may be missing on this disk, with others in their place.
-        hard_state = core.hard_state
-        on_disk = min(hard_state.commit_index, core.log.persisted_index)
-        hard_state = attrs.evolve(hard_state, commit_index=on_disk)
-        self._wal.append([base_of(meta, base_command_index), hard_state])
+        self._wal.append([base_of(meta, base_command_index), self._storable_hard_state()])
         self._wal.purge_before(log_index)
         self.snapshots.remove_before(snapshot_log_index)
+
+    def store_commit_index(self) -> None:
+        """Write the commit index, so that the next start applies up to it without a leader."""
+        self._wal.append([self._storable_hard_state()])
+
+    def _storable_hard_state(self) -> HardState:
+        # Committed entries may be missing on this disk, with others in their place.
+        core = self.core
+        hard_state = core.hard_state
+        on_disk = min(hard_state.commit_index, core.log.persisted_index)
+        return attrs.evolve(hard_state, commit_index=on_disk)
 
     @property
     def restoring(self) -> bool:

@@ -17,6 +17,7 @@ from consensus.engine import (
 )
 from consensus.engines.native.capabilities import CAPABILITIES, FEATURE_LEVEL
 from consensus.engines.native.config import EngineConfig
+from consensus.engines.native.driver import CATCH_UP_ENTRIES
 from consensus.engines.native.member import RunningMember
 from consensus.engines.native.membership.limits import check_founders
 from consensus.engines.native.startup.bootstrap import LOG_FILES, directory_identity
@@ -151,6 +152,7 @@ class NativeEngine(Engine):
             origin="" if join else origin or founders,
             tick_s=heartbeat_interval_ms / 1000,
             snapshot_entries=snapshot_entries,
+            catch_up_entries=min(CATCH_UP_ENTRIES, snapshot_entries),
             oldest_feature_level=oldest_feature_level,
             force_new_cluster=force_new_cluster,
         )
@@ -172,11 +174,9 @@ class NativeEngine(Engine):
     async def start(self, host: EngineHost) -> None:
         """Lock the data directory, open the log, restore the state machine, and join the group."""
         forksafety.detach_children(asyncio.get_running_loop())
-        config = self._config
-        identity = directory_identity(config.transport.cluster, config.node_id)
         try:
-            self._data = DataDirectory(config.directory, identity, data=LOG_FILES)
-            self._member = RunningMember(config, self._data, host)
+            self._data = self._open_directory()
+            self._member = self._open_member(self._data, host)
             await self._member.start()
         except BaseException:
             await self.stop()
@@ -271,6 +271,14 @@ class NativeEngine(Engine):
 
     def snapshot_incoming(self, sender: NodeId, term: int, header: wire.Snapshot) -> SnapshotSink:
         return self._running().snapshot_incoming(sender, term, header)
+
+    def _open_directory(self) -> DataDirectory:
+        config = self._config
+        identity = directory_identity(config.transport.cluster, config.node_id)
+        return DataDirectory(config.directory, identity, data=LOG_FILES)
+
+    def _open_member(self, data: DataDirectory, host: EngineHost) -> RunningMember:
+        return RunningMember(self._config, data, host)
 
     def _started(self) -> RunningMember:
         if self._member is None:

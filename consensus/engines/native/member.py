@@ -17,7 +17,7 @@ import attrs
 from consensus.engine import EngineHost
 from consensus.engines.native.background import BackgroundTasks
 from consensus.engines.native.config import EngineConfig, Services
-from consensus.engines.native.driver import CATCH_UP_ENTRIES, Driver
+from consensus.engines.native.driver import Driver
 from consensus.engines.native.long_transfers import LongTransfers
 from consensus.engines.native.membership.changes import MemberChanges
 from consensus.engines.native.membership.directory_ids import DirectoryIds
@@ -80,7 +80,7 @@ class RunningMember:
 
         origin = _check_origin(config, data)
         self.transport = TcpTransport(attrs.evolve(config.transport, origin=origin), self)
-        directory_ids = DirectoryIds(data, config.node_id)
+        directory_ids = self._open_directory_ids(data)
         self.driver = driver = self._open_driver(data)
         services = Services(self.wake, self._spawn, self._halt)
         self.peers = Peers(
@@ -97,6 +97,9 @@ class RunningMember:
         self._repairing = driver.core.repairing
         self._published_status: tuple[object, ...] = ()
         forksafety.notify_in_children(driver)
+
+    def _open_directory_ids(self, data: DataDirectory) -> DirectoryIds:
+        return DirectoryIds(data, self._config.node_id)
 
     def _open_driver(self, data: DataDirectory) -> Driver:
         config = self._config
@@ -115,11 +118,12 @@ class RunningMember:
                 self._send,
                 flush=self.transport.flush,
                 snapshot_entries=config.snapshot_entries,
-                catch_up_entries=min(CATCH_UP_ENTRIES, config.snapshot_entries),
+                catch_up_entries=config.catch_up_entries,
                 incarnation=data.next_incarnation(at_least=min(int(time.time()), START_TIME_MAX)),
                 distrust=data.rebuild_reason,
                 force_new_cluster=config.force_new_cluster,
                 has_log=data.has_log,
+                fixed_members=config.fixed_members,
             )
             data.set_has_log()
             data.set_rebuild_reason("")
@@ -187,7 +191,7 @@ class RunningMember:
         message = from_wire(envelope, sender, self._config.node_id)
         if message is not None:
             try:
-                self.driver.receive(message)
+                self._receive(message)
             except (InvariantViolated, InvalidConfiguration) as error:
                 self._halt(f"invalid message from {sender}: {error}")
                 return
@@ -247,7 +251,7 @@ class RunningMember:
             self.peers.follow_configurations()
             self.changes.resolve_waiting()
             if self._host.is_halted():
-                self._leave()
+                self.leave()
                 return
             self.background.start_due()
             if driver.pending.can_send_queued:
@@ -290,6 +294,9 @@ class RunningMember:
         self.background.tick()
         self.wake()
 
+    def _receive(self, message: AnyMessage) -> None:
+        self.driver.receive(message)
+
     def _send(self, message: AnyMessage) -> None:
         if isinstance(message, InstallSnapshot):
             self._snapshots.send(message.receiver)
@@ -323,7 +330,7 @@ class RunningMember:
     def _halt(self, reason: str) -> None:
         if not self.driver.closed:
             self._host.halt(reason)
-            self._leave()
+            self.leave()
 
     def _halt_unexpected(self, error: Exception) -> None:
         """Stop after a bug: what had to be on disk before it was promised may be lost."""
@@ -341,9 +348,9 @@ class RunningMember:
         self.driver.pending.drop_if_removed()
         self._host.removed(reason)
         self.changes.fail(Removed(reason))
-        self._leave()
+        self.leave()
 
-    def _leave(self) -> None:
+    def leave(self) -> None:
         """Stop taking part, so that the other members can elect a leader."""
         self._final_status = attrs.evolve(
             self.status(), role=Role.FOLLOWER, leader=None, has_quorum=False

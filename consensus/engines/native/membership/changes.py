@@ -182,7 +182,8 @@ class MemberChanges:
             return True
         if log_index is None or index < log.snapshot.index:
             # The leader did not respond, or the log was compacted since.
-            made = has_members_of(log.configuration_at(core.applied_index), changes)
+            applied = log.configuration_at(core.applied_index)
+            made = has_members_of(applied, changes, reusable_ids=core.config.reusable_ids)
         else:
             made = index <= core.applied_index and log.has(index, term)
         if made:
@@ -211,13 +212,17 @@ class MemberChanges:
         await future
 
 
-def has_members_of(configuration: Configuration, changes: Sequence[MemberChange]) -> bool:
+def has_members_of(
+    configuration: Configuration, changes: Sequence[MemberChange], *, reusable_ids: bool = False
+) -> bool:
     """Whether a configuration has the members that these changes lead to."""
     for change in changes:
         node = change.node_id
         match change:
             case AddMember(address=address):
                 made = node in configuration.members and configuration.peer(node).address == address
+            case RemoveMember() if reusable_ids:
+                made = node not in configuration.members
             case RemoveMember():
                 made = configuration.was_removed(node)
             case PromoteMember():

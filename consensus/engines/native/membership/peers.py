@@ -57,6 +57,7 @@ class Peers:
         self.check_directory_id = directory_ids.refusal
         self._members: tuple[Configuration, tuple[Member, ...]] = (Configuration(), ())
         self._followed: tuple[int, Configuration] | None = None
+        self._followed_commit = 0
         self._connected: dict[NodeId, str] = {}
         self._unknown: dict[NodeId, None] = {}
         self._feature_levels = {core.node_id: config.transport.feature_level}
@@ -86,6 +87,12 @@ class Peers:
         core = self._core
         if self._followed is not core.log.configurations[-1]:
             self._followed = core.log.configurations[-1]
+            self._update_connections()
+        elif (
+            core.config.reusable_ids
+            and self._followed_commit < self._followed[0] <= core.commit_index
+        ):
+            self._followed_commit = core.commit_index
             self._update_connections()
         if self._removal is None and self.was_removed(core.node_id):
             self._removal = asyncio.get_running_loop().call_later(REMOVAL_DELAY_S, self._removed)
@@ -159,6 +166,10 @@ class Peers:
         for node in core.configuration.removed:
             if self.was_removed(node):
                 wanted.pop(node, None)
+        if core.config.reusable_ids and not joining:
+            # No configuration lists removed members. One that still runs stays an unknown peer.
+            current = {*members, *core.log.configuration_at(core.commit_index).members}
+            return {node: address for node, address in wanted.items() if node in current}
         return wanted
 
     def _disconnect_removed(self, node: NodeId) -> None:

@@ -48,6 +48,7 @@ class StartUp:
         distrust: str,
         force_new_cluster: bool,
         has_log: bool,
+        fixed_members: bool = False,
     ) -> None:
         self._config = config
         self._wal = wal
@@ -71,6 +72,11 @@ class StartUp:
                 host.discard(distrust)
             snapshots.clear()
             base = self._settle(recovered)
+        # With reusable ids, a wrong list of members can be corrected while the log is empty.
+        replaces = fixed_members or (config.reusable_ids and not recovered.last_index)
+        if replaces and base.configuration != bootstrap:
+            base = SnapshotMeta(base.index, base.term, bootstrap)
+            wal.append([base_of(base, recovered.base.command_index)])
         entries = [entry for entry in recovered.entries if entry.index > base.index]
         self.core = self._new_core(RaftLog(base, entries), recovered.hard_state)
         if force_new_cluster:

@@ -58,7 +58,7 @@ ENGINE_BUGS = (
     ),
     Mutant(
         "compaction stores a commit index beyond the log on disk",
-        Driver.compact_log,
+        Driver._storable_hard_state,
         "commit_index=on_disk",
         "commit_index=hard_state.commit_index",
         test_recovery.test_compaction_stores_only_the_commit_index_on_disk,

@@ -1,0 +1,1 @@
+"""Members and read-only nodes, and the event loop in which they run."""

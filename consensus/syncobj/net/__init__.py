@@ -1,0 +1,1 @@
+"""Authenticated connections of members, read-only nodes and administration tools."""

@@ -1,0 +1,64 @@
+"""Decides with whom a node may exchange pickles: authenticated peers, or this machine only."""
+
+from __future__ import annotations
+
+import ipaddress
+import ssl
+
+import attrs
+
+from consensus.syncobj.errors import InvalidSetting
+from consensus.syncobj.net.password import password_contexts
+from consensus.syncobj.node import TCPNode
+
+
+@attrs.frozen
+class Credentials:
+    """TLS contexts, or none. ``server_name`` replaces the host's name in handshakes."""
+
+    server: ssl.SSLContext | None = None
+    client: ssl.SSLContext | None = None
+    server_name: str | None = attrs.field(default=None, repr=False)
+
+    @classmethod
+    def of(
+        cls,
+        password: str | bytes | None,
+        server: ssl.SSLContext | None,
+        client: ssl.SSLContext | None,
+        *,
+        listens: bool,
+    ) -> Credentials:
+        """Return the credentials for a node's settings; raise ``InvalidSetting``."""
+        if server is None and client is None:
+            if not password:
+                return cls()
+            return cls(
+                *password_contexts(
+                    password if isinstance(password, bytes) else str(password).encode()
+                )
+            )
+        if password:
+            raise InvalidSetting("set either password or the TLS contexts, not both")
+        needed = {"tlsClientContext": client, **({"tlsServerContext": server} if listens else {})}
+        for name, context in needed.items():
+            if context is None or context.verify_mode != ssl.CERT_REQUIRED:
+                raise InvalidSetting(f"{name} must be an SSLContext with verify_mode CERT_REQUIRED")
+        return cls(server, client)
+
+    def check(self, node: TCPNode, ip: str | None = None) -> None:
+        """Raise ``InvalidSetting`` if a node needs authentication; ``ip`` is its resolved host."""
+        if self.client is None and not is_loopback(ip or node.ip or ""):
+            raise InvalidSetting(
+                f"{node} is not a loopback address: set the same password on all nodes, as in "
+                "SyncObjConf(password=...). Nodes exchange pickles, so everyone who can connect "
+                "without authentication could run code on them"
+            )
+
+
+def is_loopback(host: str) -> bool:
+    """Whether a host is a numeric loopback address."""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False

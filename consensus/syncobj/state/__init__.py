@@ -1,0 +1,1 @@
+"""The replicated objects as a state machine: calls, their results, and snapshots."""
