@@ -320,6 +320,7 @@ def _sort_key(item: Any) -> str:
         return f"({','.join(map(_sort_key, item))})"
     if isinstance(item, dict):
         return _sort_key(list(item.items()))
-    if type(item).__repr__ is object.__repr__:
-        return type(item).__name__ + _sort_key(item.__getstate__())
+    kind: Any = type(item)
+    if kind.__repr__ is object.__repr__:
+        return str(kind.__name__) + _sort_key(item.__getstate__())
     return repr(item)

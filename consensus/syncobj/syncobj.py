@@ -90,7 +90,7 @@ class SyncObj:
                 self.__replica.may_start.set()
 
         construct.starts_ticks = True  # type: ignore[attr-defined]
-        cls.__init__ = construct  # type: ignore[method-assign]
+        cls.__init__ = construct  # type: ignore[method-assign,assignment]
 
     def __init__(
         self,

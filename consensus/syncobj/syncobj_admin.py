@@ -57,8 +57,11 @@ def _command(options: argparse.Namespace) -> list[Any]:
 def _utility(options: argparse.Namespace) -> TcpUtility:
     if not options.cert:
         return TcpUtility(options.password or os.environ.get("SYNCOBJ_PASSWORD"))
+    if not options.cacert:
+        raise UtilityException("-cert needs -cacert")
     try:
-        context = ssl.create_default_context(cafile=options.cacert)
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.load_verify_locations(options.cacert)
         context.load_cert_chain(options.cert, options.key)
     except OSError as error:
         raise UtilityException(f"cannot load -cacert, -cert or -key: {error}") from error

@@ -12,6 +12,7 @@ from consensus.errors import (
     ChangeRefused,
     ConsensusError,
     NotLeader,
+    OutcomeUnknown,
     ProposalDropped,
     ReadFailed,
     StorageError,
@@ -27,6 +28,7 @@ from consensus.syncobj.cluster.loop import TickLoop
 from consensus.syncobj.cluster.survey import LogSurvey
 from consensus.syncobj.config import _RAFT_STATE, FAIL_REASON, SyncObjConf
 from consensus.syncobj.net.network import Network, Purpose
+from consensus.syncobj.state.commands import encode_command
 from consensus.syncobj.state.machine import SyncObjMachine
 from consensus.types import AddMember, RemoveMember, Role
 
@@ -177,12 +179,22 @@ class Member:
     async def _become_ready(self, survey: LogSurvey) -> None:
         try:
             await survey.join()
+            if self._machine.converted:
+                await self._replace_converted_snapshot()
             while not self._ready:
                 with contextlib.suppress(ReadFailed):
                     await self._node.read_index(self._conf.connectionTimeout)
                     self._ready = True
         except (ConsensusError, OSError) as error:
             self.halt(str(error))
+
+    async def _replace_converted_snapshot(self) -> None:
+        """Write a snapshot that does not depend on the numbers of methods, which may change."""
+        while self._node.status().applied_index <= 1:  # a new snapshot needs a new command
+            with contextlib.suppress(ProposalDropped, OutcomeUnknown):
+                await self._node.propose(encode_command(0, 0, []))
+        self._engine.compact()
+        await self._engine.running.background.wait_compacted()
 
     async def _compact_when_due(self) -> None:
         running, schedule = self._engine.running, self._compaction

@@ -22,6 +22,7 @@ from consensus.syncobj.errors import InvalidSetting
 from consensus.syncobj.net.channel import Channel
 from consensus.syncobj.net.credentials import Credentials, is_loopback
 from consensus.syncobj.node import TCPNode
+from consensus.transport.tls import tls_error_reason
 
 GREETING: Final = b"RYSYNC1"
 HANDSHAKE_TIMEOUT_S: Final = 15.0
@@ -80,6 +81,7 @@ class Network:
 
     async def serve(self) -> None:
         """Begin to accept connections."""
+        assert self._socket is not None, "bind comes first"
         loop = asyncio.get_running_loop()
         self._server = await loop.create_server(lambda: _Paused(self._accepted), sock=self._socket)
 
@@ -129,6 +131,8 @@ class Network:
                     raise ConnectionError
             except BaseException as error:
                 transport.abort()
+                if isinstance(error, ssl.SSLCertVerificationError):
+                    raise OSError(tls_error_reason(error)) from error
                 if isinstance(error, ConnectionError | ssl.SSLError | asyncio.IncompleteReadError):
                     raise OSError(
                         "it ended the handshake: all nodes need the same password or trusted "

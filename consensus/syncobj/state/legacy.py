@@ -77,6 +77,17 @@ def loads(data: bytes) -> Any:
     return _RenamingUnpickler(io.BytesIO(data)).load()
 
 
+def decode_call(command: bytes) -> tuple[int, Sequence[Any], dict[str, Any]]:
+    """Return the number of the method, and its positional and keyword arguments."""
+    match loads(command[1:]):
+        case (number, args, kwargs):
+            return number, args, kwargs
+        case (number, args):
+            return number, args, {}
+        case number:
+            return number, (), {}
+
+
 class _Placeholder:
     """Replaces any object in a pickle, and keeps its constructor's arguments and its state."""
 

@@ -47,6 +47,8 @@ class SyncObjMachine(StateMachine):
         self.code_version = 0
         self.local_attributes: set[str] = set()
         """Attributes of ``root`` that are not replicated."""
+        self.converted = False
+        """Whether the state was restored from PySyncObj's files."""
         self.temporary_directory: str | None = None
         self.on_applied: Callable[[bytes], None] = lambda command: None
         self.on_restored: Callable[[], None] = lambda: None
@@ -149,7 +151,8 @@ class SyncObjMachine(StateMachine):
         header, state = split_snapshot(data)
         self._set_size(len(data))
         self._last_batches = header.last_batches
-        if header.kind == "converted":
+        self.converted = header.kind == "converted"
+        if self.converted:
             self._restore_converted(state, header.journal)
         else:
             if header.kind == "custom":
@@ -191,13 +194,9 @@ class SyncObjMachine(StateMachine):
             if command[0] == legacy.CommandType.VERSION:
                 self._apply_call(SET_VERSION, command[1:], None)
             elif command[0] == legacy.CommandType.CALL:
-                call = legacy.loads(command[1:])
-                number, args, kwargs = (
-                    (*call, {})[:3] if isinstance(call, tuple) else (call, (), {})
-                )
-                self._apply_call(
-                    keys.get(number, f"number {number}"), pickle.dumps((args, kwargs)), None
-                )
+                number, args, kwargs = legacy.decode_call(command)
+                key = keys.get(number, f"number {number}")
+                self._apply_call(key, pickle.dumps((args, kwargs)), None)
             self.calls_applied = entry_index
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import collections
 import datetime
 import importlib
+import json
 import pickle
 import sys
 from collections.abc import Callable
@@ -53,7 +54,9 @@ def start(package: str, directory: Path, addresses: list[str], number: int, cust
             return data
 
         def state(self) -> str:
-            return repr((self.calls, self.table.rawData(), self.getCodeVersion()))
+            return json.dumps(
+                (self.calls, self.table.rawData(), self.getCodeVersion()), default=repr
+            )
 
     return Program()
 

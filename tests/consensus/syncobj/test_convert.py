@@ -6,6 +6,7 @@ import subprocess
 import sys
 from functools import partial
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from pysyncobj.journal import FileJournal
@@ -14,6 +15,7 @@ from consensus.syncobj import (
     SyncObjException,
     convert,
 )
+from consensus.syncobj.state import legacy
 from tests.consensus.syncobj import program
 from tests.consensus.syncobj.nodes import (
     Nodes,
@@ -50,6 +52,13 @@ def test_converted_cluster_continues(
     members[0].record("new")
     program.tick_until(members, lambda: members[2].calls[-1][1:] == ("new", "version 1"))
     assert members[2].calls[-1][0] > members[2].calls[-2][0]
+
+    members[2].destroy()
+    with mock.patch.object(legacy, "decode_call", side_effect=AssertionError("an old snapshot")):
+        restarted = start(2)
+        restarted.doTick()
+        restarted.destroy()
+    assert restarted.state() == members[2].state()
 
 
 def test_unusable_files_are_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -102,6 +102,7 @@ def test_certificates(nodes: Nodes, tmp_path: Path) -> None:
     client = ssl.create_default_context(cafile=authority.file)
     for context in (server, client):
         context.load_cert_chain(*files)
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # they have no key identifiers
     with pytest.raises(SyncObjException, match=r"tlsServerContext .* CERT_REQUIRED"):
         nodes.cluster(2, tlsServerContext=server, tlsClientContext=client)
     server.verify_mode = ssl.CERT_REQUIRED
