@@ -244,7 +244,7 @@ async def test_refusal_of_a_member_with_its_own_group_names_the_remedy(
     cure = (
         "bob is of a group that began with ann, bob; this one began with ann. If bob or ann was "
         "added to the other's group, delete the data directory of the one that was added, then "
-        "start it with --initial-cluster-state existing"
+        "start it with --initial-cluster-state existing (in Python: join=True)"
     )
     try:
         for join in (False, True):
