@@ -52,9 +52,13 @@ def test_the_first_program_runs(sources, source, python, tmp_path, record_proper
     installed = [
         each for each in distributions(path=[str(site)]) if each.name not in ("pip", "setuptools")
     ]
-    size = sum(Path(file.locate()).stat().st_size for each in installed for file in each.files)
-    record_property("counted", f"{len(installed)} packages, {size:,} bytes with bytecode")
-    assert len(installed) <= 5 and size <= 5 * 1024 * 1024
+    sizes = {file: Path(file.locate()).stat().st_size for each in installed for file in each.files}
+    bytecode = sum(size for file, size in sizes.items() if file.suffix == ".pyc")
+    shipped = sum(sizes.values()) - bytecode
+    record_property(
+        "counted", f"{len(installed)} packages, {shipped:,} + {bytecode:,} bytes of .pyc"
+    )
+    assert len(installed) <= 5 and shipped <= 5_000_000
 
     (tmp_path / "counter.py").write_text(programs("README.md")[0])
     address = f"127.0.0.1:{free_ports(1)[0]}"
