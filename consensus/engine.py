@@ -180,6 +180,10 @@ class Engine(abc.ABC):
     def watch_status(self) -> AsyncIterator[EngineStatus]:
         """Yield the status now and after each change of term, role, leader or members."""
 
+    def supports_tagged_values(self) -> bool:
+        """Return False if a member is known to run a release that reads plain JSON only."""
+        return True
+
     def stats(self) -> EngineStats:
         """Return the engine's counters since its start."""
         return EngineStats()

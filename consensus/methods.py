@@ -248,6 +248,14 @@ class MethodMachine(StateMachine):
             return command
         call = method.oldest_names(arguments)
         call.checked, call.encode_result = True, received.encode_result
+        context = self._raftyard_context
+        if (received.tagged_text or call.encode_result) and context and not context.supports_tags():
+            if received.tagged_text:
+                raise InvalidCommand(
+                    "arguments must be JSON until all members are upgraded: one runs a release of "
+                    "Raftyard that has no other types"
+                )
+            call.encode_result = False  # sessions keep results in their state
         return call.encode(self._methods.codec if received.tagged_text else None)
 
     def apply(self, entry: Entry) -> Any:
@@ -279,7 +287,7 @@ class MethodMachine(StateMachine):
             return copy_result(result)
         except Refused as error:
             return refusal_result(str(error))
-        except Exception as error:
+        except (Exception, SystemExit) as error:
             if self._raftyard_halts or depends_on_member(error):
                 raise
             _log_failure(f"{type(self).__name__}.{method.name}", error)
@@ -302,6 +310,8 @@ class MethodMachine(StateMachine):
             return encoded_result(result, self._methods.codec) if call.encode_result else result
         except (InvalidCommand, Refused) as error:
             return refusal_result(str(error))
+        except SystemExit as error:  # it would end the member's event loop
+            raise RuntimeError("a query called sys.exit()") from error
 
     def dump_state(self) -> Any:
         """Return the state. Override it if attributes have unsupported types."""
@@ -324,9 +334,11 @@ class MethodMachine(StateMachine):
             TypeError: the state has an unsupported type. For a large state ``chunks`` raises
                 ``SnapshotFailed`` instead.
         """
-        exact = self._raftyard_context is not None and self._raftyard_context.exact_types
-        codec = self._methods.codec if exact else self._methods.compatible_codec
-        snapshot = JsonSnapshot(type(self).__name__, self.dump_state(), codec)
+        state = self.dump_state()
+        codec = (
+            self._methods.codec if self._raftyard_exact_types() else self._methods.compatible_codec
+        )
+        snapshot = JsonSnapshot(type(self).__name__, state, codec, attributes=state is vars(self))
         steps = snapshot.freeze_steps()
         while snapshot.is_small:
             if next(steps, steps) is steps:  # there is no further step
@@ -371,6 +383,13 @@ class MethodMachine(StateMachine):
             return (yield from super()._raftyard_prepare_restore(chunks, position))
         state = yield from read_steps(chunks, self._methods.codec)
         return lambda: self._raftyard_load(state)
+
+    def _raftyard_exact_types(self) -> bool:
+        """Whether snapshots keep subclasses of JSON's types, such as ``defaultdict``."""
+        own = type(self).restore, type(self).load_state
+        if own != (MethodMachine.restore, MethodMachine.load_state):
+            return False  # the class converts the base types itself
+        return self._raftyard_context is None or self._raftyard_context.supports_tags()
 
     def _raftyard_load(self, state: Any) -> None:
         with self._raftyard_change():
@@ -423,7 +442,7 @@ def _check_direct_call(machine: MethodMachine, method: Callable[..., Any]) -> No
     )
 
 
-def _log_failure(command: str, error: Exception) -> None:
+def _log_failure(command: str, error: BaseException) -> None:
     """Log where a command raised, without the message, which may contain arguments."""
     frames = traceback.extract_tb(error.__traceback__)
     place = f"{frames[-1].filename}:{frames[-1].lineno}" if frames else ""

@@ -84,12 +84,12 @@ class NodeContext:
         recorded_commands: commands of earlier releases of the machine that used this data
             directory, with their arguments.
         skipped_calls: names of logged calls that are skipped if the machine does not know them.
-        exact_types: snapshots keep subclasses of JSON's types (see ``ValueCodec``).
+        supports_tags: ``Engine.supports_tagged_values``.
     """
 
     recorded_commands: Mapping[str, Sequence[str]] = attrs.field(factory=dict)
     skipped_calls: frozenset[str] = frozenset()
-    exact_types: bool = False
+    supports_tags: Callable[[], bool] = lambda: True
 
 
 class StateMachine(abc.ABC):

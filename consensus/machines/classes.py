@@ -19,6 +19,7 @@ import attrs
 
 Default = Callable[[], Any] | None
 
+_HASH_CACHE: Final = "_attrs_cached_hash"
 _FRAMEWORK_PACKAGES: Final = ("consensus", "abc", "builtins", "typing")
 
 
@@ -89,7 +90,9 @@ def content_of(value: Any) -> Any:
         return value.value
     names = _defaults(value.__class__)
     # Attributes that are not fields, as from __post_init__, belong to the state too.
-    return {**{name: getattr(value, name) for name in names}, **getattr(value, "__dict__", {})}
+    content = {**{name: getattr(value, name) for name in names}, **getattr(value, "__dict__", {})}
+    content.pop(_HASH_CACHE, None)
+    return content
 
 
 def instance_of(kind: type, content: Any) -> Any:
@@ -100,6 +103,10 @@ def instance_of(kind: type, content: Any) -> Any:
         return kind(**content)
     # Converters and __post_init__ have run when the original was created.
     record: Any = object.__new__(kind)
+    if attrs.has(kind) and _HASH_CACHE in getattr(
+        getattr(kind.__hash__, "__code__", None), "co_names", ()
+    ):
+        object.__setattr__(record, _HASH_CACHE, None)
     for name, value in content.items():
         if name.startswith("__"):
             raise TypeError(f"{kind.__name__} has no field {name!r}")
@@ -107,7 +114,10 @@ def instance_of(kind: type, content: Any) -> Any:
     for name, default in _defaults(record.__class__).items():
         if name not in content:
             if default is None:
-                raise TypeError(f"a stored {kind.__name__} lacks {name!r}: give it a default")
+                raise TypeError(
+                    f"a stored {kind.__name__} lacks {name!r}: give it a default "
+                    "that is constant or an empty collection"
+                )
             object.__setattr__(record, name, default())
     return record
 
@@ -115,6 +125,9 @@ def instance_of(kind: type, content: Any) -> Any:
 @functools.cache
 def _defaults(kind: Any) -> Mapping[str, Default]:
     """Return the fields of a record class, each with the function that returns its default."""
+    creator = next(base for base in kind.__mro__ if "__new__" in vars(base))
+    if creator is not object and "_fields" not in vars(creator):
+        raise TypeError(f"{kind.__name__} has its own __new__ and cannot be replicated")
     if dataclasses.is_dataclass(kind):
         return {
             field.name: _default(field.default, field.default_factory)
@@ -130,7 +143,8 @@ def _defaults(kind: Any) -> Mapping[str, Default]:
 
 def _default(value: Any, factory: Any) -> Default:
     if callable(factory):
-        return typing.cast(Default, factory)
+        # Other factories, such as uuid4, may return another value on each member.
+        return typing.cast(Default, factory) if factory in (list, dict, set, tuple) else None
     return None if value is dataclasses.MISSING or value is attrs.NOTHING else lambda: value
 
 

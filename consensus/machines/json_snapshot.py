@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import heapq
 import pickle
+import traceback
 from collections import deque
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
@@ -55,7 +56,8 @@ class _Part:
 class _Encoder:
     """Freezes one state and encodes its parts."""
 
-    def __init__(self, codec: ValueCodec) -> None:
+    def __init__(self, codec: ValueCodec, attributes: bool) -> None:
+        self._attributes = attributes
         self._codec = codec
         self.tagged = False
         """Whether the parts so far are more than plain JSON."""
@@ -113,7 +115,7 @@ class _Encoder:
                     continue
             keys = [key for key, _ in batch] if is_object else [None] * len(batch)
             for key, item in zip(keys, values, strict=True):
-                item_place = f" at {key!r}" if is_object and not depth else place
+                item_place = f" at {key!r}" if self._attributes and not depth else place
                 yield _Part(f"{comma}{dumps_json(key)}:" if is_object else comma)
                 yield from self.freeze(item, item_place, depth + 1)
                 comma = ","
@@ -167,6 +169,13 @@ def _has_large_container(values: list[Any]) -> bool:
     return any(isinstance(item, _CONTAINERS) and len(item) > BATCH_ITEMS_MAX for item in values)
 
 
+def snapshot_error(machine: str, error: Exception) -> SnapshotFailed:
+    """Return the error of a failed snapshot. It is logged, so it must not quote the state."""
+    frame = traceback.extract_tb(error.__traceback__)[-1]
+    detail = error if isinstance(error, TypeError | OSError) else f"{frame.filename}:{frame.lineno}"
+    return SnapshotFailed(f"{machine}.snapshot: {type(error).__name__}: {detail}")
+
+
 class JsonSnapshot(StateSnapshot):
     """The state of one machine as JSON.
 
@@ -174,10 +183,13 @@ class JsonSnapshot(StateSnapshot):
         machine: the machine's name, for error messages.
         state: the state. It must not change before ``is_frozen``.
         codec: encodes the values.
+        attributes: the state's keys are names of attributes, which errors may mention.
     """
 
-    def __init__(self, machine: str, state: Any, codec: ValueCodec | None = None) -> None:
-        self._encoder = _Encoder(codec or ValueCodec(exact=False))
+    def __init__(
+        self, machine: str, state: Any, codec: ValueCodec | None = None, *, attributes: bool = True
+    ) -> None:
+        self._encoder = _Encoder(codec or ValueCodec(exact=False), attributes)
         self._machine = machine
         self._unfrozen: Iterator[_Part] | None = self._encoder.freeze(state)
         self._parts: list[_Part] = []
@@ -213,8 +225,7 @@ class JsonSnapshot(StateSnapshot):
         try:
             yield from self.checked_chunks()
         except Exception as error:
-            reason = f"{type(error).__name__}: {error}"
-            raise SnapshotFailed(f"{self._machine}.snapshot: {reason}") from error
+            raise snapshot_error(self._machine, error) from error
 
     def checked_chunks(self) -> Iterator[bytes]:
         """Yield the same as ``chunks``, but raise the original error."""

@@ -8,7 +8,7 @@ the machine that opens them first.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -46,9 +46,11 @@ class MachineRecord:
     def _commands(self) -> Mapping[str, Sequence[str]]:
         return self._found.get("commands", {})  # type: ignore[no-any-return]
 
-    def context(self, skipped_calls: Sequence[str]) -> NodeContext:
+    def context(
+        self, skipped_calls: Sequence[str], supports_tags: Callable[[], bool]
+    ) -> NodeContext:
         """Return what the machine needs to know about its data."""
-        return NodeContext(self._commands, frozenset(skipped_calls))
+        return NodeContext(self._commands, frozenset(skipped_calls), supports_tags)
 
     def write(self) -> None:
         """Record the machine. Call it when the engine has accepted the directory."""

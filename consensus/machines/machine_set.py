@@ -47,6 +47,8 @@ class MachineSet(StateMachine):
 
     def __init__(self, /, **machines: StateMachine) -> None:
         self.machines: dict[str, StateMachine] = {}
+        self._used: set[str] = set()
+        """Machines that have applied a command. A member may lack the others."""
         self._skipped: frozenset[str] = frozenset()
         for name, machine in machines.items():
             self.add(name, machine)
@@ -101,7 +103,7 @@ class MachineSet(StateMachine):
                 snapshots[name] = self.machines[name].snapshot()
                 on_error.callback(snapshots[name].release)
             on_error.pop_all()
-        return _SetSnapshot(snapshots)
+        return _SetSnapshot(snapshots, sorted(self._used))
 
     def restore(self, data: bytes) -> None:
         for _ in self.restore_steps([data], Position()):
@@ -109,7 +111,7 @@ class MachineSet(StateMachine):
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[None]:
         frames = _read_frames(chunks)
-        *found, names = json.loads(next(frames))
+        *found, names, used = json.loads(next(frames))
         if found != FORMAT:
             raise ValueError(f"not a snapshot of the format {FORMAT}")
         prepared = []
@@ -118,12 +120,13 @@ class MachineSet(StateMachine):
             if name in self.machines:
                 steps = self.machines[name]._raftyard_prepare_restore(snapshot, position)
                 prepared.append((yield from steps))
-            elif name not in self._skipped:
+            elif name in used and name not in self._skipped:
                 raise UnknownCall(_missing(name))
             for _ in snapshot:
                 yield
         for replace_state in prepared:  # all in one step
             replace_state()
+        self._used = self.machines.keys() & used
 
     def close(self) -> None:
         for machine in self.machines.values():
@@ -150,6 +153,7 @@ class MachineSet(StateMachine):
     def _apply_run(self, prefix: bytes, entries: list[Entry]) -> list[Any]:
         name = prefix.decode(errors="replace")
         if name in self.machines:
+            self._used.add(name)
             return self.machines[name].apply_batch(entries)
         if name in self._skipped:
             return [refusal_result(f"skipped: there is no machine {name!r}")] * len(entries)
@@ -177,7 +181,7 @@ class MachineSet(StateMachine):
                     f'Use another name, or declare renamed_from="{classes[-1]}" in the class'
                 )
         for machine in self.machines.values():
-            machine._raftyard_attach(NodeContext(skipped_calls=self._skipped, exact_types=True))
+            machine._raftyard_attach(NodeContext(skipped_calls=self._skipped))
 
     def _raftyard_due_commands(self, now_ms: int) -> list[bytes]:
         return [
@@ -195,14 +199,15 @@ def _missing(name: str) -> str:
 
 
 class _SetSnapshot(StateSnapshot):
-    def __init__(self, snapshots: Mapping[str, StateSnapshot]) -> None:
+    def __init__(self, snapshots: Mapping[str, StateSnapshot], used: list[str]) -> None:
+        self._used = used
         self._snapshots = snapshots
 
     def freeze_steps(self) -> Iterator[None]:
         return chain.from_iterable(each.freeze_steps() for each in self._snapshots.values())
 
     def chunks(self) -> Iterator[bytes]:
-        yield _frame(json.dumps([*FORMAT, list(self._snapshots)]).encode())
+        yield _frame(json.dumps([*FORMAT, list(self._snapshots), self._used]).encode())
         for snapshot in self._snapshots.values():
             # Frames have a fixed size, so that equal states have equal bytes on all members.
             buffer = bytearray()

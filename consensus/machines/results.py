@@ -94,7 +94,7 @@ def refusal_result(reason: str) -> dict[str, str]:
     return ErrorResult(refused=reason)
 
 
-def failure_result(error: Exception) -> dict[str, Any]:
+def failure_result(error: BaseException) -> dict[str, Any]:
     """Return the result of a command that raised ``error``, without memory addresses."""
     try:
         message = _ADDRESS.sub("", str(error))[:MESSAGE_CHARACTERS_MAX]

@@ -137,7 +137,9 @@ class Method:
                 raise InvalidCommand(str(error)) from None
         for name, value in arguments.items():
             expected = self.types.get(name)
-            if expected is not None and type(value) not in expected:
+            if expected is None or type(value) in expected:
+                continue
+            if type(value) is bool or not isinstance(value, expected):
                 names = ["null" if kind is type(None) else kind.__name__ for kind in expected]
                 raise InvalidCommand(
                     f"{name!r} must be {' or '.join(names)}, not {type(value).__name__}"

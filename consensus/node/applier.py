@@ -11,7 +11,8 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from itertools import accumulate, count, repeat
 from typing import Final
 
-from consensus.errors import ConsensusError, DataDamaged, OutcomeUnknown, SnapshotFailed
+from consensus.errors import ConsensusError, DataDamaged, OutcomeUnknown
+from consensus.machines.json_snapshot import snapshot_error
 from consensus.machines.unknown_calls import UnknownCall
 from consensus.machines.values import InvalidValue
 from consensus.node.proposals import ProposalQueue
@@ -152,7 +153,7 @@ class Applier:
         except DataDamaged as error:
             self._rebuild(str(error))
             return
-        except Exception as error:
+        except (Exception, SystemExit) as error:
             self._halt_after(
                 error,
                 f"the state machine failed in the batch that begins at index {first.index}: {{}}. "
@@ -166,7 +167,7 @@ class Applier:
         self._proposals.resolve(batch, results)
         self._set_applied(Position(last.index, last.term, last.clock_ms, self.applied.group_id))
 
-    def _halt_after(self, error: Exception, reason: str) -> None:
+    def _halt_after(self, error: BaseException, reason: str) -> None:
         """Halt with ``error`` in ``reason``. Messages that may quote user data are not logged."""
         log.error("the state machine failed", exc_info=without_message(error))
         kind = type(error).__name__
@@ -218,7 +219,7 @@ class Applier:
             raise
         except Exception as error:
             machine = type(self._machine).__name__
-            raise SnapshotFailed(f"{machine}.snapshot: {type(error).__name__}: {error}") from error
+            raise snapshot_error(machine, error) from error
         return position, snapshot
 
     def _run_slice(self) -> None:

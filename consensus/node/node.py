@@ -152,7 +152,8 @@ class Node:
         self._running = True
         self._applier.start()
         record = MachineRecord(self.engine.data_directory, self.machine)
-        self.machine._raftyard_attach(record.context(self._skip_calls))
+        context = record.context(self._skip_calls, self.engine.supports_tagged_values)
+        self.machine._raftyard_attach(context)
         await self.engine.start(self)
         record.write()
 

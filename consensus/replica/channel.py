@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from consensus.errors import CommandFailed, Stopped
+from consensus.errors import CommandFailed, SnapshotFailed, Stopped
 from consensus.machines.machine_set import prefix_of
 from consensus.machines.results import ErrorResult, raise_error
 from consensus.machines.signatures import Method
@@ -72,11 +72,22 @@ class ReplicaChannel(Channel):
         """Report an unsupported type in the state now, instead of at the first snapshot."""
         if method.name not in self._verified:
             try:
-                self._machine.snapshot().release()
+                check_state(self._machine)
             except TypeError as error:
                 message = f"{method.name} was applied, but the state cannot be stored: {error}"
                 raise CommandFailed("TypeError", message) from None
             self._verified.add(method.name)
+
+
+def check_state(machine: MethodMachine) -> None:
+    """Raise ``TypeError`` if the beginning of a snapshot cannot be written."""
+    snapshot = machine.snapshot()
+    try:
+        next(snapshot.chunks(), None)
+    except SnapshotFailed as error:
+        raise TypeError(str(error)) from None
+    finally:
+        snapshot.release()
 
 
 def _unwrap(result: Any, error: BaseException | None = None) -> Any:

@@ -9,7 +9,7 @@ from typing import Final
 from consensus import errors
 from consensus.node.node import Node
 from consensus.transport.dialling import split_address
-from consensus.types import AddMember, Member, MemberChange, RemoveMember
+from consensus.types import AddMember, Member, MemberChange, PromoteMember, RemoveMember
 
 RETRY_S: Final = 0.05
 
@@ -90,6 +90,11 @@ async def replace(node: Node, old: str, step: AddMember, timeout_s: float) -> di
     for name, address in members.items():
         if address == step.address and name != old:
             raise errors.AddressTaken(f"address={address!r} belongs to the member {name!r}")
+    try:  # changes nothing: the kind of refusal tells whether the name was used before
+        await change(node, PromoteMember(step.node_id), timeout_s)
+    except errors.UnknownMember as error:
+        if isinstance(error, errors.MemberWasRemoved):
+            raise
     with contextlib.suppress(errors.MemberWasRemoved):  # by a call that failed in its second step
         await change(node, RemoveMember(old), timeout_s)
     return await add(node, step, timeout_s)

@@ -17,7 +17,7 @@ from consensus.node.node import Node
 from consensus.node.timers import propose_due_commands
 from consensus.proxies import CallOptions, Machine, create_proxy
 from consensus.replica import members as membership
-from consensus.replica.channel import ReplicaChannel
+from consensus.replica.channel import ReplicaChannel, check_state
 from consensus.replica.dispatcher import Dispatcher
 from consensus.runtime.loopthread import LoopThread
 from consensus.runtime.supervisor import TaskSupervisor
@@ -107,7 +107,7 @@ class Replica:
             raise ConfigError("call replicate() for every machine before the replica is started")
         if not isinstance(machine, MethodMachine):
             raise TypeError(f"{machine!r} is not an instance of a MethodMachine, as Counter() is")
-        machine.snapshot().release()
+        check_state(machine)
         name = name or next(iter(machine._raftyard_former_names), type(machine).__name__)
         self._machines.add(name, machine)
         channel = ReplicaChannel(name, machine, self._started)
@@ -184,6 +184,8 @@ class Replica:
         self, name: str, address: str | None = None, *, learner: bool = False
     ) -> dict[str, str]:
         """Add a member. Then start it with ``Replica(name, members, join=True)``.
+
+        A group of one has no majority until its second voter runs: add that one as a learner.
 
         Args:
             name: a name that no member of this group has ever had.

@@ -129,6 +129,7 @@ class PeerConnection:
             purpose=purpose,
             address=config.address,
             feature_level=config.feature_level,
+            tagged_values=True,
             mark=self._registry.directory_id(config.node_id),
             receiver_mark=self._registry.directory_id(self._peer),
         )

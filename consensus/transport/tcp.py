@@ -76,6 +76,7 @@ class TcpTransport:
         self._servers: list[asyncio.Server] = []
         self._incoming: set[asyncio.Task[None]] = set()
         self._senders: dict[asyncio.Task[None], NodeId] = {}
+        self.reads_tagged_values: dict[NodeId, bool] = {}  # of members that have connected
         self._readers: dict[NodeId, FrameReader] = {}
         self._ending: set[asyncio.Task[None]] = set()
         self._refusals = LogThrottle()
@@ -271,6 +272,7 @@ class TcpTransport:
         assert task is not None, "connections are served in tasks"
         self._senders[task] = hello.sender
         self._readers[hello.sender] = messages
+        self.reads_tagged_values[hello.sender] = hello.tagged_values
         try:
             self._receiver.peers.peer_introduced(hello.sender, hello.address, hello.feature_level)
             messages.traffic = self.traffic.get(hello.sender, messages.traffic)

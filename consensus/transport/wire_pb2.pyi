@@ -37,7 +37,7 @@ NOT_ENOUGH_STARTED: ErrorKind
 GROUP_UNHEALTHY: ErrorKind
 
 class Hello(_message.Message):
-    __slots__ = ("version", "cluster", "group", "sender", "receiver", "purpose", "address", "feature_level", "origin", "mark", "receiver_mark")
+    __slots__ = ("version", "cluster", "group", "sender", "receiver", "purpose", "address", "feature_level", "origin", "mark", "receiver_mark", "tagged_values")
     class Purpose(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         MESSAGES: _ClassVar[Hello.Purpose]
@@ -57,6 +57,7 @@ class Hello(_message.Message):
     ORIGIN_FIELD_NUMBER: _ClassVar[int]
     MARK_FIELD_NUMBER: _ClassVar[int]
     RECEIVER_MARK_FIELD_NUMBER: _ClassVar[int]
+    TAGGED_VALUES_FIELD_NUMBER: _ClassVar[int]
     version: int
     cluster: str
     group: int
@@ -68,7 +69,8 @@ class Hello(_message.Message):
     origin: str
     mark: str
     receiver_mark: str
-    def __init__(self, version: _Optional[int] = ..., cluster: _Optional[str] = ..., group: _Optional[int] = ..., sender: _Optional[str] = ..., receiver: _Optional[str] = ..., purpose: _Optional[_Union[Hello.Purpose, str]] = ..., address: _Optional[str] = ..., feature_level: _Optional[int] = ..., origin: _Optional[str] = ..., mark: _Optional[str] = ..., receiver_mark: _Optional[str] = ...) -> None: ...
+    tagged_values: bool
+    def __init__(self, version: _Optional[int] = ..., cluster: _Optional[str] = ..., group: _Optional[int] = ..., sender: _Optional[str] = ..., receiver: _Optional[str] = ..., purpose: _Optional[_Union[Hello.Purpose, str]] = ..., address: _Optional[str] = ..., feature_level: _Optional[int] = ..., origin: _Optional[str] = ..., mark: _Optional[str] = ..., receiver_mark: _Optional[str] = ..., tagged_values: _Optional[bool] = ...) -> None: ...
 
 class Welcome(_message.Message):
     __slots__ = ("refusal", "removed", "members", "cluster")

@@ -43,7 +43,11 @@ class Shop(MethodMachine):
 
     @command
     def keep_range(self) -> None:
-        self.kept = range(3)
+        self.kept = [range(3), *map(str, range(20_000))]
+
+    @command
+    def exit(self) -> None:
+        raise SystemExit(2)
 
     @query
     def contents(self) -> tuple[dict[int, Order], set[str]]:

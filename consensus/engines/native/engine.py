@@ -223,6 +223,12 @@ class NativeEngine(Engine):
         if self._data is not None:
             self._data.set_rebuild_reason(reason)
 
+    def supports_tagged_values(self) -> bool:
+        if self._member is None:
+            return True
+        known = self._member.transport.reads_tagged_values
+        return all(known.get(member.id, True) for member in self._member.peers.members)
+
     def stats(self) -> EngineStats:
         return EngineStats() if self._member is None else self._member.stats()
 

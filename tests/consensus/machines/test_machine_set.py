@@ -38,8 +38,10 @@ def test_a_json_call_names_its_machine():
 
 
 def test_state_of_an_unknown_machine_is_discarded_only_on_request():
-    data = b"".join(MachineSet(a=Box("a" * 100_000), b=Box("b")).snapshot().chunks())
-    entry = Entry(1, 1, 1, b"a " + Box.encode("put", value=1))
+    source = MachineSet(a=Box(), b=Box("b"), never_called=Box())
+    entry = Entry(1, 1, 1, b"a " + Box.encode("put", value="a" * 100_000))
+    source.apply(entry)
+    data = b"".join(source.snapshot().chunks())
     machines = MachineSet(b=(kept := Box()))
     for use in (lambda: machines.restore(data), lambda: machines.apply(entry)):
         with pytest.raises(UnknownCall, match=r'skip_calls=\["a"\]'):

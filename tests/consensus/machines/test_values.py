@@ -19,7 +19,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from consensus import Entry, InvalidCommand, MethodMachine, Position, command
-from consensus.machines.json_snapshot import JsonSnapshot
 from consensus.machines.unknown_calls import UnknownCall
 from consensus.machines.values import InvalidValue
 from consensus.statemachine import NodeContext
@@ -44,7 +43,7 @@ class Order:
     notes: list[str] = dataclasses.field(default_factory=list)
 
 
-@attrs.frozen
+@attrs.frozen(cache_hash=True)
 class Price:
     cents: int = attrs.field(converter=lambda euros: euros * 100)
 
@@ -52,6 +51,16 @@ class Price:
 class Point(NamedTuple):
     x: int
     y: int = 0
+
+
+class Doubled(Point):
+    def __new__(cls, x):
+        return super().__new__(cls, 2 * x)
+
+
+@dataclasses.dataclass
+class Ticket:
+    id: Any = dataclasses.field(default_factory=os.getpid)
 
 
 FormerOrder = Order
@@ -83,7 +92,7 @@ VALUES = st.recursive(
 
 
 def restored(value, chunk_bytes=50_000):
-    data = b"".join(JsonSnapshot("Box", {"value": value}, CODEC).chunks())
+    data = b"".join(Box(value).snapshot().chunks())
     at_once, in_steps = Box(), Box()
     at_once.restore(data)
     chunks = (data[at : at + chunk_bytes] for at in range(0, len(data), chunk_bytes))
@@ -101,7 +110,14 @@ def test_values_keep_their_types(value):
 
 @pytest.mark.parametrize(
     "value",
-    [defaultdict(list, a=[1]), Counter("aab"), deque([1], 3), bytearray(b"a"), {"$": "tuple"}],
+    [
+        defaultdict(list, a=[1]),
+        Counter("aab"),
+        {Price(1)},
+        deque([1], 3),
+        bytearray(b"a"),
+        {"$": "tuple"},
+    ],
     ids=repr,
 )
 def test_collections_keep_their_behaviour(value):
@@ -155,6 +171,7 @@ def test_unsupported_values_are_refused_with_the_reason():
     endless.append(endless)
     for value, reason in [
         (object(), "type object cannot be replicated"),
+        (Doubled(1), "its own __new__"),
         (endless, "contains itself"),
         (defaultdict(lambda: 1), "factory of a defaultdict"),
         (dataclasses.make_dataclass("Foreign", [])(), "import it in the machine's module"),
@@ -166,7 +183,14 @@ def test_unsupported_values_are_refused_with_the_reason():
 
 @pytest.mark.parametrize(
     ("tag", "content"),
-    [("class Popen", "{}"), ("class Box", "{}"), ("set", "[[]]"), ("date", '"secret"'), ([], "1")],
+    [
+        ("class Popen", "{}"),
+        ("class Box", "{}"),
+        ("set", "[[]]"),
+        ("class Ticket", "{}"),
+        ("date", '"secret"'),
+        ([], "1"),
+    ],
 )
 def test_a_call_that_cannot_be_decoded_is_not_logged(tag, content):
     call = f'{{"method":"put","values":{{"value":{{"$":{json.dumps(tag)},"$":{content}}}}}}}'

@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 
-from consensus import AddressTaken, MemberExists, Replica, UnknownMember
+from consensus import AddressTaken, MemberExists, MemberWasRemoved, Replica, UnknownMember
 from tests.consensus.shop import ORDER, Shop
 from tests.interop import free_ports
 
@@ -36,6 +36,8 @@ def test_a_group_grows_replaces_a_lost_member_and_shrinks(tmp_path):
         d, shop = start("d", b.replace_member("c", "d", third))
         assert shop.contents()[0] == dict.fromkeys(range(1, 11), ORDER)
 
+        with pytest.raises(MemberWasRemoved):
+            a.replace_member("d", "c", third)
         a.remove_member("a")
         d.wait_ready()
         assert shop.place(ORDER) == 11

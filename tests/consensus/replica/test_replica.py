@@ -56,6 +56,7 @@ def test_methods_are_called_as_on_the_machine(shop):
     [
         (lambda shop: shop.place(Order(ORDER.day, ())), Refused, "the order is empty"),
         (lambda shop: shop.fail("x"), CommandFailed, "KeyError: 'x'"),
+        (lambda shop: shop.exit(), CommandFailed, "SystemExit"),
         (lambda shop: shop.fail(1), TypeError, "Shop.fail: 'text' must be str"),
         (lambda shop: shop.place(), TypeError, "missing a required argument: 'order'"),
         (lambda shop: shop.echo(1, 2), TypeError, "too many positional"),
