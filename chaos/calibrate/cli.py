@@ -46,7 +46,7 @@ EXIT_CODES: Final = {"found": 0, "missed": 1, "false-alarm": 1, "invalid": 2}
 @click.option(
     "--control",
     is_flag=True,
-    help="Run each scenario of etcd on kvstore, too, where nothing may be found.",
+    help="Also run each scenario on kvstore or consensus.syncobj, where nothing may be found.",
 )
 @click.option("--list", "is_list", is_flag=True, help="List the scenarios, and run none.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document, for programs.")
