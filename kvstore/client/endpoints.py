@@ -12,6 +12,7 @@ import attrs
 import grpc
 
 from kvstore.client.addresses import DEFAULT_ENDPOINT, Endpoint, Tls
+from kvstore.client.errors import TlsProblem
 from kvstore.client.failover import Unreachable
 from kvstore.client.link import Link
 from kvstore.client.rpcs import HEALTH
@@ -39,9 +40,10 @@ async def _trust_server(endpoint: Endpoint, tls: Tls) -> Tls:
         )
     except ssl.SSLCertVerificationError as error:
         reason = f"its certificate cannot be used even unverified: {error.verify_message}"
-        raise Unreachable(reason) from None
+        raise Unreachable(reason, TlsProblem.CERTIFICATE) from None
     except OSError as error:
-        raise Unreachable(f"it shows no certificate: {error}") from None
+        problem = TlsProblem.CERTIFICATE if isinstance(error, ssl.SSLError) else None
+        raise Unreachable(f"it shows no certificate: {error}", problem) from None
     return attrs.evolve(tls, ca_file=None, ca_pem=pem, server_name=tls.server_name or name)
 
 
@@ -135,12 +137,13 @@ class Dialer:
             grpc.ChannelConnectivity.READY
         ):
             if state is grpc.ChannelConnectivity.TRANSIENT_FAILURE:
-                reason = await _connection_error(channel)
-                if reason is not None:
+                details = await _connection_error(channel)
+                if details is not None:
+                    reason = plain_reason(details)
                     if endpoint.secure:
-                        from kvstore.client.tlserrors import explain
+                        from kvstore.client.tlserrors import tls_error
 
-                        reason = explain(reason, endpoint, self._tls or Tls())
+                        raise tls_error(details, reason, endpoint, self._tls or Tls())
                     raise Unreachable(reason)
             else:
                 await channel.wait_for_state_change(state)
@@ -184,7 +187,7 @@ class Dialer:
 
 
 async def _connection_error(channel: grpc.aio.Channel) -> str | None:
-    """Return why a channel could not connect, or None if it is connected now.
+    """Return gRPC's message for a channel that could not connect, or None if it is connected now.
 
     gRPC reports the reason only for a failed call, so this makes a health check.
     """
@@ -194,7 +197,7 @@ async def _connection_error(channel: grpc.aio.Channel) -> str | None:
     except grpc.aio.AioRpcError as error:
         if channel.get_state() is grpc.ChannelConnectivity.READY:
             return None
-        return plain_reason(error.details() or error.code().name)
+        return error.details() or error.code().name
     return None
 
 

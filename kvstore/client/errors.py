@@ -10,19 +10,35 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import enum
+from collections.abc import Iterable, Mapping
 
 from kvstore.errors import COMPACTED, LEASE_NOT_FOUND, Code, EtcdError, Status
 
 
-class EndpointsUnavailable(EtcdError):
-    """None of the endpoints answered. ``failures`` maps each endpoint to the reason."""
+class TlsProblem(enum.Enum):
+    """Why a TLS connection failed."""
 
-    def __init__(self, failures: Mapping[str, str]) -> None:
+    HOST_NAME = enum.auto()
+    """The server's certificate is for another host."""
+    CERTIFICATE = enum.auto()
+    """A certificate of either side is missing, unusable or not trusted."""
+
+
+class EndpointsUnavailable(EtcdError):
+    """None of the endpoints answered. ``failures`` maps each endpoint to the reason.
+
+    ``tls_problems`` has the causes of failed TLS connections.
+    """
+
+    def __init__(
+        self, failures: Mapping[str, str], tls_problems: Iterable[TlsProblem] = ()
+    ) -> None:
         reasons = "; ".join(f"{endpoint}: {reason}" for endpoint, reason in failures.items())
         which = "the endpoint did not answer" if len(failures) == 1 else "no endpoint answered"
         super().__init__(Status(Code.UNAVAILABLE, f"{which} ({reasons})"))
         self.failures = dict(failures)
+        self.tls_problems = frozenset(tls_problems)
 
 
 class OutcomeUnknown(EtcdError):

@@ -10,7 +10,7 @@ from typing import Any, Final, Generic, Self, TypeVar
 import attrs
 
 from kvstore.client.addresses import Endpoint
-from kvstore.client.errors import EndpointsUnavailable
+from kvstore.client.errors import EndpointsUnavailable, TlsProblem
 from kvstore.errors import Code, EtcdError
 
 Answer = TypeVar("Answer")
@@ -22,6 +22,10 @@ _FAILED: Final = frozenset({Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED})
 class Unreachable(Exception):
     """No connection to an endpoint could be opened."""
 
+    def __init__(self, reason: str, tls_problem: TlsProblem | None = None) -> None:
+        super().__init__(reason)
+        self.tls_problem = tls_problem
+
 
 class Failures:
     """The failures of one attempt at every endpoint."""
@@ -29,6 +33,7 @@ class Failures:
     def __init__(self) -> None:
         self._reasons: dict[str, str] = {}
         self._errors: list[EtcdError] = []
+        self._tls_problems: set[TlsProblem] = set()
 
     @property
     def only_unreachable(self) -> bool:
@@ -39,6 +44,8 @@ class Failures:
         """Record the failure of an endpoint."""
         if isinstance(error, Unreachable):
             self._reasons[endpoint.text] = str(error)
+            if error.tls_problem is not None:
+                self._tls_problems.add(error.tls_problem)
         else:
             self._reasons[endpoint.text] = error.status.message
             self._errors.append(error)
@@ -48,7 +55,7 @@ class Failures:
         for error in reversed(self._errors):
             if is_etcd_message(error.status.message) or len(self._reasons) == 1:
                 return error
-        return EndpointsUnavailable(self._reasons)
+        return EndpointsUnavailable(self._reasons, self._tls_problems)
 
 
 def is_etcd_message(message: str) -> bool:

@@ -7,23 +7,32 @@ from pathlib import Path
 from consensus.errors import ConfigError
 from consensus.runtime.tls import TlsFiles, client_context
 from kvstore.client.addresses import Endpoint, Tls
+from kvstore.client.errors import TlsProblem
+from kvstore.client.failover import Unreachable
 
 
-def explain(reason: str, endpoint: Endpoint, tls: Tls) -> str:
-    """Return the reason for a failed TLS connection, with its cause if that is known."""
+def tls_error(details: str, reason: str, endpoint: Endpoint, tls: Tls) -> Unreachable:
+    """Return the error for a failed TLS connection, with its cause if that is known.
+
+    gRPC reports the cause only in its message, ``details``; ``reason`` is the short form of it.
+    """
     if "hostname verification" in reason.lower() or "is not in peer certificate" in reason:
         host = tls.server_name or endpoint.target.rpartition(":")[0]
-        return f"its certificate is not valid for the host name {host!r}"
+        reason = f"its certificate is not valid for the host name {host!r}"
+        return Unreachable(reason, TlsProblem.HOST_NAME)
     if "CERTIFICATE_VERIFY_FAILED" in reason and tls.ca_pem is None:
         trusted = tls.ca_file or "the system's authorities"
-        return f"{reason.removesuffix(': OK')}, checked against {trusted}"
-    if "security handshaker" in reason:
-        return _wrong_file(tls) or reason
-    if tls.cert_file and reason.endswith("does not accept this one"):
-        return f"it does not accept the certificate {tls.cert_file}"
-    if tls.cert_file and reason.endswith("Socket closed"):
-        return f"it closed the connection, and may not allow the certificate {tls.cert_file}"
-    return reason
+        reason = f"{reason.removesuffix(': OK')}, checked against {trusted}"
+    elif "security handshaker" in reason:
+        reason = _wrong_file(tls) or reason
+    elif "TSI_DATA_CORRUPTED" in details:
+        if tls.cert_file:
+            reason = f"it does not accept the certificate {tls.cert_file}"
+    elif tls.cert_file and reason.endswith("Socket closed"):
+        reason = f"it closed the connection, and may not allow the certificate {tls.cert_file}"
+    elif "certificate" not in details.lower():
+        return Unreachable(reason)
+    return Unreachable(reason, TlsProblem.CERTIFICATE)
 
 
 def _wrong_file(tls: Tls) -> str:

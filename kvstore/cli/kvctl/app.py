@@ -267,13 +267,14 @@ def _status(given: list[str], api: str) -> int:
 def _failed_call(error: Exception) -> int:
     """Print an error of the client; raise any other error again."""
     from kvstore.client import EndpointsUnavailable, EtcdError, SnapshotDamaged
+    from kvstore.client.errors import TlsProblem
     from kvstore.errors import AUTH_FAILED as WRONG_PASSWORD
 
     if isinstance(error, EndpointsUnavailable):
         hint = "check that a server runs there, or set --endpoints or ETCDCTL_ENDPOINTS"
-        if "not valid for the host name" in str(error):
+        if TlsProblem.HOST_NAME in error.tls_problems:
             hint = "use a name or address of its certificate in --endpoints"
-        elif "certificate" in str(error).lower():
+        elif TlsProblem.CERTIFICATE in error.tls_problems:
             hint = "set --cacert to its authority, and --cert and --key to your certificate"
         click.echo(f"Error: {error}; {hint}", err=True)
     elif isinstance(error, EtcdError | SnapshotDamaged | OSError):

@@ -13,6 +13,7 @@ import pytest
 
 from consensus.runtime.tls import TlsFiles, client_context, server_context
 from kvstore.client import AsyncClient, Client, EndpointsUnavailable, Tls
+from kvstore.client.errors import TlsProblem
 from tests.certificates import Authority
 from tests.interop import free_ports
 from tests.kvstore.cli.kvctl.running import etcdctl, kvctl
@@ -144,8 +145,10 @@ async def test_errors_name_the_file_or_host(secure: Server, files: Files, tmp_pa
     ):
         tls = attrs.evolve(files.tls, **change)
         async with AsyncClient(secure.endpoint, dial_timeout_s=10, tls=tls) as client:
-            with pytest.raises(EndpointsUnavailable, match=message):
+            with pytest.raises(EndpointsUnavailable, match=message) as raised:
                 await client.put("/tls", "1")
+        problem = TlsProblem.HOST_NAME if "server_name" in change else TlsProblem.CERTIFICATE
+        assert raised.value.tls_problems == {problem}
 
 
 def test_kvctl_over_tls(secure: Server, files: Files) -> None:
@@ -153,6 +156,7 @@ def test_kvctl_over_tls(secure: Server, files: Files) -> None:
     assert kvctl(("put", "/tls", "2", there, *files.flags), {}).stdout == b"OK\n"
     refused = kvctl(("get", "/tls", there), {})
     assert b"CERTIFICATE_VERIFY_FAILED" in refused.stderr
+    assert b"set --cacert" in refused.stderr
     assert len(refused.stderr.splitlines()) == 1
 
 
@@ -177,6 +181,7 @@ def test_a_certificate_that_nobody_signed_can_be_taken_unverified(
     (port,) = free_ports(1)
     nobody = kvctl(("get", "/tls", f"--endpoints=https://127.0.0.1:{port}", *own), {})
     assert b"it shows no certificate" in nobody.stderr
+    assert b"check that a server runs there" in nobody.stderr
     assert len(nobody.stderr.splitlines()) == 1
 
 
