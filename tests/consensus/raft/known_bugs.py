@@ -128,8 +128,8 @@ CORE_BUGS = (
     Mutant(
         "votes twice in a term",
         election.handle_request_vote,
-        "and free",
-        "",
+        "and free and not state.repairing",
+        "and not state.repairing",
         test_election.test_a_member_votes_once_per_term,
     ),
     Mutant(
