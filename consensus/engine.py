@@ -52,7 +52,7 @@ class Fault(enum.Flag):
 
 @attrs.frozen(slots=True)
 class Capabilities:
-    """What an engine supports; ``notes`` are limitations for people."""
+    """What an engine supports; ``notes`` describes its limitations."""
 
     survives: Fault
     replicated: bool = True

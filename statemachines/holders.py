@@ -64,7 +64,7 @@ class HolderMachine(TimedMachine):
         if waiter:
             self._drop_waiter(name, waiter[0])
         else:
-            self._vacate(name, now_ms)
+            self._grant_to_next(name, now_ms)
 
     def dump(self) -> Rows:
         waiters = self._waiters
@@ -94,7 +94,7 @@ class HolderMachine(TimedMachine):
             self._set_holder(name, Holder(owner, holder.token, now_ms + ttl_ms, ttl_ms, data))
         elif wait_ms:
             self._set_waiter(name, Waiter(owner, now_ms + wait_ms, ttl_ms, data))
-        return self._standing(name, owner)
+        return self._owner_status(name, owner)
 
     def renew_by(self, name: str, token: Any) -> Holder:
         """Renew the holder with ``token``. Refused if it is not the holder."""
@@ -107,7 +107,7 @@ class HolderMachine(TimedMachine):
         """Release ``name`` and return the next holder, or None. Refused if not the holder."""
         self._held_by(name, token)
         self.deadlines.cancel((name,))
-        self._vacate(name, self.entry.clock_ms)
+        self._grant_to_next(name, self.entry.clock_ms)
         successor = self._holders.get(name)
         return successor.owner if successor else None
 
@@ -121,7 +121,7 @@ class HolderMachine(TimedMachine):
         holder = self._holders.get(name)
         return (holder, self._waiting(name)) if holder else None
 
-    def _standing(self, name: str, owner: str) -> dict[str, Any]:
+    def _owner_status(self, name: str, owner: str) -> dict[str, Any]:
         holder = self._holders[name]
         if holder.owner == owner:
             return {"held": True, "token": holder.token, "expires_ms": holder.expires_ms}
@@ -175,7 +175,7 @@ class HolderMachine(TimedMachine):
             self._waiters.pop(name, None)
         return len(left) < len(waiters)
 
-    def _vacate(self, name: str, now_ms: int) -> None:
+    def _grant_to_next(self, name: str, now_ms: int) -> None:
         """Let the first waiter that has not given up hold ``name``."""
         del self._holders[name]
         for waiter in self._waiters.get(name, ()):

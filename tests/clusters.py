@@ -1,7 +1,7 @@
 """Clusters of real server processes on loopback: kvstore, or the etcd that it is measured against.
 
-Both take the same flags, so one launcher starts either. Ports are free ones, data directories are
-the caller's, every process is ended by its own id.
+Both accept the same flags, so one launcher starts either. Members use free ports and the caller's
+data directories, and are stopped by process ID.
 """
 
 from __future__ import annotations

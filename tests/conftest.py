@@ -1,7 +1,6 @@
 """Hooks for all tests: print recorded figures, reset logging, and stop leftover processes.
 
-A test says what it counted with ``record_property("counted", "one or more lines")``; it is printed
-at the end of a run, green or not.
+Text from ``record_property("counted", "one or more lines")`` is printed at the end of every run.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ def pytest_configure() -> None:
 
 
 @pytest.fixture(autouse=True)
-def logs_as_before() -> Iterator[None]:
+def reset_logging() -> Iterator[None]:
     """Reset the logging configuration after each test."""
     yield
     structlog.reset_defaults()

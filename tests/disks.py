@@ -1,4 +1,4 @@
-"""A small disk of its own, to be filled by a test."""
+"""A small separate file system that a test can fill."""
 
 from __future__ import annotations
 

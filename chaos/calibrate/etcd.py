@@ -273,20 +273,20 @@ SCENARIOS: Final = (
     ),
     _scenario(
         "deletion-at-compaction",
-        "etcd #18089: a deletion is lost to watches from the revision compacted at",
+        "etcd #18089: a watch from the compact revision misses a deletion",
         deletion_at_compaction,
         Kind.WATCH_GAP,
         nodes=1,
     ),
     _scenario(
         "back-in-time",
-        "etcd #15271: a watch travels back in time when its member is restored",
+        "etcd #15271: a watch repeats old events when its member is restored",
         back_in_time,
         *(Kind.WATCH_DUPLICATE, Kind.WATCH_ORDER),
     ),
     _scenario(
         "future-watch",
-        "etcd #20221: a watch on a future revision is told of older ones",
+        "etcd #20221: a watch on a future revision receives older events",
         future_watch,
         Kind.WATCH_TOO_OLD,
         rounds=6,

@@ -240,5 +240,5 @@ def select(scenarios: Sequence[Scenario], names: Sequence[str]) -> list[Scenario
     by_name = {scenario.name: scenario for scenario in scenarios}
     for name in names:
         if name not in by_name:
-            raise ValueError(f"{name!r} is no scenario; there are {', '.join(by_name)}")
+            raise ValueError(f"{name!r} is not a scenario; there are {', '.join(by_name)}")
     return [by_name[name] for name in names] if names else list(scenarios)

@@ -183,9 +183,9 @@ def matrix(
       chaos matrix --smoke --rotate $(git rev-parse HEAD) --time-limit 600 --at-least 16
     """
     if rotate and not is_smoke:
-        raise click.UsageError("--rotate goes with --smoke")
+        raise click.UsageError("--rotate requires --smoke")
     if resume and out is None:
-        raise click.UsageError("--resume goes with --out: name the directory of the matrix")
+        raise click.UsageError("--resume requires --out: name the directory of the matrix")
     try:
         if is_smoke:
             chosen = smoke(rotate)

@@ -32,7 +32,7 @@ Made by `chaos mutants --replayed --out docs/results/REPLAYED_BUGS.md`.
 """
 COLUMNS: Final = """
 
-| real bug | what was broken | the promise | script | mutant | what is seen with it |
+| real bug | what was broken | guarantee | script | mutant | failure with the mutant |
 |---|---|---|---|---|---|
 """
 
@@ -66,10 +66,10 @@ def run_replayed(names: Sequence[str], jobs: int, out: Path | None) -> bool:
         replays.append(replay)
         click.echo(replay.text)
     invalid = [replay.name for replay in replays if not replay.is_valid]
-    result = "each green on the code as it is and red with its mutant"
+    result = "each passes on the current code and fails with its mutant"
     summary = (
         f"{len(replays)} scripts for {sum(replay.reports for replay in replays)} reports: "
-        f"{'not as it should be: ' + ', '.join(invalid) if invalid else result}."
+        f"{'unexpected results: ' + ', '.join(invalid) if invalid else result}."
     )
     click.echo(summary)
     if out is not None:

@@ -88,7 +88,7 @@ def _proxy_program(choice: str) -> str | None:
     found = find_toxiproxy()
     if found is None and choice == "toxiproxy":
         raise click.BadParameter(
-            f"{TOXIPROXY_PROGRAM} is not on PATH; take --proxy toxid", param_hint="--proxy"
+            f"{TOXIPROXY_PROGRAM} is not on PATH; use --proxy toxid", param_hint="--proxy"
         )
     return found
 

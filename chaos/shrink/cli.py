@@ -178,7 +178,7 @@ def _replay(path: Path) -> NoReturn:
     try:
         schedule = Schedule.from_json(json.loads(path.read_text(encoding="utf-8")))
     except (OSError, ValueError, KeyError, TypeError) as error:
-        _fail(f"{path} is no schedule: {error}")
+        _fail(f"{path} is not a schedule: {error}")
     failure = failure_of(schedule, click.echo)
     click.echo(f"violated: {failure}" if failure else "no invariant was violated")
     sys.exit(VIOLATED if failure else PASSED)

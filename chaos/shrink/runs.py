@@ -92,8 +92,8 @@ def failed_run(path: Path) -> FailedRun:
         )
     except (KeyError, TypeError, ValueError) as error:
         raise HistoryError(
-            f"{path} does not say how to make the run again ({type(error).__name__}: {error}); "
-            "take the directory of a cell of chaos run or chaos matrix"
+            f"{path} lacks the options to repeat the run ({type(error).__name__}: {error}); "
+            "use the directory of a cell of chaos run or chaos matrix"
         ) from error
     report = check_history(history)
     if report.verdict is not Verdict.VIOLATED:

@@ -55,7 +55,7 @@ def refuse_options(reason: str, *names: str) -> None:
     context = click.get_current_context()
     for name in names:
         if context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
-            raise click.UsageError(f"--{name} does not go with {reason}")
+            raise click.UsageError(f"--{name} cannot be used with {reason}")
 
 
 @click.command()
@@ -124,13 +124,15 @@ def sim(
       chaos sim --seeds 200 --from-commit $(git rev-parse HEAD) --time-limit 180 --replay 50
     """
     if engine != NATIVE and profile != SWARM:
-        raise click.UsageError("--profile goes with --engine native: PySyncObj has its own faults")
+        raise click.UsageError("--profile requires --engine native: PySyncObj has its own faults")
     if trace and (seed is None or as_json):
-        raise click.UsageError("--trace goes with --seed and without --json")
+        raise click.UsageError("--trace requires --seed and excludes --json")
     if from_commit is not None and time_limit is None:
         raise click.UsageError("--from-commit continues without end: give --time-limit too")
     if plan_path and (engine, profile, from_commit, replay) != (NATIVE, SWARM, None, 0):
-        raise click.UsageError("--plan goes with --seed or --seeds, --start and --seconds only")
+        raise click.UsageError(
+            "--plan can be used with --seed or --seeds, --start and --seconds only"
+        )
     if not seeds and from_commit is None and seed is None:
         raise click.UsageError("--seeds 0 runs nothing without --from-commit")
     settings: dict[str, Any] = {"seconds": seconds, "engine": engine, "profile": profile}

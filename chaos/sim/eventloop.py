@@ -17,7 +17,7 @@ EVENTS_MAX: Final = 100_000
 EVENTS_PER_S_MAX: Final = 5_000
 """``advance`` allows ``EVENTS_MAX`` events and this many more per second: dozens of times the usual
 number. More indicate an endless loop."""
-LOOP: Final = "a loop without end"
+LOOP: Final = "an endless loop"
 """The end of the violation's text in that case."""
 PULSE_EVENTS: Final = 1_000
 """``pulse`` is called once in this many events."""

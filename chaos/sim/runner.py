@@ -147,7 +147,7 @@ def run_seed(
         except Violation as violation:
             error = str(violation)
         except Exception as unexpected:
-            error = f"{type(unexpected).__name__}: {unexpected} {_places(unexpected)}"
+            error = f"{type(unexpected).__name__}: {unexpected} {_innermost_calls(unexpected)}"
         return SeedResult(
             seed=seed,
             verdict=Verdict.VIOLATED if error else Verdict.OK,
@@ -175,7 +175,7 @@ def _young_garbage_only() -> Iterator[None]:
             gc.enable()
 
 
-def _places(error: Exception) -> str:
+def _innermost_calls(error: Exception) -> str:
     """Return the innermost calls of an error's traceback, innermost first."""
     frames = traceback.extract_tb(error.__traceback__)[-FRAMES_MAX:]
     places = [f"{Path(frame.filename).name}:{frame.lineno} {frame.name}" for frame in frames]

@@ -64,7 +64,7 @@ class _Connection:
         self._partial += data
         while not self._passthrough and (frame := self._next_frame()) is not None:
             if self._has_handshake:
-                yield from self._treat(frame, toxic, stage)
+                yield from self._apply_faults(frame, toxic, stage)
             else:
                 self._has_handshake = True
                 self._passthrough = not _begins_messages(frame)
@@ -96,7 +96,7 @@ class _Connection:
         del self._partial[:end]
         return frame
 
-    def _treat(self, frame: bytes, toxic: Frames, stage: Stage) -> Iterator[bytes]:
+    def _apply_faults(self, frame: bytes, toxic: Frames, stage: Stage) -> Iterator[bytes]:
         rng = stage.rng
         dropped, duplicated, reordered = (
             rng.random() < probability

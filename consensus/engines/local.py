@@ -90,7 +90,7 @@ class LocalEngine(Engine):
             replicated=False,
             persistent=False,
             read_index=True,
-            notes=("All members live in one process; its end is the end of the log.",),
+            notes=("All members run in one process; the log is lost when it exits.",),
         )
 
     @property

@@ -77,7 +77,7 @@ class MachineRecord:
         raise StorageError(
             f"data directory {path.parent} holds the state of the machine {name}, not of "
             f"{identity.name}{lacks}. Give this member a directory of its own. If the class {name} "
-            f'was renamed, declare it where the class begins: renamed_from="{name}"'
+            f'was renamed, declare it as a class argument: renamed_from="{name}"'
         )
 
 

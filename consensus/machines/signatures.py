@@ -66,7 +66,9 @@ class Method:
         mark: MethodMark = getattr(function, MARK)
         undecorated = getattr(function, "__wrapped__", function)
         if inspect.iscoroutinefunction(undecorated) or inspect.isgeneratorfunction(undecorated):
-            raise TypeError(f"{machine}.{name}: a {mark.kind} runs at once: no async, no yield")
+            raise TypeError(
+                f"{machine}.{name}: a {mark.kind} must be synchronous: no async, no yield"
+            )
         signature = inspect.signature(function)
         for former, current in mark.former_arguments.items():
             if current not in signature.parameters or former in signature.parameters:

@@ -465,7 +465,7 @@ class Node:
         """Disable the copy of this node in a forked child process."""
         self._running = False
         self._stopped = True
-        self._halted_reason = "this process was forked from the node's, which alone may use it"
+        self._halted_reason = "this process was forked; only its parent may use the node"
 
     def _fail_reads(self, error: ConsensusError) -> None:
         self._applier.fail(error)

@@ -161,13 +161,13 @@ def _check_safe(state: RaftState, now: Configuration, draft: _Draft) -> None:
     active = {node for node in before & started if state.now_ticks - last_active[node] <= timeout}
     if added and active != before:
         raise errors.GroupUnhealthy(
-            f"{_names(before - active)} cannot be reached; bring it back, or remove it, before "
-            "the group grows"
+            f"{_names(before - active)} cannot be reached; restart or remove it before adding "
+            "a member"
         )
     if leaves & active and len(draft.voters & (active | joins)) < majority:
         raise errors.GroupUnhealthy(
             f"without {_names(leaves)} too few voters could be reached: "
-            f"{_names(draft.voters - active)} cannot be"
+            f"{_names(draft.voters - active)} did not respond"
         )
 
 

@@ -26,7 +26,7 @@ class InvalidConfiguration(Exception):
 
 @attrs.frozen(slots=True)
 class Peer:
-    """A member's address ("host:port"), and data that the program on top keeps with it."""
+    """A member's address ("host:port"), and data that the application keeps with it."""
 
     id: NodeId
     address: str

@@ -1,4 +1,4 @@
-"""The public face of the Raft core.
+"""The interface of the Raft core.
 
 The driver calls ``tick`` at a fixed rate, ``step`` for each message, and the other methods for its
 users. They change the state and queue messages. The driver then calls ``take_ready`` and does what

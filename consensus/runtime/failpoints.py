@@ -105,7 +105,7 @@ def _parse_item(item: str) -> tuple[str, Failpoint]:
         raise ConfigError(f"{VARIABLE}: {item!r}: only points of wal and snapshot can fail")
     if (action == "delay") != (delay is not None) or int(delay or 0) > DELAY_MS_MAX:
         raise ConfigError(
-            f"{VARIABLE}: {item!r}: delay, and only it, has milliseconds, delay:MS, at most "
+            f"{VARIABLE}: {item!r}: only delay has and needs a duration, delay:MS, at most "
             f"{DELAY_MS_MAX}"
         )
     nth = int(found["nth"] or 1)

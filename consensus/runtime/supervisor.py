@@ -127,7 +127,7 @@ async def _run_once(work: Work, health: TaskHealth, recovered_s: float) -> Excep
         task = asyncio.current_task()
         if task is None or task.cancelling():
             raise
-        # Not this task was cancelled, but something that it waited for.
+        # An awaited future was cancelled, not this task.
         return TaskFailed(f"something that it waited for was cancelled: {error!r}")
     except Exception as error:
         return error

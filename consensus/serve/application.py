@@ -94,7 +94,7 @@ class NodeApplication:
             route = self._routes.get((scope["method"], scope["path"]))
             if route is None:
                 known = ", ".join(f"{method} {path}" for method, path in self._routes)
-                status, response = encode_error(BadRequest(f"there is {known}"))
+                status, response = encode_error(BadRequest(f"unknown route; available: {known}"))
                 status = HTTPStatus.NOT_FOUND
             else:
                 request = await _read_json(receive) if scope["method"] == "POST" else None

@@ -34,7 +34,7 @@ def load_machine(name: str, directory: Path) -> StateMachine:
     except ImportError as error:
         raise ConfigError(
             f"cannot import {module_name!r}: {error}. Check the spelling, and that it is installed "
-            f"or lies below {os.getcwd()}"
+            f"or located in {os.getcwd()}"
         ) from None
     except Exception as error:
         raise ConfigError(
@@ -62,7 +62,7 @@ def load_machine(name: str, directory: Path) -> StateMachine:
             f"{name} cannot be made: {error}. It is called without arguments, or with `directory`"
         ) from None
     if not isinstance(machine, StateMachine):
-        raise ConfigError(f"{name} makes a {type(machine).__name__}, which is no StateMachine")
+        raise ConfigError(f"{name} makes a {type(machine).__name__}, which is not a StateMachine")
     return machine
 
 

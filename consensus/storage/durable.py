@@ -53,7 +53,7 @@ def sync_directory(path: Path) -> None:
     try:
         sync_file(descriptor)
     except OSError as error:
-        if error.errno not in UNSUPPORTED:  # SMB syncs names without being asked
+        if error.errno not in UNSUPPORTED:  # SMB cannot sync a directory
             raise
     finally:
         os.close(descriptor)

@@ -221,7 +221,7 @@ class RecordReader:
         checksum, length, kind = HEADER.unpack(header)
         end = self.offset + HEADER.size + length
         if end > self._size:
-            self.problem = f"its length of {length} bytes cannot be"
+            self.problem = f"its length of {length} bytes is invalid"
             return None
         rest = self._bytes(HEADER.size + length)[_CHECKSUM_BYTES:]
         if crc32c(rest) != checksum:

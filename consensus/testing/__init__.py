@@ -1,7 +1,7 @@
-"""Contract suites: what an engine and a state machine promise, as tests that anybody can run.
+"""Contract test suites for engines and state machines.
 
-Subclass a suite in a test module and say how to make the thing under test; pytest does the rest.
-The suites need pytest and nothing else::
+Subclass a suite in a test module and implement its abstract methods. The suites require only
+pytest::
 
     class TestMyMachine(StateMachineContract):
         def make_machine(self, directory):

@@ -39,13 +39,13 @@ TERM: Final = 3
 
 NOT_DETERMINISTIC: Final = (
     "a command reads a clock, draws random numbers, or uses something else that differs between "
-    "members. Take the time from the entry (self.entry.clock_ms in a MethodMachine), and give the "
-    "command what is random as an argument"
+    "members. Take the time from the entry (self.entry.clock_ms in a MethodMachine), and pass "
+    "random values to the command as arguments"
 )
 HOST_DEPENDENT: Final = {
     "PYTHONHASHSEED": (
-        "the state depends on PYTHONHASHSEED, which differs between members. A command goes "
-        "through a set, or calls hash(): go through sorted(...) or a dict instead"
+        "the state depends on PYTHONHASHSEED, which differs between members. A command "
+        "iterates over a set, or calls hash(): use sorted(...) or a dict instead"
     ),
     "TZ": (
         "the state depends on the time zone (TZ), which may differ between members. A command asks "
@@ -223,13 +223,13 @@ class StateMachineContract(abc.ABC):
                 same = target.state_hash() == source.state_hash()
                 assert same, _describe_difference("has another state_hash", target, source)
                 same = self._answers(target) == self._answers(source)
-                assert same, _describe_difference("answers queries otherwise", target, source)
+                assert same, _describe_difference("answers queries differently", target, source)
                 if target.position().index:
                     assert target.position() == position_of(last)
                 ahead.apply_batch(more)
                 target.apply_batch(more)
                 same = target.state_hash() == ahead.state_hash()
-                assert same, _describe_difference("goes on otherwise", target, ahead)
+                assert same, _describe_difference("diverges on later commands", target, ahead)
 
     def test_a_snapshot_is_frozen(self, tmp_path: Path) -> None:
         """Later commands do not change a snapshot, however late and often it is read."""

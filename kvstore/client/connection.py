@@ -45,12 +45,12 @@ from kvstore.pb import etcdserverpb_pb2 as pb
 BACKOFF_S: Final = 0.05
 BACKOFF_MAX_S: Final = 0.5
 HEDGE_DELAY_S: Final = 1.0
-"""A call that may be sent twice is given to the next endpoint too when it takes this long."""
+"""A call that may be sent twice is also sent to the next endpoint after this time."""
 
 _UNKNOWN_OUTCOMES: Final = frozenset(
     {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.UNKNOWN, Code.INTERNAL, Code.CANCELED}
 )
-"""The codes with which a server, or the network, may end a write that is applied all the same."""
+"""The codes with which a server, or the network, may end a write that is still applied."""
 
 STALE_TOKEN: Final = frozenset({INVALID_AUTH_TOKEN, AUTH_OLD_REVISION, USER_EMPTY})
 """Errors of calls that had no effect and need a new token. ``USER_EMPTY`` means that authentication

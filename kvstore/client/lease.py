@@ -185,7 +185,7 @@ class Lease:
                 self._id, timeout_s=self._expires_at - sent_at
             )
         except LeaseLost:
-            self._loss = self._loss or "the server says that it expired or was revoked"
+            self._loss = self._loss or "the server reports that it expired or was revoked"
         except EtcdError as error:
             self._last_error = f" (the last attempt: {error})"
         else:

@@ -249,7 +249,7 @@ class WatchCalls:
         """Watch ``key``, ``[key, range_end)``, a prefix, or everything from ``key`` on.
 
         Args:
-            start_revision: the first revision to deliver; 0 is what comes from now on. Older
+            start_revision: the first revision to deliver; 0 is the next revision. Older
                 revisions are delivered from history.
             prev_kv: include the previous value in events.
             progress_notify: send periodic progress notifications (see ``Watch.batches``).
@@ -257,7 +257,7 @@ class WatchCalls:
             reconnect_timeout_s: fail if no endpoint answers for this time; None: never.
 
         Iterating raises ``Compacted`` with ``compact_revision``, ``WatchCanceled``, or
-        ``EndpointsUnavailable`` if it cannot even begin.
+        ``EndpointsUnavailable`` if it cannot be created.
 
         >>> async with client.watch("/config/", prefix=True) as watch:
         ...     async for event in watch:

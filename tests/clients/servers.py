@@ -1,6 +1,6 @@
 """Kills or restarts a member for a test program: servers.py kill|start ADDRESS 0|1|2.
 
-ADDRESS is where ``tests.clients`` listens; it says so to each program with ``--servers``.
+ADDRESS is where ``tests.clients`` listens; each program receives it as ``--servers``.
 """
 
 import socket

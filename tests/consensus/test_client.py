@@ -108,7 +108,7 @@ async def test_reads_are_tried_again_whatever_happened() -> None:
         assert len(one.requests) == 3
 
 
-async def test_when_time_is_up_the_error_says_what_is_certain() -> None:
+async def test_timeout_error_reports_the_known_outcome() -> None:
     (port,) = free_ports(1)
     async with Client([f"127.0.0.1:{port}"]) as client:
         with pytest.raises(ProposalDropped, match="cannot be reached"):
@@ -146,7 +146,7 @@ async def serving(node: Node) -> AsyncIterator[str]:
             await asyncio.gather(task, return_exceptions=True)
 
 
-async def test_bytes_and_json_come_back_as_they_were() -> None:
+async def test_round_trip_of_bytes_and_json() -> None:
     machine = RecordingMachine()
     async with serving(Node(machine, LocalEngine())) as address, Client([address]) as client:
         command = bytes(range(256)) * 4096
@@ -180,11 +180,11 @@ async def test_a_serializable_query_needs_no_quorum(tmp_path: Path) -> None:
         ("/propose", b'{"method": 5}', "must have 'command'"),
         ("/propose", b'{"method": "add", "timeout_s": -1}', "'timeout_s' must be"),
         ("/query", b'{"method": "all", "consistency": "maybe"}', "linearizable, serializable"),
-        ("/elsewhere", b"{}", "there is POST /propose"),
+        ("/elsewhere", b"{}", "available: POST /propose"),
     ],
 )
 @pytest.mark.timeout(30)
-async def test_bad_requests_are_told_what_is_wrong(path: str, body: bytes, said: str) -> None:
+async def test_bad_requests_get_a_reason(path: str, body: bytes, said: str) -> None:
     import httpx
 
     async with serving(Node(Notes(), LocalEngine())) as address, httpx.AsyncClient() as http:
@@ -194,7 +194,7 @@ async def test_bad_requests_are_told_what_is_wrong(path: str, body: bytes, said:
         assert said in response.json()["message"]
 
 
-async def test_a_question_that_the_machine_does_not_understand_is_no_crash() -> None:
+async def test_invalid_query_does_not_stop_the_server() -> None:
     class Strict(RecordingMachine):
         def query(self, request: Any) -> Any:
             raise ValueError("what?")

@@ -1,4 +1,4 @@
-"""MethodMachine: no call from outside can raise, and a restored member is like the others."""
+"""MethodMachine: invalid calls are refused, and restored members equal the others."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def test_a_call_that_does_not_fit_is_refused_before_the_method_sees_it(
     assert call(Roll(), method, **arguments) == {"refused": reason}
 
 
-def test_what_fits_is_let_through() -> None:
+def test_valid_calls_are_accepted() -> None:
     machine = Roll()
     assert call(machine, "add", name="a", said={"any": [1, None]}, weight=3) == 1
     assert call(machine, "scale", factor=1, only=["a"], quick=True) == 2
@@ -98,7 +98,7 @@ def test_what_fits_is_let_through() -> None:
         '{"method":"count","args":{}}'.encode("utf-16"),
     ],
 )
-def test_bytes_that_are_no_call_are_refused(data: bytes) -> None:
+def test_malformed_calls_are_refused(data: bytes) -> None:
     assert "refused" in apply(Roll(), data)
     assert "refused" in Roll().query(data)
 
@@ -115,7 +115,7 @@ def test_brackets_inside_text_do_not_count_as_nesting() -> None:
 
 
 @pytest.mark.timeout(20)
-def test_a_text_that_never_ends_takes_no_longer_than_others() -> None:
+def test_unterminated_string_is_scanned_quickly() -> None:
     """It was applied by every member, and looked at again from each quote in it: for minutes."""
     data = b"[" * (CALL_DEPTH_MAX + 1) + b'"' + b'\\"' * 200_000
     assert apply(Roll(), data) == {
@@ -219,8 +219,10 @@ def test_a_release_with_one_more_attribute_reads_older_snapshots() -> None:
     assert vars(new) == {"names": {"ann": [None, None]}, "done": [], "kind": "lunch"}
 
 
-def test_a_command_that_does_not_run_at_once_is_refused_with_its_class() -> None:
-    with pytest.raises(TypeError, match=r"Late\.add: a command runs at once: no async, no yield"):
+def test_asynchronous_command_is_refused_at_class_definition() -> None:
+    with pytest.raises(
+        TypeError, match=r"Late\.add: a command must be synchronous: no async, no yield"
+    ):
 
         class Late(MethodMachine):
             @command

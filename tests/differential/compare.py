@@ -1,7 +1,7 @@
-"""Field by field: where two answers to one operation differ.
+"""Compares two responses to one operation, field by field.
 
-Some fields cannot be equal between two systems (who answered, how much disk it uses). They are
-brought to one form first; ``NORMALISED`` lists them with the reason, and nothing else is left out.
+Fields that cannot be equal between two systems (member IDs, disk usage) are normalised first.
+``NORMALISED`` lists all of them with the reason.
 """
 
 from __future__ import annotations

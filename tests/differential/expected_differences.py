@@ -1,7 +1,7 @@
-"""What differs from etcd 3.4.23 on purpose, each by name, with the etcd change that it follows.
+"""Intended differences from etcd 3.4.23, each with the etcd change that it follows.
 
-An entry explains a difference only where all that differs is what it describes; whatever else
-differs in the same answer is still reported.
+An entry covers only the difference that it describes; other differences in the same response are
+still reported.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A swarm ("Swarm Testing", Groce et al., 2012) is a stretch of the sequence in which some kinds of
 operation are frequent and some never happen; the mix is drawn anew for each. That reaches states
 that one even mix never does. The generator learns from the oracle's answers only what is the same
-in every run of a seed (revisions, which leases exist, watch ids), so a seed is the whole story.
+in every run of a seed (revisions, which leases exist, watch ids), so the seed determines a run.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What is sent and what comes back: operations, answers, and the table of methods."""
+"""Operations, their responses, and the table of methods."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The report of a run as tables for people."""
+"""Formats the report of a run as tables."""
 
 from __future__ import annotations
 

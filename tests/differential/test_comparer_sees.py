@@ -1,4 +1,4 @@
-"""The comparer is only worth something if it sees: every field of every answer is altered once."""
+"""The comparer detects a change of any field of any response."""
 
 from __future__ import annotations
 
@@ -188,7 +188,7 @@ def watcher(*revisions: int, start: int = 1, fragment: bool = False) -> Watcher:
     return made
 
 
-def test_watchers_that_agree_do() -> None:
+def test_equal_watchers_have_no_differences() -> None:
     assert watcher_differences(watcher(2, 3), watcher(2, 3)) == []
 
 
@@ -216,7 +216,7 @@ def test_a_header_older_than_its_event_is_seen() -> None:
     assert watcher_differences(watcher(2, 5), stale)
 
 
-def test_a_tombstone_is_forgiven_only_at_the_revision_that_was_asked_for() -> None:
+def test_tombstone_may_differ_only_at_the_requested_revision() -> None:
     def deletion(revision: int) -> Watcher:
         made = watcher(start=5)
         answer = pb.WatchResponse()

@@ -89,7 +89,7 @@ async def test_etcd_agrees_with_etcd(oracle: list[str], tmp_path: Path) -> None:
     assert report.events > 0
 
 
-async def test_a_lying_system_is_caught(oracle: list[str], tmp_path: Path) -> None:
+async def test_wrong_responses_are_detected(oracle: list[str], tmp_path: Path) -> None:
     """The same sequence, but now and then one field of one answer is changed on its way."""
     rng = random.Random(SEED)
     lies: dict[int, str] = {}

@@ -1,7 +1,7 @@
-"""Leases that run out: what is deleted, in which revisions, as both systems' watchers see it.
+"""Expired leases cause the same watch events on both systems.
 
-When a lease ends is each system's own matter (a second or so), and so is the order of leases that
-end together; the rest is not: all keys of a lease in one revision, in the order of keys.
+The exact time of expiry, and the order of leases that expire together, may differ. All keys of a
+lease must be deleted in one revision, in key order.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ async def expire(endpoints: Sequence[str]) -> Outcome:
             await api.channel.close()
 
 
-async def test_leases_run_out_alike(tmp_path: Path) -> None:
+async def test_leases_expire_as_in_etcd(tmp_path: Path) -> None:
     require_program("etcd")
     with (
         Cluster(Program.etcd(), tmp_path / "oracle", size=1) as oracle,

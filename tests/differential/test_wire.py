@@ -1,4 +1,4 @@
-"""What no generated message can be: methods that do not exist, and bytes that are no message."""
+"""Unknown methods and malformed messages get the same status as from etcd."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The five uses on three processes: kvstore, and etcd, whose clients they are too."""
+"""The five kvstore examples, on three members of kvstore and of etcd."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def test_distributed_lock(endpoints: str) -> None:
     assert "the paused one wakes up and writes: refused\n" in output
 
 
-def test_nobody_is_there() -> None:
+def test_unreachable_endpoint() -> None:
     [port] = free_ports(1)
     done = run_example("kvstore.configuration", f"127.0.0.1:{port}")
     assert done.returncode == 1

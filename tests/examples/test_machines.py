@@ -1,4 +1,4 @@
-"""The five uses on replicated machines, over every engine."""
+"""The five examples of replicated machines, on every engine."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def test_distributed_lock(engine: str) -> None:
     assert output.endswith("the number is 10\n")
 
 
-def test_an_engine_that_there_is_not() -> None:
+def test_unknown_engine() -> None:
     done = run_example("machines.scheduling", "--engine=paxos")
     assert done.returncode == 2
     assert "invalid choice: 'paxos'" in done.stderr

@@ -28,7 +28,7 @@ from rich.console import Console
 from rich.table import Table
 
 from chaos.cluster.lossydisk import unavailable_reason
-from tests.kvstore.damage.cells import CELLS, REMARKS, Cell, strike
+from tests.kvstore.damage.cells import CELLS, REMARKS, Cell, inject_damage
 from tests.kvstore.damage.world import PATIENCE_S, Reading, World, signals_in, world
 from tests.kvstore.ledger import load, more_acknowledged
 from tests.waiting import wait_until
@@ -69,7 +69,7 @@ async def one_cell(cell: Cell, number: int, here: World) -> Outcome:
         writers = load(here.cluster, here.ledger, f"{number}/{cell}", WRITE_PAUSE_S)
         async with writers, reading.running():
             await more_acknowledged(here.ledger, BEFORE_PUTS)
-            outcome.deed = await strike(cell, here)
+            outcome.deed = await inject_damage(cell, here)
             await wait_until(lambda: bool(here.word()), PATIENCE_S, "the victim tells of damage")
             outcome.detected_s = time.monotonic() - here.marked_at
             outcome.word = here.word()

@@ -95,11 +95,11 @@ class Verdict:
         """Why this proves nothing; empty where the bug is replayed as it should be."""
         found = []
         if self.head:
-            found.append(f"red without the mutant: {self.head}")
+            found.append(f"fails without the mutant: {self.head}")
         if self.basic:
             found.append(f"the mutant breaks the basic path too: {self.basic}")
         if self.stray:
-            found.append(f"the script falls over: {self.stray}")
+            found.append(f"the script crashes: {self.stray}")
         elif not self.mutant:
             found.append("the mutant survives")
         return found

@@ -1,4 +1,4 @@
-"""Leases, and locks that stand on them: bugs of etcd and PySyncObj, on a real machine."""
+"""Leases and locks: bugs of etcd and PySyncObj, on a real state machine."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One member's store with a log of its own, which can be killed at any moment and comes back."""
+"""One member's store and log, which can be killed at any moment and restarted."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A client of a member's watch hub, on an event loop without time: nothing here waits."""
+"""A client of a member's watch hub that never waits for timers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every replayed bug: its script is green, red with its mutant, and says so in the table."""
+"""Each replayed bug's script passes, fails with its mutant, and is listed in the table."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ DOCUMENT = Path(__file__).parents[2] / "docs" / "results" / "REPLAYED_BUGS.md"
 
 
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
-def test_a_script_is_green_and_red_with_its_mutant(bug: ReplayedBug, tmp_path: Path) -> None:
+def test_script_fails_only_with_its_mutant(bug: ReplayedBug, tmp_path: Path) -> None:
     verdict = judge(bug, tmp_path)
     assert verdict.problems == []
     assert verdict.mutant != NO_REASON
@@ -67,7 +67,7 @@ def red(stage: Stage) -> None:
     raise AssertionError("it is broken\nin two lines")
 
 
-def falls_over(stage: Stage) -> None:
+def crashes(stage: Stage) -> None:
     """The script was broken."""
     raise KeyError("nothing that a script asserts")
 
@@ -76,13 +76,13 @@ def falls_over(stage: Stage) -> None:
     ("script", "mutant", "problems"),
     [
         (green, HARMLESS, ["the mutant survives"]),
-        (red, HARMLESS, ["red without the mutant: AssertionError: it is broken"]),
+        (red, HARMLESS, ["fails without the mutant: AssertionError: it is broken"]),
         (
-            falls_over,
+            crashes,
             HARMLESS,
             [
-                "red without the mutant: KeyError: 'nothing that a script asserts'",
-                "the script falls over: KeyError: 'nothing that a script asserts'",
+                "fails without the mutant: KeyError: 'nothing that a script asserts'",
+                "the script crashes: KeyError: 'nothing that a script asserts'",
             ],
         ),
         (
@@ -92,7 +92,7 @@ def falls_over(stage: Stage) -> None:
         ),
     ],
 )
-def test_what_proves_nothing_is_told(
+def test_invalid_scripts_and_mutants_are_reported(
     script: object, mutant: Mutant, problems: list[str], tmp_path: Path
 ) -> None:
     bug = ReplayedBug(issue("a/b", 1), "none", mutant, a_group_works, script)  # type: ignore[arg-type]
@@ -106,7 +106,7 @@ def test_the_command_makes_the_table(tmp_path: Path) -> None:
     assert result.exit_code == 0, result.output
     said = "a_watch_travels_back_after_a_snapshot (etcd#15271): ok, with the mutant: a watch from 2"
     assert said in result.output
-    assert "1 scripts for 1 reports: each green on the code as it is" in result.output
+    assert "1 scripts for 1 reports: each passes on the current code" in result.output
     (row,) = [text for text in out.read_text().splitlines() if text.startswith("| [")]
     assert row in DOCUMENT.read_text(encoding="utf-8").splitlines()
 
@@ -117,14 +117,14 @@ def test_the_command_ends_with_1_where_a_mutant_survives(monkeypatch: pytest.Mon
     result = CliRunner().invoke(main, ["mutants", "--replayed", "--jobs", "1"])
     assert result.exit_code == 1
     assert f"{survivor.name} (logcabin#44, PySyncObj#169): the mutant survives" in result.output
-    assert f"not as it should be: {survivor.name}" in result.output
+    assert f"unexpected results: {survivor.name}" in result.output
 
 
-def test_the_command_refuses_what_makes_no_sense() -> None:
+def test_command_refuses_invalid_arguments() -> None:
     result = CliRunner().invoke(main, ["mutants", "--replayed", "etcd#0"])
     assert result.exit_code == 2 and "no replayed bug is called etcd#0" in result.output
     result = CliRunner().invoke(main, ["mutants", "--replayed", "--seeds", "3"])
-    assert result.exit_code == 2 and "--seeds does not go with --replayed" in result.output
+    assert result.exit_code == 2 and "--seeds cannot be used with --replayed" in result.output
 
 
 def test_a_story_is_the_first_paragraph_of_its_script() -> None:

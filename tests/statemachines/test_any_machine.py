@@ -1,4 +1,4 @@
-"""What holds for every machine: no input breaks it, and no member differs from another."""
+"""Properties of all machines: any input is handled, and all members stay equal."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ def test_no_command_breaks_it_and_a_restored_member_agrees(
 @pytest.mark.parametrize("machine", MACHINES)
 @settings(max_examples=30, deadline=None)
 @given(command=st.binary(max_size=60))
-def test_bytes_that_are_no_call_are_refused(machine: type[MethodMachine], command: bytes) -> None:
+def test_malformed_calls_are_refused(machine: type[MethodMachine], command: bytes) -> None:
     assert refused(machine().apply(Entry(1, 1, 1, command)))
     assert refused(machine().query(command))
 
@@ -142,7 +142,7 @@ def test_deadlines_against_a_dictionary(steps: list[tuple[str, int | None]]) -> 
     assert deadlines.next_ms() == min((ms for ms in model.values() if ms > 15), default=None)
 
 
-async def test_a_leaders_ticks_end_a_lock_that_nobody_asks_about() -> None:
+async def test_leader_ticks_expire_an_idle_lock() -> None:
     shared = LocalLog()
     nodes = [Node(Locks(), LocalEngine(f"n{number}", shared)) for number in range(3)]
     for node in nodes:

@@ -1,4 +1,4 @@
-"""Real members whose clocks are set wrong, and right again: locks last as long as they should."""
+"""Locks keep their time to live on real members whose wall clocks jump."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Locks and elections against an obvious model, and the stories that fencing is for."""
+"""Locks and elections compared with a simple model, and fencing scenarios."""
 
 from __future__ import annotations
 
@@ -134,7 +134,7 @@ TestLocks = LockRules.TestCase
 TestLocks.settings = STATEFUL
 
 
-def test_who_waits_gets_the_lock_in_order_with_a_larger_token_each_time() -> None:
+def test_waiters_get_the_lock_in_order_with_increasing_tokens() -> None:
     driver = Driver(Locks)
     tokens = [driver.do("acquire", name="l", owner="o0", ttl_ms=10)["token"]]
     for number in range(1, 4):
@@ -158,7 +158,7 @@ def test_tokens_grow_after_a_lock_was_free_and_after_a_restart() -> None:
     assert driver.do("acquire", name="l", owner="a", ttl_ms=10)["token"] > first
 
 
-def test_who_gave_up_before_the_lock_was_free_does_not_get_it() -> None:
+def test_expired_waiter_does_not_get_the_lock() -> None:
     driver = Driver(Locks)
     driver.do("acquire", name="l", owner="a", ttl_ms=10)
     driver.do("acquire", name="l", owner="b", ttl_ms=10, wait_ms=15)
@@ -180,7 +180,7 @@ def test_a_holder_that_was_paused_learns_that_it_lost_the_lock() -> None:
     assert refused(driver.do("release", name="l", token=old))
 
 
-def test_bounds_refuse(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_limits_are_enforced(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(statemachines.holders, "NAMES_MAX", 1)
     monkeypatch.setattr(statemachines.holders, "WAITERS_MAX", 1)
     driver = Driver(Locks)

@@ -86,7 +86,7 @@ def test_register_refuses_a_value_over_its_bound() -> None:
     assert driver.ask("read")["version"] == 1
 
 
-def test_a_reader_cannot_reach_into_the_register_through_its_answer() -> None:
+def test_changing_a_result_does_not_change_the_register() -> None:
     driver = Driver(Register)
     driver.do("write", value=[1])
     driver.machine.query(Register.encode("read"))["value"].append(2)
@@ -94,7 +94,7 @@ def test_a_reader_cannot_reach_into_the_register_through_its_answer() -> None:
 
 
 @pytest.mark.parametrize("amount", ["1", True, None, 1.5, [1], 2**70])
-def test_counter_refuses_what_is_no_amount(amount: Any) -> None:
+def test_counter_refuses_invalid_amounts(amount: Any) -> None:
     driver = Driver(Counter)
     answer = driver.do("add", amount=amount)
     assert refused(answer)

@@ -166,7 +166,7 @@ def test_tasks_go_to_the_worker_with_most_room_and_by_name_among_equals() -> Non
     assert placed == ["c", "a", "b", "c", None]
 
 
-def test_what_a_lost_worker_had_goes_back_to_its_old_place() -> None:
+def test_tasks_of_a_lost_worker_keep_their_queue_position() -> None:
     driver = Driver(Scheduler)
     driver.do("join", worker="a", capacity=2, ttl_ms=10)
     for number in range(4):
@@ -230,7 +230,7 @@ def test_only_the_newest_results_are_kept(monkeypatch: pytest.MonkeyPatch) -> No
     driver.restart()
 
 
-def test_bounds_refuse(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_limits_are_enforced(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(statemachines.scheduler, "TASKS_MAX", 1)
     monkeypatch.setattr(statemachines.scheduler, "WORKERS_MAX", 1)
     driver = Driver(Scheduler)

@@ -107,7 +107,7 @@ def test_a_semaphore_is_removed_only_when_nobody_holds() -> None:
     assert refused(driver.ask("status", name="s"))
 
 
-def test_bounds_refuse(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_limits_are_enforced(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(statemachines.semaphore, "SEMAPHORES_MAX", 1)
     monkeypatch.setattr(statemachines.semaphore, "HOLDERS_MAX", 1)
     driver = Driver(Semaphores)

@@ -46,7 +46,7 @@ def test_repetitions_in_any_order_have_one_effect_and_the_first_answer(data: st.
     assert driver.machine.inner.state_hash() == alone.state_hash()
 
 
-def test_what_was_acknowledged_is_forgotten_and_never_run_again() -> None:
+def test_acknowledged_command_is_discarded_and_not_applied_again() -> None:
     driver = Driver(make)
     session = driver.apply(encode_open())["session"]
     driver.apply(encode_run(session, 1, 1, push("a")))
@@ -75,7 +75,7 @@ def test_a_refusal_of_the_wrapped_machine_is_its_answer_too() -> None:
     assert driver.apply(encode_run(session, 1, 1, ack)) == first
 
 
-def test_a_silent_session_ends_and_a_used_one_lives_on() -> None:
+def test_only_idle_sessions_expire() -> None:
     driver = Driver(make)
     silent = driver.apply(encode_open(ttl_ms=10))["session"]
     used = driver.apply(encode_open(ttl_ms=10))["session"]
@@ -91,7 +91,7 @@ def test_a_silent_session_ends_and_a_used_one_lives_on() -> None:
     assert driver.ask("size")["free"] == 1
 
 
-def test_bounds_refuse_and_room_comes_back(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_limits_are_enforced_until_space_is_freed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(statemachines.sessions, "SESSIONS_MAX", 2)
     monkeypatch.setattr(statemachines.sessions, "ANSWERS_MAX", 2)
     driver = Driver(make)
@@ -112,11 +112,11 @@ def test_bounds_refuse_and_room_comes_back(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 @pytest.mark.parametrize("command", [b"", b"x" * 24, bytes(25), b"\xff" * 25, encode_open(0)])
-def test_what_is_no_session_command_is_refused(command: bytes) -> None:
+def test_malformed_session_command_is_refused(command: bytes) -> None:
     assert refused(Driver(make).apply(command))
 
 
-def test_a_damaged_snapshot_is_refused_in_words() -> None:
+def test_damaged_snapshot_is_refused_with_a_reason() -> None:
     for data in (b"", b"[]\n", b'["SessionMachine",1,2,null]\n[]\n', b"\x00\n"):
         with pytest.raises(ValueError, match=r"snapshot"):
             make().restore(data)
@@ -197,7 +197,7 @@ class OneLossNode(Node):
         return applied
 
 
-async def test_a_session_that_ended_after_a_lost_answer_says_that_nobody_knows() -> None:
+async def test_session_end_after_a_lost_answer_is_an_unknown_outcome() -> None:
     async with OneLossNode(SessionMachine(Counter()), LocalEngine()) as node:
         session = Session(node)
         await session.open()

@@ -1,8 +1,7 @@
-"""Typing the tutorial's lines: kvstore stands for etcd, kvctl for etcdctl, nothing else changes.
+"""Runs the tutorial's commands with kvstore in place of etcd and kvctl in place of etcdctl.
 
-The tutorial's machines are 10.0.1.10 to .12; here 127.0.1.10 to .12 are them. Its ports are fixed,
-so tests that type its lines run one after another (``FIXED_PORTS``) and look first whether the
-ports are free.
+127.0.1.10 to .12 replace the tutorial's 10.0.1.10 to .12. The ports are fixed, so these tests run
+one after another (``FIXED_PORTS``) and first check that the ports are free.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""``python -m tests.upgrade.client_program kvstore|machine ENDPOINT...``: a program of a user's.
+"""``python -m tests.upgrade.client_program kvstore|machine ENDPOINT...``: a sample client.
 
 It runs with the clients of the release in whose tree it is started, writes something, and prints
 what it reads then.

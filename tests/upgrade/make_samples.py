@@ -1,7 +1,7 @@
 """``python -m tests.upgrade.make_samples``: data directories and a backup of the first release.
 
 For each sample ``tests/upgrade/stored`` has an archive of the members' directories and a JSON file
-with what they contain, as the old release told it. The samples:
+with what they contain, as the old release read it. The samples:
 
 - ``native``: a log without a snapshot, which ends within its segment; one member was killed early
   and has only a part of it;

@@ -5,7 +5,7 @@
 
 Names are those in ``__all__`` of the public modules, with the public members of classes. A
 parameter is written as in a signature: ``name``, ``name=`` if it may be left out, ``*name`` if it
-is taken by name only. Commands and options are those that ``--help`` tells.
+is taken by name only. Commands and options are those that ``--help`` lists.
 """
 
 from __future__ import annotations

@@ -61,7 +61,7 @@ def test_kvstore(tmp_path: Path) -> None:
             assert run_old(["-c", KVCTL, *command], here) == kvctl(command, here).stdout
 
 
-def test_a_machine_of_ones_own(tmp_path: Path) -> None:
+def test_custom_machine(tmp_path: Path) -> None:
     with Group(tmp_path, machine=MACHINE, members=("m0",)).running() as endpoints:
         assert use("machine", endpoints) == contents.read_stock(endpoints)
         assert sum(contents.read_stock(endpoints).values()) == sum(range(1, 6))

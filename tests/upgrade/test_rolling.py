@@ -33,7 +33,7 @@ async def test_kvstore_on_the_native_engine(tmp_path: Path) -> None:
     assert await kvstore_native(tmp_path, first_release()) > 0
 
 
-async def test_kvstore_on_pysyncobj_and_a_machine_of_ones_own(tmp_path: Path) -> None:
+async def test_kvstore_on_pysyncobj_and_a_custom_machine(tmp_path: Path) -> None:
     """Both clusters at once: each mostly waits for processes that start."""
     old = first_release()
     async with asyncio.TaskGroup() as both:

@@ -114,7 +114,7 @@ async def test_a_backup_is_restored(engine: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("engine", ["native", "pysyncobj"])
-def test_a_machine_of_ones_own(engine: str, tmp_path: Path) -> None:
+def test_custom_machine(engine: str, tmp_path: Path) -> None:
     told = unpack(f"machine-{engine}", tmp_path)
     with Group(tmp_path, engine, MACHINE).running() as endpoints:
         for endpoint in endpoints:

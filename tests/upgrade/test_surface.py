@@ -33,7 +33,7 @@ def test_everything_that_the_first_release_offered_is_still_there() -> None:
         ({"programs": {"kvctl put": "--gone --lease"}}, "`kvctl put` has no --gone any more"),
     ],
 )
-def test_what_is_gone_is_told(
+def test_missing_names_are_reported(
     old: surface.Surface, told: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(surface, "PROGRAMS", ("kvctl",) if "programs" in old else ())

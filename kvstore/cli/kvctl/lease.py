@@ -101,7 +101,7 @@ def list_leases(ctx: click.Context, args: tuple[str, ...]) -> None:
 
 @lease.command("keep-alive")
 @click.argument("args", metavar="ID", nargs=-1)
-@click.option("--once", is_flag=True, help="Renew once and end.")
+@click.option("--once", is_flag=True, help="Renew once and exit.")
 @click.pass_context
 def keep_alive(ctx: click.Context, args: tuple[str, ...], once: bool) -> None:
     """Renew a lease until it expires or the command is interrupted.

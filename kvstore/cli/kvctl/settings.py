@@ -159,19 +159,19 @@ def shared_options(hidden: bool) -> list[click.Option]:
         _option("--endpoints", metavar="LIST", help="Servers, comma-separated [127.0.0.1:2379]."),
         _option("-w", "--write-out", metavar="FORMAT", help="simple, json, table or fields."),
         _option("--hex", is_flag=True, help=r"Print keys and values as \x61\x62."),
-        _option("--command-timeout", type=Duration(), help="Limit of a short command [5s]."),
-        _option("--dial-timeout", type=Duration(), help="Limit of opening a connection [2s]."),
-        _option("--cacert", metavar="FILE", help="Certificates to trust (makes it TLS)."),
+        _option("--command-timeout", type=Duration(), help="Timeout of a short command [5s]."),
+        _option("--dial-timeout", type=Duration(), help="Connection timeout [2s]."),
+        _option("--cacert", metavar="FILE", help="Certificates to trust (enables TLS)."),
         _option("--cert", metavar="FILE", help="The client's own certificate."),
         _option("--key", metavar="FILE", help="The client's own key."),
         _option("--user", metavar="NAME[:PASSWORD]", help="For a cluster with authentication."),
-        _option("--password", help="The password, if --user does not carry it."),
+        _option("--password", help="The password, if it is not part of --user."),
         _option(
             "--insecure-transport/--no-insecure-transport",
             help="No TLS where an endpoint has no scheme [on].",
         ),
-        _option("--insecure-skip-tls-verify", is_flag=True, help="Take any certificate (tests)."),
-        _option("--debug", is_flag=True, callback=_store_debug, help="Show what gRPC does."),
+        _option("--insecure-skip-tls-verify", is_flag=True, help="Accept any certificate (tests)."),
+        _option("--debug", is_flag=True, callback=_store_debug, help="Print gRPC's log."),
     ]
     for option in options:
         option.hidden = option.hidden or hidden

@@ -38,7 +38,7 @@ def test_all_scenarios_are_listed_with_their_defects() -> None:
 def test_unknown_scenario_is_refused() -> None:
     result = CliRunner().invoke(main, ["calibrate", "etcd", "--only", "heisenbug"])
     assert result.exit_code == 2
-    assert "'heisenbug' is no scenario; there are progress-ahead" in result.output
+    assert "'heisenbug' is not a scenario; there are progress-ahead" in result.output
 
 
 def test_all_scenarios_of_etcd_have_a_control() -> None:

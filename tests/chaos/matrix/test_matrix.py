@@ -77,7 +77,7 @@ def test_unknown_names_are_refused() -> None:
     assert "'earthquake' is not a package of faults" in result.output
     result = CliRunner().invoke(main, ["matrix", "--rotate", "abc"])
     assert result.exit_code == 2
-    assert "--rotate goes with --smoke" in result.output
+    assert "--rotate requires --smoke" in result.output
 
 
 @pytest.mark.parametrize(

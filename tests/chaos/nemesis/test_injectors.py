@@ -1,8 +1,8 @@
-"""Each class of fault has an effect that the members themselves see, and heals.
+"""Each fault type has an effect that the members observe, and is undone at its end.
 
-The members are pingers (``pinger.py``): real processes, every link through toxid, each with a disk
-that forgets, where FUSE is there. One cluster serves all tests; each leaves it whole. Members that
-come and go are those of kvstore on the native engine: a pinger knows no groups.
+The members are ``pinger.py`` processes with links through toxid and, if FUSE is available, lossy
+disks. All tests share one cluster and leave it healthy. Membership changes are tested on kvstore,
+because pingers do not support them.
 """
 
 from __future__ import annotations

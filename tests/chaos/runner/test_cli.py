@@ -101,7 +101,7 @@ def test_missing_target_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     assert "etcd is not on PATH" in result.output
     result = CliRunner().invoke(main, ["run", "--proxy", "toxiproxy"])
     assert result.exit_code == 2
-    assert "toxiproxy-server is not on PATH; take --proxy toxid" in result.output
+    assert "toxiproxy-server is not on PATH; use --proxy toxid" in result.output
 
 
 def test_invalid_output_directory(

@@ -171,7 +171,7 @@ def test_options_are_read_from_the_history(tmp_path: Path) -> None:
     assert run.plan == PLAN and run.options.given_plan == PLAN
     assert run.options.cluster.nodes == 5 and run.options.load == WorkloadOptions(clients=9)
     assert run.kinds
-    with pytest.raises(HistoryError, match="does not say how to make the run again"):
+    with pytest.raises(HistoryError, match="lacks the options to repeat the run"):
         failed_run(recorded(tmp_path / "other", cluster={"unknown": 3}))
 
 
@@ -200,8 +200,8 @@ def test_command_writes_the_plan_and_prints_how_to_run_it(
     ("words", "text"),
     [
         (["nowhere"], "cannot read nowhere"),
-        (["RUN", "--seconds", "20"], "--seconds does not go with a RUN"),
-        (["17", "--repeats", "2"], "--repeats does not go with a SEED"),
+        (["RUN", "--seconds", "20"], "--seconds cannot be used with a RUN"),
+        (["17", "--repeats", "2"], "--repeats cannot be used with a SEED"),
     ],
 )
 def test_invalid_arguments_are_refused(words: list[str], text: str, tmp_path: Path) -> None:

@@ -162,7 +162,7 @@ def test_a_replay_in_an_endless_loop_can_be_stopped(monkeypatch: pytest.MonkeyPa
     simulation.replay(should_stop)
     assert polls == [1_000_000] * 4, "polled although no virtual time passes"
     bounded = ScheduledSimulation(3, schedule, loop_pulses=4)
-    with pytest.raises(Violation, match="more than 4000 events in one phase: a loop without end"):
+    with pytest.raises(Violation, match="more than 4000 events in one phase: an endless loop"):
         bounded.replay()
 
 

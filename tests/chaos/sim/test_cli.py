@@ -105,7 +105,7 @@ def test_too_little_load_is_invalid(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("arguments", "text"),
     [
-        (("--trace",), "--trace goes with --seed"),
+        (("--trace",), "--trace requires --seed"),
         (("--from-commit", "abc"), "give --time-limit too"),
         (("--seeds", "0"), "runs nothing"),
     ],

@@ -101,4 +101,4 @@ def test_chaos_sim_takes_a_plan(tmp_path: Path) -> None:
     assert document["counts"]["proc.kill"] == 2
     refused = CliRunner().invoke(main, [*words, "--replay", "1"])
     assert refused.exit_code == 2
-    assert "--plan goes with" in refused.output
+    assert "--plan can be used with" in refused.output

@@ -92,4 +92,4 @@ def test_profile_option_is_refused_for_pysyncobj() -> None:
     result = CliRunner().invoke(main, arguments)
     assert result.exit_code == 0 and "crash of all" in result.output
     result = CliRunner().invoke(main, [*arguments, "--engine", "pysyncobj"])
-    assert result.exit_code == 2 and "--profile goes with --engine native" in result.output
+    assert result.exit_code == 2 and "--profile requires --engine native" in result.output

@@ -301,5 +301,5 @@ def test_endless_loop_is_a_violation() -> None:
         simulation.call_at(simulation.now, again)
 
     again(None)
-    with pytest.raises(Violation, match="a loop without end"):
+    with pytest.raises(Violation, match="an endless loop"):
         simulation.advance(1)

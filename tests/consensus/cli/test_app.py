@@ -1,4 +1,4 @@
-"""``raftyard``: serve, call, query, status; and one clear line for everything that goes wrong."""
+"""The ``raftyard`` commands and their error messages."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def test_a_refusal_is_one_line(alone: Served) -> None:
     assert done.stderr == "raftyard: argument 'note' is not name=value\n"
 
 
-def test_a_renamed_machine_goes_on_without_the_calls_that_it_may_skip(tmp_path: Path) -> None:
+def test_renamed_machine_skips_the_given_calls(tmp_path: Path) -> None:
     with Served(tmp_path, size=1) as served:
         endpoint = ("--endpoints", served.endpoints[0])
         assert raftyard("call", "add", "text=a", "--timeout", "30", *endpoint).stdout == "1\n"
@@ -106,7 +106,7 @@ def test_status_describes_the_member(alone: Served) -> None:
     assert done.stderr == ""
 
 
-def test_a_status_is_json_whatever_is_kept_with_a_member() -> None:
+def test_status_is_json_for_any_member_context() -> None:
     member = Member("ann", "127.0.0.1:1", context=b"\xff")
     status = attrs.evolve(LocalEngine("ann").status(), members=(member,))
     described = describe(NodeStatus(status, 0, 0, 0))
@@ -115,7 +115,7 @@ def test_a_status_is_json_whatever_is_kept_with_a_member() -> None:
     ]
 
 
-def test_the_state_is_hashed_where_it_stands(alone: Served) -> None:
+def test_state_hash_at_the_applied_index(alone: Served) -> None:
     def hashed() -> dict[str, Any]:
         return dict(httpx.get(f"http://{alone.endpoints[0]}/hash", timeout=10.0).json())
 
@@ -127,7 +127,7 @@ def test_the_state_is_hashed_where_it_stands(alone: Served) -> None:
     assert after["hash"] != before["hash"]
 
 
-def test_nobody_there_is_one_line() -> None:
+def test_unreachable_endpoint_gives_a_one_line_error() -> None:
     (port,) = free_ports(1)
     address = f"127.0.0.1:{port}"
     done = raftyard("call", "add", "text=x", "--endpoints", address, "--timeout", "0.3")
@@ -146,7 +146,7 @@ def test_the_installed_command_is_the_same(alone: Served) -> None:
     assert done.returncode == 0 and done.stdout.startswith(b"[")
 
 
-def test_it_ends_at_sigterm_and_keeps_what_it_has(tmp_path: Path) -> None:
+def test_sigterm_stops_the_server_and_keeps_its_data(tmp_path: Path) -> None:
     with Served(tmp_path, size=1) as served:
         endpoint = ("--endpoints", served.endpoints[0], "--timeout", "20")
         assert raftyard("call", "add", "text=kept", *endpoint).stdout == "1\n"
@@ -165,7 +165,7 @@ def test_it_ends_at_sigterm_and_keeps_what_it_has(tmp_path: Path) -> None:
         (["no_such_module:X"], "cannot import 'no_such_module'.*Check the spelling"),
         (["tests.consensus.served:Nots"], "has no 'Nots'; it has the machines .*Notes"),
         (["tests.consensus.served:NAMES"], "neither a state machine nor a function"),
-        (["os:getcwd"], "makes a str, which is no StateMachine"),
+        (["os:getcwd"], "makes a str, which is not a StateMachine"),
         (["consensus:StateMachine"], "cannot be made"),
         (["statemachines:Counter", "--listen-peer-urls", "2380"], "'2380' is not http://host:port"),
         (["statemachines:Counter", "--initial-cluster", "a"], "'a' is not name=http://host:port"),
@@ -238,7 +238,9 @@ def test_it_ends_at_sigterm_and_keeps_what_it_has(tmp_path: Path) -> None:
         (["statemachines:Counter", "--snapshot-count", "0"], "must be at least 1"),
     ],
 )
-def test_a_wrong_start_is_one_clear_line(tmp_path: Path, arguments: list[str], said: str) -> None:
+def test_invalid_start_gives_a_one_line_error(
+    tmp_path: Path, arguments: list[str], said: str
+) -> None:
 
     done = raftyard("serve", *arguments, "--data-dir", str(tmp_path / "data"))
     assert done.exit_code == 1
@@ -246,7 +248,7 @@ def test_a_wrong_start_is_one_clear_line(tmp_path: Path, arguments: list[str], s
     assert re.search(said, done.stderr), done.stderr
 
 
-def test_members_speak_tls_to_each_other_and_to_nobody_else(tmp_path: Path) -> None:
+def test_peer_tls_accepts_only_members(tmp_path: Path) -> None:
     authority = Authority(tmp_path / "authority")
     cert, key = authority.sign("member")
     flags = ("--peer-cert-file", str(cert), "--peer-key-file", str(key))
@@ -277,7 +279,7 @@ def is_let_in(address: str, context: ssl.SSLContext) -> bool:
             return False
 
 
-def test_data_of_a_group_of_one_are_no_beginning_for_a_group_of_three(tmp_path: Path) -> None:
+def test_data_of_a_single_member_cannot_found_a_larger_group(tmp_path: Path) -> None:
     ports = iter(free_ports(4))
     data = ("--name", "ann", "--data-dir", str(tmp_path / "ann"))
     urls = ("--listen-peer-urls", f"http://127.0.0.1:{next(ports)}")
@@ -296,7 +298,7 @@ def test_data_of_a_group_of_one_are_no_beginning_for_a_group_of_three(tmp_path: 
     assert "is of a group that began with ann, and this member is to begin one with" in done.stderr
 
 
-def test_members_come_and_go_while_the_group_runs(tmp_path: Path) -> None:
+def test_membership_changes_in_a_running_group(tmp_path: Path) -> None:
     with Served(tmp_path, size=1) as served:
         here = ("--endpoints", served.endpoints[0], "--timeout", "20")
         assert raftyard("call", "add", "text=from before", *here).stdout == "1\n"
@@ -322,7 +324,7 @@ def test_members_come_and_go_while_the_group_runs(tmp_path: Path) -> None:
         assert "is not name=http://host:port" in raftyard("member", "add", "dan", *there).stderr
 
 
-def test_a_member_with_another_machine_is_not_let_in(tmp_path: Path) -> None:
+def test_member_with_another_machine_is_refused(tmp_path: Path) -> None:
     """It would apply the same commands to something else, and answer for it."""
     with Served(tmp_path, size=1) as served:
         here = ("--endpoints", served.endpoints[0], "--timeout", "20")
@@ -335,7 +337,7 @@ def test_a_member_with_another_machine_is_not_let_in(tmp_path: Path) -> None:
         assert raftyard("call", "add", "text=x", *here).stdout == "1\n"
 
 
-def test_a_second_voter_is_let_in_before_it_runs_and_its_start_is_told(tmp_path: Path) -> None:
+def test_adding_a_second_voter_prints_its_start_command(tmp_path: Path) -> None:
     with Served(tmp_path, size=1) as served:
         here = ("--endpoints", served.endpoints[0])
         assert raftyard("call", "add", "text=x", *here, "--timeout", "20").exit_code == 0

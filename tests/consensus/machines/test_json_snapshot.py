@@ -1,4 +1,4 @@
-"""Snapshots of method machines: frozen, encoded and read in steps, with the bytes of old."""
+"""Snapshots of method machines: frozen, encoded and read in steps, in a compatible format."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ def test_a_large_state_is_frozen_and_encoded_in_short_steps() -> None:
     frozen.release()
 
 
-def test_large_items_deep_in_the_state_are_taken_apart() -> None:
+def test_large_nested_items_are_split() -> None:
     heavy = {"history": [row(number) for number in range(3_000)]}
     state = {"users": {f"user{number}": [heavy] if number % 50 else [] for number in range(100)}}
     snapshot = JsonSnapshot("M", state)
@@ -104,7 +104,7 @@ def test_large_items_deep_in_the_state_are_taken_apart() -> None:
 
 
 @pytest.mark.parametrize("how", ["apply", "batch", "called", "restored"])
-def test_what_changes_before_all_is_frozen_is_not_in_it(how: str) -> None:
+def test_changes_during_freezing_are_not_in_the_snapshot(how: str) -> None:
     machine = Store(rows=5_000)
     expected = plain(vars(machine))
     frozen = machine.snapshot()
@@ -144,13 +144,13 @@ class Colour(enum.IntEnum):
     ],
     ids=range(9),
 )
-def test_every_state_that_json_gives_back_has_its_bytes(state: Any) -> None:
+def test_json_states_are_encoded_as_plain_json(state: Any) -> None:
     assert b"".join(JsonSnapshot("M", state).chunks()) == plain(state)
 
 
 @settings(deadline=None)
 @given(JSON, st.integers(1, 40))
-def test_reading_in_pieces_gives_what_json_gives(value: Any, size: int) -> None:
+def test_chunked_reading_equals_json_loads(value: Any, size: int) -> None:
     text = json.dumps(value, ensure_ascii=False, indent=size % 3 or None).encode()
     assert b"".join(JsonSnapshot("M", value).chunks()) == plain(value)
     assert _read(text, size) == value
@@ -168,7 +168,7 @@ def _read(text: bytes, size: int) -> Any:
 @pytest.mark.parametrize(
     "text", ["", "[1", "[1,]", '{"a":1', '{"a" 1}', "{1:2}", "[1] 2", "tru", '"a', "[1 2]", "{]"]
 )
-def test_what_is_no_json_is_refused_however_long_it_is(text: str) -> None:
+def test_invalid_json_of_any_length_is_refused(text: str) -> None:
     with pytest.raises(ValueError):
         _read(text.encode(), 3)
     row_texts = ",".join(json.dumps(row(number)) for number in range(2_000))
@@ -189,7 +189,7 @@ def test_a_large_state_is_read_in_steps_and_changes_in_the_last_one() -> None:
     assert list(machine.rows) == list(source.rows)
 
 
-def test_a_restore_of_ones_own_is_used() -> None:
+def test_custom_restore_is_used() -> None:
     class Own(Store):
         def restore(self, data: bytes) -> None:
             self.last = data

@@ -1,4 +1,4 @@
-"""What leaves a MethodMachine: copies, and exceptions that are equal on every member."""
+"""Results of a MethodMachine: copies, and exceptions that are equal on every member."""
 
 from __future__ import annotations
 
@@ -139,7 +139,7 @@ def test_views_and_iterators_no_longer_follow_the_state_and_a_lock_is_passed_on(
     assert copied is not itself and copied[0] is copied
 
 
-async def test_an_exception_is_the_answer_of_its_caller_on_every_member() -> None:
+async def test_exception_is_the_result_on_every_member() -> None:
     log = LocalLog()
     nodes = [Node(Shop(), LocalEngine(f"n{number}", log)) for number in range(3)]
     for node in nodes:
@@ -163,7 +163,7 @@ async def test_an_exception_is_the_answer_of_its_caller_on_every_member() -> Non
 @pytest.mark.parametrize(
     "how", ["disk", "caused by disk", "import", "database", "memory", "recursion"]
 )
-async def test_what_may_be_raised_on_one_member_alone_stops_it(how: str) -> None:
+async def test_member_specific_exception_halts_the_member(how: str) -> None:
     async with Node(Shop(), LocalEngine()) as node:
         with pytest.raises(Exception, match="the state machine failed"):
             await Handle(node, Shop).fail(how=how)
@@ -183,7 +183,7 @@ async def test_a_class_may_stop_at_every_exception() -> None:
             await Handle(node, Shop).divide(by=0)
 
 
-async def test_a_session_keeps_an_exception_without_its_words() -> None:
+async def test_session_stores_an_exception_without_its_message() -> None:
     """They may differ between members, and the answers of a session are replicated."""
     machine = SessionMachine(Shop())
     async with Node(machine, LocalEngine()) as node, Session(node) as session:

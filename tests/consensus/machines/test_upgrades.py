@@ -1,4 +1,4 @@
-"""A new release of a machine on the data, and among the members, of an earlier one."""
+"""A new release of a machine works with the data and the members of an earlier one."""
 
 from __future__ import annotations
 
@@ -124,7 +124,7 @@ async def test_a_declared_rename_applies_what_was_logged_before(member: Member) 
     assert await member.run(old) == 101, "the earlier release reads what the new one logged"
 
 
-async def test_a_logged_call_that_nobody_knows_any_more_stops_the_member(member: Member) -> None:
+async def test_unknown_logged_call_halts_the_member(member: Member) -> None:
     old, new = first_release(), forgetful_release()
     await member.run(old, old.encode("add", amount=100))
     with pytest.raises(Halted) as stopped:
@@ -260,7 +260,7 @@ def test_a_former_name_that_is_taken_is_refused_with_the_class() -> None:
             def add(self, by: int) -> None: ...
 
 
-def test_an_apply_of_ones_own_may_take_other_commands() -> None:
+def test_custom_apply_may_accept_other_commands() -> None:
     class Counter(first_release()):  # type: ignore[misc]
         def apply(self, entry: Any) -> Any:
             return "ping" if entry.command == b"ping" else super().apply(entry)

@@ -1,4 +1,4 @@
-"""Proposals and questions that come while a group has no leader, or changes it."""
+"""Proposals and leader requests while a group has no leader, or changes it."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ async def test_a_leader_that_refuses_is_tried_again_after_a_pause(engine: Script
         assert (await task).index == 1
 
 
-async def test_a_dead_leader_is_outlived(engine: ScriptedEngine) -> None:
+async def test_calls_survive_a_dead_leader(engine: ScriptedEngine) -> None:
     """It is believed to lead for a while after it refused, then nobody leads, then another."""
     async with Node(RecordingMachine(), engine) as node:
         task = asyncio.create_task(node.propose(b"x"))
@@ -106,7 +106,7 @@ async def test_a_leader_that_comes_back_in_its_term_is_noticed(engine: ScriptedE
         assert (await task).index == 1
 
 
-async def test_without_a_leader_to_the_end_the_error_says_so(engine: ScriptedEngine) -> None:
+async def test_timeout_without_a_leader_names_the_cause(engine: ScriptedEngine) -> None:
     async with Node(RecordingMachine(), engine) as node:
         engine.lead(None)
         task = asyncio.create_task(node.propose(b"x", 0.2))
@@ -123,7 +123,7 @@ async def test_without_a_leader_to_the_end_the_error_says_so(engine: ScriptedEng
 
 
 @pytest.mark.parametrize("error", [OutcomeUnknown("?"), QueueFull("too much is uncommitted")])
-async def test_what_waiting_cannot_help_is_raised_at_once(
+async def test_permanent_errors_are_raised_at_once(
     engine: ScriptedEngine, error: ConsensusError
 ) -> None:
     async with Node(RecordingMachine(), engine) as node:
@@ -155,7 +155,7 @@ async def test_proposals_that_wait_count_for_the_bound(
 
 
 @pytest.mark.parametrize("how", ["halted", "stopped", "cancelled"])
-async def test_nobody_waits_on_a_node_that_ends(engine: ScriptedEngine, how: str) -> None:
+async def test_waiting_calls_fail_when_the_node_ends(engine: ScriptedEngine, how: str) -> None:
     async with Node(RecordingMachine(), engine) as node:
         engine.lead(None)
         write = asyncio.create_task(node.propose(b"x", 60.0))

@@ -1,4 +1,4 @@
-"""The node: outcomes by name, bounds, halting, reads that share, and what it tells the engine."""
+"""The node: outcomes of proposals, limits, halting, shared reads, and calls of the engine."""
 
 from __future__ import annotations
 
@@ -173,7 +173,7 @@ async def test_a_command_above_the_limit_is_refused_before_it_is_logged() -> Non
         assert node.status().pending_proposals == 0
 
 
-async def test_a_command_that_is_not_bytes_hurts_its_own_caller_alone(
+async def test_non_bytes_command_fails_only_its_caller(
     engine: ScriptedEngine,
 ) -> None:
     async with Node(RecordingMachine(), engine) as node:
@@ -197,7 +197,7 @@ async def test_proposals_of_one_turn_reach_the_engine_together(engine: ScriptedE
         assert [outcome.result for outcome in applied] == list(range(1, 51))
 
 
-async def test_another_members_proposals_are_applied_and_resolve_nobody(
+async def test_proposals_of_other_members_resolve_no_local_call(
     engine: ScriptedEngine,
 ) -> None:
     machine = RecordingMachine()
@@ -210,14 +210,14 @@ async def test_another_members_proposals_are_applied_and_resolve_nobody(
         assert machine.commands == [b"theirs", b"mine"]
 
 
-def test_a_machines_class_is_no_machine(engine: ScriptedEngine) -> None:
+def test_class_instead_of_an_instance_is_refused(engine: ScriptedEngine) -> None:
     with pytest.raises(
         TypeError, match=r"is a class; pass an instance of it, RecordingMachine\(\)"
     ):
         Node(RecordingMachine, engine)  # type: ignore[arg-type]
 
 
-async def test_a_node_that_was_not_started_says_so(engine: ScriptedEngine) -> None:
+async def test_unstarted_node_raises(engine: ScriptedEngine) -> None:
     node = Node(RecordingMachine(), engine)
     for call in (node.propose(b"x"), node.query(b""), node.read_index()):
         with pytest.raises(ConsensusError, match=r"not started: use `async with`, or await start"):
@@ -225,7 +225,7 @@ async def test_a_node_that_was_not_started_says_so(engine: ScriptedEngine) -> No
 
 
 @pytest.mark.parametrize("error", [NotLeader("two"), ProposalDropped("no"), OutcomeUnknown("?")])
-async def test_what_the_engine_says_reaches_the_caller(
+async def test_engine_errors_reach_the_caller(
     engine: ScriptedEngine, error: ConsensusError
 ) -> None:
     async with Node(RecordingMachine(), engine) as node:
@@ -238,7 +238,7 @@ async def test_what_the_engine_says_reaches_the_caller(
         assert node.status().pending_proposals == 0
 
 
-async def test_silence_is_an_unknown_outcome(engine: ScriptedEngine) -> None:
+async def test_timeout_is_an_unknown_outcome(engine: ScriptedEngine) -> None:
     async with Node(RecordingMachine(), engine) as node:
         with pytest.raises(OutcomeUnknown, match=r"0\.05 s"):
             await node.propose(b"x", timeout_s=0.05)
@@ -286,7 +286,7 @@ async def test_a_machine_that_raises_halts_the_node_at_that_index(engine: Script
             await node.query(None, Consistency.SERIALIZABLE)
 
 
-async def test_a_machine_that_blocks_is_named_once_in_a_while(
+async def test_slow_apply_warning_is_rate_limited(
     engine: ScriptedEngine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now_s = 100.0
@@ -323,7 +323,7 @@ async def test_a_gap_in_the_log_halts_the_node(engine: ScriptedEngine) -> None:
             await task
 
 
-async def test_reads_of_one_moment_share_one_read_index(engine: ScriptedEngine) -> None:
+async def test_concurrent_reads_share_one_read_index(engine: ScriptedEngine) -> None:
     async with Node(RecordingMachine(), engine) as node:
         first = asyncio.create_task(node.query(None))
         await wait_until(lambda: len(engine.reads) == 1)
@@ -386,7 +386,7 @@ async def test_a_snapshot_over_pending_proposals_leaves_them_unknown(
             await task
 
 
-async def test_stopping_fails_what_waits(engine: ScriptedEngine) -> None:
+async def test_stop_fails_pending_calls(engine: ScriptedEngine) -> None:
     node = Node(RecordingMachine(), engine)
     await node.start()
     write = asyncio.create_task(node.propose(b"x"))
@@ -401,7 +401,7 @@ async def test_stopping_fails_what_waits(engine: ScriptedEngine) -> None:
         await node.propose(b"late")
 
 
-async def test_what_a_halting_node_had_not_sent_yet_was_certainly_dropped(
+async def test_halt_drops_unsent_proposals(
     engine: ScriptedEngine,
 ) -> None:
     """Proposals of one turn of the loop leave together, at its end."""
@@ -436,7 +436,7 @@ async def test_a_removed_member_halts_and_says_that_it_was_removed(
             await node.change_membership([])
 
 
-async def test_a_read_that_waits_when_a_member_is_removed_says_why(engine: ScriptedEngine) -> None:
+async def test_pending_read_reports_the_removal(engine: ScriptedEngine) -> None:
     async with Node(RecordingMachine(), engine) as node:
         read = asyncio.create_task(node.query(None))
         await wait_until(lambda: len(engine.reads) == 1)
@@ -458,7 +458,7 @@ async def test_a_command_that_a_member_may_not_know_is_not_sent(engine: Scripted
         assert (await task).index == 1
 
 
-async def test_no_caller_waits_less_than_it_said(engine: ScriptedEngine) -> None:
+async def test_no_call_times_out_early(engine: ScriptedEngine) -> None:
     """Also the later ones of a turn in which something else took long."""
     waited: dict[str, float] = {}
     loop = asyncio.get_running_loop()

@@ -1,4 +1,4 @@
-"""RaftLog against a dictionary from index to entry that knows nothing of offsets."""
+"""RaftLog compared with a dictionary from index to entry."""
 
 from __future__ import annotations
 

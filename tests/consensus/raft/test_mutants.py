@@ -80,6 +80,6 @@ def test_the_command_shrinks_what_the_simulator_finds(tmp_path: Path) -> None:
     result = CliRunner().invoke(main, [*arguments, "votes twice in a term"])
     assert result.exit_code == 1, "nothing was shown"
     result = CliRunner().invoke(main, [*arguments, "--states", "1"])
-    assert result.exit_code == 2 and "--states does not go with --shrink" in result.output
+    assert result.exit_code == 2 and "--states cannot be used with --shrink" in result.output
     result = CliRunner().invoke(main, ["mutants", "--replayed", "--shrink"])
-    assert result.exit_code == 2 and "--shrink does not go with --replayed" in result.output
+    assert result.exit_code == 2 and "--shrink cannot be used with --replayed" in result.output

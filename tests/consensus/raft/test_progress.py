@@ -114,7 +114,7 @@ def test_a_stale_refusal_does_not_move_next_index_back() -> None:
     assert progress.next_index == 10
 
 
-def test_a_probe_listens_only_to_the_refusal_of_what_it_sent() -> None:
+def test_probe_ignores_rejections_of_other_indexes() -> None:
     progress = Progress(8, MESSAGES_MAX, BYTES_MAX)
     assert not progress.rejected(5, 2), "it asked about index 7"
     assert progress.rejected(7, 2)

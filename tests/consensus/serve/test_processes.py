@@ -148,7 +148,7 @@ async def test_a_paused_leader_is_replaced_and_answers_nothing_stale(
                     assert await Handle(direct, Notes).all() == ["before", "meanwhile"]
 
 
-async def test_a_command_that_raises_is_its_callers_affair(tmp_path: Path, engine: str) -> None:
+async def test_exception_in_a_command_fails_only_its_caller(tmp_path: Path, engine: str) -> None:
     with Served(tmp_path, "--engine", engine) as cluster:
         async with Client(cluster.endpoints) as client:
             await leader_of(client, cluster)

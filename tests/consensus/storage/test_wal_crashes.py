@@ -1,4 +1,4 @@
-"""The write-ahead log after every crash: what was synced is there, what was not is gone or whole.
+"""After any crash the log has all synced records, and no partial ones.
 
 A run of appends, overwrites, rolls, releases and restarts is recorded operation by operation. For
 each disk that a crash may leave (see ``images``) the log is opened, and must hold what the last

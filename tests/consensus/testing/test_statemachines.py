@@ -149,7 +149,7 @@ class InPlace(RecordingMachine):
         self._save()
 
 
-class Thawed(RecordingMachine):
+class UnfrozenSnapshot(RecordingMachine):
     """Wrong: its snapshot contains later commands."""
 
     def snapshot(self) -> BytesSnapshot:
@@ -177,7 +177,7 @@ class Rewriting(RecordingMachine):
         return command + b"!"
 
 
-class Stubborn(RecordingMachine):
+class IgnoresDiscard(RecordingMachine):
     """Wrong: ``discard`` does nothing."""
 
     def discard(self) -> None:
@@ -195,10 +195,10 @@ class Stubborn(RecordingMachine):
         (ByClock, False, "test_equal_logs_make_equal_machines", "entry.clock_ms"),
         (InPlace, False, "test_a_failed_restore_leaves_old_or_new", "neither the old state"),
         (InPlace, True, "test_a_killed_restore_leaves_old_or_new", "neither the old state"),
-        (Thawed, False, "test_a_snapshot_is_frozen", "^assert b"),
+        (UnfrozenSnapshot, False, "test_a_snapshot_is_frozen", "^assert b"),
         (Sharing, False, "test_results_share_nothing_with_the_state", "return a copy"),
         (Rewriting, False, "test_a_prepared_command_does_the_same", "makes another command"),
-        (Stubborn, True, "test_discarding_empties_it", "^assert Position"),
+        (IgnoresDiscard, True, "test_discarding_empties_it", "^assert Position"),
     ],
 )
 def test_the_suite_finds_faulty_machines(
@@ -238,10 +238,10 @@ SuiteByChance = _suite(ByChance, False)
 SuiteByClock = _suite(ByClock, False)
 SuiteInPlace = _suite(InPlace, False)
 SuiteInPlaceDurable = _suite(InPlace, True)
-SuiteThawed = _suite(Thawed, False)
+SuiteUnfrozenSnapshot = _suite(UnfrozenSnapshot, False)
 SuiteSharing = _suite(Sharing, False)
 SuiteRewriting = _suite(Rewriting, False)
-SuiteStubbornDurable = _suite(Stubborn, True)
+SuiteIgnoresDiscardDurable = _suite(IgnoresDiscard, True)
 
 
 class SuiteForgetful(TestMethodMachine):

@@ -1,6 +1,6 @@
 """Real servers for the client's tests: etcd and kvstore, single or in threes, as processes.
 
-Both take the same flags, so that one helper starts either; that itself is part of the promise.
+Both take the same flags, so that one helper starts either.
 """
 
 from __future__ import annotations

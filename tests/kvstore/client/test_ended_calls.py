@@ -1,4 +1,4 @@
-"""A member that stops ends calls at any moment: the client's own errors say so, never gRPC's."""
+"""Calls that a stopping member ends raise the client's errors, not those of gRPC."""
 
 from __future__ import annotations
 

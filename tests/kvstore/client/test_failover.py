@@ -92,7 +92,7 @@ async def link_to(server: Server) -> AsyncIterator[Link]:
         link.cut()
 
 
-async def test_a_dead_first_endpoint_is_passed_over(server: Server) -> None:
+async def test_dead_first_endpoint_is_skipped(server: Server) -> None:
     async with AsyncClient([dead_endpoint(), server.endpoint]) as client:
         await client.put("/a", "1")
         kv = await client.get("/a")
@@ -127,7 +127,7 @@ async def test_a_silent_endpoint_costs_the_dial_timeout_only(server: Server) -> 
             assert time.monotonic() - began < 3
 
 
-async def test_a_far_endpoint_has_time_to_shake_hands(server: Server) -> None:
+async def test_slow_handshake_succeeds(server: Server) -> None:
     async with link_to(server) as link:
         link.delay_s = 0.4
         async with AsyncClient(link.endpoint, timeout_s=40, dial_timeout_s=40) as client:

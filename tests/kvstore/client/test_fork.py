@@ -95,7 +95,7 @@ def test_asyncio_clients(server: Server) -> None:
     assert run(program, server.endpoint) == ["1"] * 5
 
 
-def test_what_is_held_stays_with_the_process_that_took_it(server: Server) -> None:
+def test_leases_and_locks_stay_with_the_parent(server: Server) -> None:
     program = """
         def leave(held, client):
             manager, lock = held

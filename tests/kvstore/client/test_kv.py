@@ -34,7 +34,7 @@ async def test_put_returns_the_previous_pair(client: AsyncClient) -> None:
     assert second.header.revision == first.header.revision + 1
 
 
-async def test_get_reads_now_and_then(client: AsyncClient) -> None:
+async def test_get_reads_current_and_past_revisions(client: AsyncClient) -> None:
     first = await client.put("/a", "1")
     await client.put("/a", "2")
     now = await client.get("/a")
@@ -142,7 +142,7 @@ async def test_errors_carry_etcds_code_and_text(client: AsyncClient) -> None:
         await client.txn(then=[Put("/a", "1"), Put("/a", "2")])
 
 
-async def test_compact_forgets(client: AsyncClient) -> None:
+async def test_compact_removes_history(client: AsyncClient) -> None:
     first = await client.put("/a", "1")
     last = await client.put("/a", "2")
     await client.compact(last.header.revision, physical=True)
@@ -151,7 +151,7 @@ async def test_compact_forgets(client: AsyncClient) -> None:
     assert compacted.value.status.code is Code.OUT_OF_RANGE
 
 
-def test_prefix_end_is_the_first_key_behind() -> None:
+def test_prefix_end_is_the_first_key_after_the_prefix() -> None:
     assert prefix_end("a") == b"b"
     assert prefix_end(b"a\xff\xff") == b"b"
     assert prefix_end(b"\xff") == b"\0"

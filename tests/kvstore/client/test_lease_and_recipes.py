@@ -103,7 +103,7 @@ async def test_a_lock_admits_one_at_a_time_with_growing_tokens(client: AsyncClie
     assert await client.get_prefix("/locks/x") == ()
 
 
-async def test_a_lost_lock_guards_nothing(client: AsyncClient) -> None:
+async def test_condition_of_a_lost_lock_is_false(client: AsyncClient) -> None:
     async with client.lock("/locks/y", ttl_s=5) as lock:
         assert (await client.txn(when=[lock.held()], then=[Put("/guarded", "1")])).succeeded
         await client.lease_revoke(lock.lease.id)
@@ -153,7 +153,7 @@ async def test_an_election_hands_over(client: AsyncClient) -> None:
     assert seen == [b"node1", b"node1, busy", b"node2"]
 
 
-async def test_who_waits_outlasts_compaction_and_restart(kind: str, tmp_path: Path) -> None:
+async def test_waiters_survive_compaction_and_restart(kind: str, tmp_path: Path) -> None:
     with cluster(kind, tmp_path) as (server,):
         async with AsyncClient(server.endpoint) as holder, AsyncClient(server.endpoint) as waiter:
             seen: list[bytes] = []
@@ -192,7 +192,7 @@ async def _has(client: AsyncClient, prefix: str, count: int) -> bool:
     return len(await client.get_prefix(prefix)) == count
 
 
-async def test_whoever_loses_a_lease_while_waiting_queues_up_anew(client: AsyncClient) -> None:
+async def test_waiter_that_loses_its_lease_queues_again(client: AsyncClient) -> None:
     async with client.lock("/anew") as first:
         second = client.lock("/anew")
         waiting = asyncio.create_task(second.__aenter__())
@@ -229,7 +229,7 @@ asyncio.run(main())
 """
 
 
-async def test_a_suspended_process_knows_at_once_what_it_lost(client: AsyncClient) -> None:
+async def test_suspended_process_detects_its_lost_lease_at_once(client: AsyncClient) -> None:
     endpoint = client.connection.endpoints[0].text
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-c", SUSPENDED, endpoint, stdout=subprocess.PIPE
@@ -267,7 +267,7 @@ class LateAnswers:
         return pb.LeaseRevokeResponse()
 
 
-async def test_a_renewal_that_comes_late_revives_nothing() -> None:
+async def test_late_renewal_does_not_restore_a_lost_lease() -> None:
     connection = LateAnswers()
     calls = LeaseCalls()
     calls.connection = cast(Connection, connection)

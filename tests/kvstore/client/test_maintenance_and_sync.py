@@ -103,7 +103,7 @@ def test_waiting_for_a_lock_has_a_limit(server: Server) -> None:
         assert len(client.get_prefix("/limited/")) == 1
 
 
-def test_a_client_follows_its_program_to_another_event_loop(server: Server) -> None:
+def test_client_works_in_a_new_event_loop(server: Server) -> None:
     client = AsyncClient(server.endpoint)
     for value in ("1", "2"):
         asyncio.run(client.put("/loops", value))

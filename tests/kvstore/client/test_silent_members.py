@@ -103,7 +103,7 @@ async def _answers(server: Server) -> bool:
         return True
 
 
-async def test_a_connection_that_lost_its_way_is_replaced(members: list[Server]) -> None:
+async def test_unresponsive_connection_is_replaced(members: list[Server]) -> None:
     """One address, as a load balancer has it: only a new connection helps."""
     async with link_to(members[0]) as link, AsyncClient(link.endpoint) as client:
         await client.put("/way", "1")

@@ -119,7 +119,7 @@ def test_etcdctl_over_tls(secure: Server, files: Files) -> None:
     )
 
 
-async def test_what_is_wrong_is_said(secure: Server, files: Files) -> None:
+async def test_tls_errors_name_the_cause(secure: Server, files: Files) -> None:
     plain = AsyncClient(f"http://{secure.endpoint}", dial_timeout_s=10)
     untrusting = AsyncClient(f"https://{secure.endpoint}", dial_timeout_s=10)
     nameless = AsyncClient(
@@ -160,7 +160,7 @@ def test_kvctl_over_tls(secure: Server, files: Files) -> None:
     assert len(refused.stderr.splitlines()) == 1
 
 
-def test_kvctl_as_a_process_says_one_line_of_a_refusal(secure: Server, files: Files) -> None:
+def test_kvctl_prints_a_tls_refusal_in_one_line(secure: Server, files: Files) -> None:
     words = ("get", "/tls", f"--endpoints=https://{secure.endpoint}", f"--cacert={files.ca}")
     done = subprocess.run(
         [sys.executable, "-m", "kvstore.cli.kvctl", *words],
@@ -172,9 +172,7 @@ def test_kvctl_as_a_process_says_one_line_of_a_refusal(secure: Server, files: Fi
     assert len(done.stderr.splitlines()) == 1, "gRPC's own lines are not shown"
 
 
-def test_a_certificate_that_nobody_signed_can_be_taken_unverified(
-    secure: Server, files: Files
-) -> None:
+def test_skip_verify_accepts_an_untrusted_certificate(secure: Server, files: Files) -> None:
     own = [f"--cert={files.cert}", f"--key={files.key}", "--insecure-skip-tls-verify"]
     there = f"--endpoints=https://{secure.endpoint}"
     assert kvctl(("put", "/unverified", "3", there, *own), {}).stdout == b"OK\n"
@@ -185,7 +183,7 @@ def test_a_certificate_that_nobody_signed_can_be_taken_unverified(
     assert len(nobody.stderr.splitlines()) == 1
 
 
-async def test_an_expired_certificate_is_of_no_use_even_unverified(authority: Authority) -> None:
+async def test_skip_verify_refuses_an_expired_certificate(authority: Authority) -> None:
     cert, key = authority.sign("expired", expired=True)
     context = server_context(TlsFiles(cert=cert, key=key))
     server = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", ssl=context)

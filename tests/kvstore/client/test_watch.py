@@ -74,7 +74,7 @@ async def test_progress_moves_the_next_revision(client: AsyncClient) -> None:
         assert watch.next_revision == batch.header.revision + 1
 
 
-async def test_watch_of_compacted_history_says_how_far(client: AsyncClient) -> None:
+async def test_compacted_watch_reports_the_compact_revision(client: AsyncClient) -> None:
     first = await client.put("/c", "1")
     last = await client.put("/c", "2")
     await client.compact(last.header.revision)
@@ -114,7 +114,7 @@ async def test_watch_resumes_where_it_was(kind: str, tmp_path: Path) -> None:
             ]
 
 
-async def test_watch_gives_up_when_told_to(kind: str, tmp_path: Path) -> None:
+async def test_watch_fails_after_its_reconnect_timeout(kind: str, tmp_path: Path) -> None:
     with cluster(kind, tmp_path) as (server,):
         async with (
             AsyncClient(server.endpoint) as client,
@@ -144,7 +144,7 @@ async def test_watch_resumes_after_compaction_with_an_error(kind: str, tmp_path:
             assert compacted.value.compact_revision == last.header.revision
 
 
-async def test_two_watches_of_one_client_are_apart(client: AsyncClient, server: Server) -> None:
+async def test_watches_of_one_client_are_independent(client: AsyncClient, server: Server) -> None:
     async with client.watch("/1") as one, client.watch("/2") as two:
         await client.put("/2", "b")
         await client.put("/1", "a")

@@ -75,7 +75,7 @@ REMARKS: Final[Mapping[Cell, str]] = {
 }
 
 
-async def strike(cell: Cell, world: World) -> str:
+async def inject_damage(cell: Cell, world: World) -> str:
     """Do the damage of a cell; return a description."""
     await world.lead(cell.when == "on the leader")
     return await _DEEDS[cell.target, cell.kind](world, cell.when)

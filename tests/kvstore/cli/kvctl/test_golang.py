@@ -1,4 +1,4 @@
-"""Go's ways of writing values, against what Go 1.26 itself printed for them."""
+"""Go's value formats, compared with the output of Go 1.26."""
 
 from __future__ import annotations
 

@@ -34,14 +34,14 @@ def test_a_lease_in_either_form(text: str, found: int) -> None:
 
 
 @pytest.mark.parametrize("text", ["nothing", "", "-", "f" * 17, "9" * 20, "ß"])
-def test_what_is_no_lease_is_named(text: str) -> None:
+def test_invalid_lease_id_is_reported(text: str) -> None:
     with pytest.raises(Failure, match=f'"{text}" is not a lease ID'):
         parse_compare(f'lease("k") = "{text}"')
 
 
 @pytest.mark.parametrize("target", ["version", "create", "mod"])
 @pytest.mark.parametrize("text", ["x", "", "9" * 20])
-def test_what_is_no_number_is_refused(target: str, text: str) -> None:
+def test_invalid_number_is_refused(target: str, text: str) -> None:
     with pytest.raises(Failure, match="invalid txn compare request"):
         parse_compare(f'{target}("k") = "{text}"')
 

@@ -1,4 +1,4 @@
-"""What kvctl does that cannot be compared line by line: errors that help, processes, signals."""
+"""kvctl without a comparison to etcdctl: error messages, processes and signals."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_nobody_answers(here: dict[str, str]) -> None:
 
 
 @pytest.mark.interop
-def test_a_dead_first_endpoint_is_passed_over(etcd: Server) -> None:
+def test_dead_first_endpoint_is_skipped(etcd: Server) -> None:
     both = f"{dead()},{etcd.endpoint}"
     assert kvctl(("put", "/over", "1", "--endpoints", both), {}).stdout == b"OK\n"
     assert kvctl(("get", "/over"), {"ETCDCTL_ENDPOINTS": both}).stdout == b"/over\n1\n"
@@ -119,7 +119,7 @@ def test_help_imports_nothing_heavy() -> None:
 
 
 @pytest.mark.interop
-def test_where_etcdctl_is_not_followed(here: dict[str, str]) -> None:
+def test_intended_differences_from_etcdctl(here: dict[str, str]) -> None:
     """The deliberate differences that are not error texts."""
     v3 = {**here, "ETCDCTL_API": "3"}
     for number in "123":
@@ -294,7 +294,7 @@ def test_watch_from_a_prompt(here: dict[str, str], running: object) -> None:
 
 
 @pytest.mark.interop
-def test_lock_admits_one_and_gives_back(here: dict[str, str], running: object) -> None:
+def test_lock_is_exclusive_and_released(here: dict[str, str], running: object) -> None:
     assert callable(running)
     first = running("lock", "m", "--ttl", "5")
     first.wait_for(b"m/")
@@ -339,7 +339,7 @@ def test_keep_alive_ends_with_its_lease(here: dict[str, str], running: object) -
 
 
 @pytest.mark.interop
-def test_a_reader_that_leaves_is_no_error(here: dict[str, str]) -> None:
+def test_closed_output_is_not_an_error(here: dict[str, str]) -> None:
     for number in range(50):
         write(here, "put", f"/many/{number}", "x" * 5000)
     reading = start_kvctl(("get", "/many/", "--prefix"), here)

@@ -1,7 +1,7 @@
 """kvctl prints what etcdctl 3.4 prints: the same commands, in the same order, on a real etcd each.
 
 Standard output and exit status must be equal, and of errors the line that says what is wrong. What
-differs on purpose stands in ``DIFFERENT`` by name.
+differs on purpose is listed in ``DIFFERENT``.
 """
 
 from __future__ import annotations
