@@ -93,7 +93,7 @@ class Member:
 
 
 def serve(pipe: Connection, *arguments: Any) -> None:
-    logging.disable(logging.WARNING)
+    logging.disable()
     member = Member(*arguments)
     while True:
         name, args = pipe.recv()

@@ -76,7 +76,6 @@ class ReaderFeed:
         self._receiving_snapshot: set[Channel] = set()
         self._recent: deque[bytes] = deque()
         self._recent_bytes = 0
-        machine.on_applied, machine.on_restored = self._publish, self._reset
 
     async def serve(self, channel: Channel) -> None:
         """Serve one node until its connection ends."""
@@ -102,7 +101,8 @@ class ReaderFeed:
             for task in tasks:
                 task.cancel()
 
-    def _publish(self, command: bytes) -> None:
+    def publish(self, command: bytes) -> None:
+        """Send an applied command to all subscribers."""
         for channel in self._subscribers:
             channel.send(("command", command))
         self._recent.append(command)
@@ -112,7 +112,7 @@ class ReaderFeed:
         while self._recent_bytes > limit and len(self._recent) > 1:
             self._recent_bytes -= len(self._recent.popleft())
 
-    def _reset(self) -> None:
+    def reset(self) -> None:
         """Let all nodes subscribe again: a snapshot has replaced commands that they lack."""
         self._recent.clear()
         self._recent_bytes = 0

@@ -78,6 +78,8 @@ class Member:
         self._tasks: list[asyncio.Task[None]] = []
         self._stored_commit_index = 0
         self._ready = False
+        self._log_is_long = asyncio.Event()
+        machine.on_applied, machine.on_restored = self._on_applied, self._on_restored
         machine.temporary_directory = str(directory.path)
 
     @property
@@ -196,10 +198,25 @@ class Member:
         self._engine.compact()
         await self._engine.running.background.wait_compacted()
 
+    def _on_applied(self, command: bytes) -> None:
+        self._feed.publish(command)
+        if (
+            self._machine.calls_applied - self._compaction.index
+            >= self._conf.logCompactionMinEntries
+        ):
+            self._log_is_long.set()
+
+    def _on_restored(self) -> None:
+        self._feed.reset()
+        self._compaction.index = self._machine.calls_applied
+
     async def _compact_when_due(self) -> None:
         running, schedule = self._engine.running, self._compaction
         while True:
-            await asyncio.sleep(COMPACTION_CHECK_S)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(COMPACTION_CHECK_S):
+                    await self._log_is_long.wait()
+            self._log_is_long.clear()
             index = self._machine.calls_applied
             if schedule.is_due(index, running.driver.core.configuration.members):
                 schedule.forced = False
