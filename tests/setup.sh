@@ -142,7 +142,7 @@ build_go etcd-3.7/etcd tests/etcd_go go.etcd.io/etcd/server/v3
 build_go etcd-3.7/etcdctl tests/etcd_go go.etcd.io/etcd/etcdctl/v3
 build_go etcd-3.7/etcdutl tests/etcd_go go.etcd.io/etcd/etcdutl/v3
 
-# --- On request, further releases of etcd: ETCD_RELEASES="3.5 3.6" tests/setup.sh ----------------
+# --- On request, further releases of etcd: ETCD_RELEASES="3.5.37 3.6.1" tests/setup.sh ----------------
 
 for release in ${ETCD_RELEASES:-}; do
     module=".setup/etcd-$release"

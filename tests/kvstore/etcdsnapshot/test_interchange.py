@@ -1,6 +1,6 @@
 """Snapshots and data directories move between kvstore and real etcd servers.
 
-``ETCD_RELEASES="3.5 3.6"`` adds releases; run ``tests/setup.sh`` with the same variable first.
+``ETCD_RELEASES="3.5.37 3.6.1"`` adds releases; run ``tests/setup.sh`` with the same variable first.
 """
 
 from __future__ import annotations
