@@ -33,7 +33,7 @@ async def range_stream(context: ServerContext, stream: Stream[pb.RangeRequest]) 
         if refusal := validate_range(request) or _unsupported(request):
             raise EtcdError(refusal)
         consistency = Consistency.SERIALIZABLE if request.serializable else Consistency.LINEARIZABLE
-        if request.count_only or not request.range_end:
+        if request.count_only or request.sort_target or not request.range_end:  # one chunk
             response = await context.read(request, consistency, stream)
             await stream.send(pb.RangeStreamResponse(range_response=response))
         else:
@@ -45,7 +45,7 @@ async def range_stream(context: ServerContext, stream: Stream[pb.RangeRequest]) 
 
 
 def _unsupported(request: pb.RangeRequest) -> Status | None:
-    if request.sort_order == request.DESCEND or request.sort_target:
+    if request.sort_order == request.DESCEND or (request.sort_order and request.sort_target):
         return SORTED
     modified = request.min_mod_revision or request.max_mod_revision
     created = request.min_create_revision or request.max_create_revision

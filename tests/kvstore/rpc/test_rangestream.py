@@ -49,6 +49,11 @@ async def test_large_values_end_a_chunk(api: Api) -> None:
     assert [chunk.kvs[0].key for chunk in chunks if chunk.kvs] == keys
 
 
+async def test_sort_target_without_order(api: Api) -> None:
+    (chunk,) = await chunks_of(api, pb.RangeRequest(key=b"k", range_end=b"l", sort_target="MOD"))
+    assert chunk.kvs[-1].key == b"k3"
+
+
 async def test_refusals(api: Api) -> None:
     for fields, text in (
         ({"sort_order": "DESCEND"}, "custom sort orders"),
