@@ -5,6 +5,7 @@ Each operation reads "ranges", and returns in "next" the key at which another re
 
 from __future__ import annotations
 
+import math
 from typing import Final
 
 from kvstore.console.arguments import Arguments, Json, encode
@@ -19,7 +20,7 @@ async def children(calls: UserCalls, arguments: Arguments) -> Json:
     """List the keys and folders directly below "prefix"; folders have a "count" of keys."""
     # A leading separator is part of the first folder's name.
     offset = max(1, len(arguments.data("prefix")))
-    scan = Scan(calls, arguments.ranges())
+    scan = Scan(calls, arguments.ranges(), duration_s=math.inf)  # ENTRIES_MAX limits the work
     entries: list[Json] = []
     while scan.active:
         folder = b""

@@ -2,7 +2,7 @@
 
 import { ApiError, call, renewToken } from "./api.js";
 import { actions, badge, button, facts, h, heading, table } from "./dom.js";
-import { hexId, number, size } from "./format.js";
+import { hexId, number, plural, size } from "./format.js";
 import { liveView } from "./live.js";
 import * as maintenance from "./maintenance.js";
 import { canAdminister, session, signInDialog } from "./session.js";
@@ -88,7 +88,10 @@ function summary(members, status, alarms) {
   if (alarms.length) health = h("span.bad", "Alarm");
   if (!leader) health = h("span.bad", "No leader");
   return facts("tiles", {
-    Status: [health, h("small", `${reachable.length} of ${members.length} members reachable`)],
+    Status: [
+      health,
+      h("small", `${reachable.length} of ${plural(members.length, "member")} reachable`),
+    ],
     Leader: leader ? [nameOf(leader), h("small.mono", hexId(leader.ID))] : "None",
     Revision: [
       number(status.header.revision),

@@ -38,6 +38,7 @@ export function historyView(current, signal, onRestore) {
   }
 
   async function appendDeletion(limit) {
+    fill(footer, h("p.note", "Searching the history of all keys…"));
     const { revision } = await call("last-deletion", { key: btoa(key), before: limit }, signal);
     if (!revision) return h("p.note", "No older history is stored.");
     list.append(h("li", h("h3", `Revision ${number(revision)} `, badge("Deleted", "bad"))));

@@ -86,11 +86,7 @@ export class Tree {
   }
 
   #item(row, activate) {
-    const item = h(
-      "li",
-      { role: "treeitem", tabIndex: -1, ariaLabel: row.firstChild.textContent },
-      row,
-    );
+    const item = h("li", { role: "treeitem", tabIndex: -1 }, row);
     row.onclick = () => this.#run(item, activate);
     return item;
   }

@@ -1,4 +1,4 @@
-"""Operates the console in Chromium with mouse and keyboard; elements are found by their names."""
+"""Operates the console in Chromium; elements are found by their names."""
 
 from __future__ import annotations
 
@@ -69,17 +69,16 @@ class Tab:
         """Wait until the elements have exactly these texts."""
         self.wait(f"JSON.stringify({self._texts(selector)}) == JSON.stringify({json.dumps(texts)})")
 
-    def click(self, name: str, selector: str = "button, a, input, [role=treeitem]") -> None:
+    def click(self, name: str, selector: str = "button, a, input") -> None:
         """Click an element that nothing covers, in one step, because live content may move it."""
         self.wait(f"""(() => {{
-            const found = {named(selector, name)};
-            const target = found?.role === 'treeitem' ? found.firstChild : found;
+            const target = {named(selector, name)};
             if (!target) return false;
             target.scrollIntoView({{block: 'center'}});
             const [box] = target.getClientRects();
             const top = document.elementFromPoint(box.x + box.width / 2, box.y + box.height / 2);
             if (!target.contains(top)) return false;
-            found.focus();
+            target.focus();
             top.click();
             return true;
         }})()""")
@@ -108,8 +107,7 @@ class Tab:
             self.page.call("Input.dispatchKeyEvent", type="keyUp", **event)
 
     def focused(self) -> str:
-        element = "document.activeElement"
-        return self.page.evaluate(f"{element}.ariaLabel ?? {element}.textContent")
+        return self.page.evaluate("document.activeElement.textContent")
 
     def sign_in(self, name: str) -> None:
         self.type("User", name)

@@ -12,6 +12,8 @@ from kvstore.console.app import WRITES
 from kvstore.console.scan import prefix_end
 from tests.kvstore.console.members import CONSOLE_HEADERS, Members, b64
 
+pytestmark = pytest.mark.xdist_group("console-app")
+
 PUT = {"success": [{"request_put": {"key": b64("written")}}]}
 ALL_KEYS = [[b64("\0"), b64("\0")]]
 

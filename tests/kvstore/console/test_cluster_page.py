@@ -23,7 +23,8 @@ pytestmark = [
 
 @pytest.fixture
 def cluster(tab, tmp_path):
-    with Members(tmp_path, 3, ["--strict-reconfig-check=false"], tls=True) as cluster:
+    flags = ["--strict-reconfig-check=false", "--election-timeout=2000"]
+    with Members(tmp_path, 3, flags, tls=True) as cluster:
         cluster.enable_auth()
         tab.open(cluster.url)
         tab.sign_in("root")

@@ -16,7 +16,7 @@ def test_tree_loads_lazily_and_follows_the_keyboard(member, tab):
     tab.open(member.url, "keys")
     tab.see_all(".row span", ["/a/", "/jobs/"])
     tab.press("/", "Tab", "Tab", "Tab")
-    assert tab.focused() == "/a/"
+    assert tab.focused().startswith("/a/")
     tab.press("ArrowDown", "ArrowRight")
     tab.see("Load more")
     assert len(tab.texts(".row")) < 230
