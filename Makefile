@@ -60,6 +60,7 @@ docs: $(VENV)/.product ## Generate docs/API.md from the docstrings
 
 bench: setup ## Measure kvstore beside a real etcd in one run
 	$(BIN)/python -m benchmarks.sidebyside
+	$(BIN)/python -m benchmarks.bulk
 
 clean: ## Remove the virtual environment and caches
 	rm -rf $(VENV) .setup .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis *.egg-info build
