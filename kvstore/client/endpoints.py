@@ -197,7 +197,7 @@ async def _connection_error(channel: grpc.aio.Channel) -> str | None:
     except grpc.aio.AioRpcError as error:
         if channel.get_state() is grpc.ChannelConnectivity.READY:
             return None
-        return error.details() or error.code().name
+        return str(error.details() or error.code().name)
     return None
 
 
