@@ -55,7 +55,7 @@ func main() {
 
 	cli, err := clientv3.New(clientv3.Config{
 		Endpoints:   strings.Split(*endpoints, ","),
-		DialTimeout: 30 * time.Second,
+		DialTimeout: 10 * time.Minute, // It also limits the wait for a first lease renewal.
 	})
 	if err != nil {
 		log.Fatal(err)
