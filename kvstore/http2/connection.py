@@ -18,7 +18,7 @@ import ssl
 import struct
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Final, cast
+from typing import Any, Final
 
 from consensus.runtime.logs import get_logger, without_message
 from consensus.runtime.sockets import client_host
@@ -83,16 +83,29 @@ class Http2Connection(asyncio.Protocol):
         keepalive_interval_s: float,
         keepalive_timeout_s: float,
         on_closed: Callable[[Http2Connection], None],
+        transport: asyncio.Transport,
     ) -> None:
-        self._writer: FrameWriter
-        self._scope: dict[str, Any]
+        self._transport = transport
+        self._writer = FrameWriter(transport)
+        name = common_name(transport.get_extra_info("ssl_object"))
+        self._scope: dict[str, Any] = {
+            "type": "http",
+            "asgi": {"version": "3.0", "spec_version": "2.4"},
+            "http_version": "2",
+            "scheme": "https" if transport.get_extra_info("sslcontext") else "http",
+            "root_path": "",
+            "client": address_pair(transport.get_extra_info("peername")),
+            "server": address_pair(transport.get_extra_info("sockname")),
+            "extensions": {**TRAILERS, "certificate_name": name} if name else TRAILERS,
+        }
+        ping = functools.partial(self._writer.write, frames.frame(frames.PING, 0, 0, bytes(8)))
+        self._keepalive = Keepalive(
+            keepalive_interval_s, keepalive_timeout_s, ping, self._close_unanswered
+        )
         self._app = app
         self._streams_max = max_concurrent_streams
-        self._keepalive_times = (keepalive_interval_s, keepalive_timeout_s)
-        self._keepalive: Keepalive
         self._on_closed = on_closed
         self._loop = asyncio.get_running_loop()
-        self._transport: asyncio.Transport
         self._lost = False
         self._draining = False
         self._refused = False
@@ -129,21 +142,8 @@ class Http2Connection(asyncio.Protocol):
 
     # -- asyncio.Protocol ------------------------------------------------------------------------
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+    def connection_made(self, _: asyncio.BaseTransport) -> None:
         """Send our settings and the connection's window."""
-        self._transport = transport = cast(asyncio.Transport, transport)
-        self._writer = FrameWriter(transport)
-        name = common_name(transport.get_extra_info("ssl_object"))
-        self._scope = {
-            "type": "http",
-            "asgi": {"version": "3.0", "spec_version": "2.4"},
-            "http_version": "2",
-            "scheme": "https" if transport.get_extra_info("sslcontext") else "http",
-            "root_path": "",
-            "client": address_pair(transport.get_extra_info("peername")),
-            "server": address_pair(transport.get_extra_info("sockname")),
-            "extensions": {**TRAILERS, "certificate_name": name} if name else TRAILERS,
-        }
         settings = {
             frames.Setting.INITIAL_WINDOW_SIZE: STREAM_WINDOW,
             frames.Setting.MAX_HEADER_LIST_SIZE: HEADER_LIST_BYTES_MAX,
@@ -152,8 +152,6 @@ class Http2Connection(asyncio.Protocol):
             settings[frames.Setting.MAX_CONCURRENT_STREAMS] = self._streams_max
         self._writer.write(frames.settings(settings))
         self._writer.write(frames.window_update(0, CONNECTION_WINDOW - frames.WINDOW_INITIAL))
-        ping = functools.partial(self._writer.write, frames.frame(frames.PING, 0, 0, bytes(8)))
-        self._keepalive = Keepalive(*self._keepalive_times, ping, self._close_unanswered)
 
     def data_received(self, data: bytes) -> None:
         """Process the frames in ``data``."""

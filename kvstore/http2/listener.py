@@ -90,11 +90,11 @@ class ProtocolListener:
         """Forget a connection whose protocol is known, or that was lost before."""
         self._undetected.discard(detector)
 
-    def new_protocol(self, http2: bool) -> asyncio.Protocol:
+    def new_protocol(self, transport: asyncio.Transport, http2: bool) -> asyncio.Protocol:
         """Return the protocol that continues a connection after its detection."""
         if not http2:
             return self._http1.protocol()
-        connection = self._new_http2()
+        connection = self._new_http2(transport)
         self._http2.add(connection)
         return connection
 
@@ -158,7 +158,7 @@ class ProtocolDetector(asyncio.Protocol):
         if not http2 and SIGNATURE.startswith(self._received):
             return
         self._finish()
-        protocol = self._listener.new_protocol(http2)
+        protocol = self._listener.new_protocol(transport, http2)
         transport.set_protocol(protocol)
         protocol.connection_made(transport)
         protocol.data_received(self._received)

@@ -57,7 +57,7 @@ class TlsListener:
 
     def accept(self, *, optional: bool = False) -> asyncio.Protocol:
         """Return the protocol for a new connection; ``optional``: it may also do without TLS."""
-        return TlsConnection(self, optional)
+        return _Acceptor(self, optional)
 
     def close(self) -> None:
         """Abort all handshakes and refuse new ones."""
@@ -93,16 +93,30 @@ class TlsListener:
         connection.continue_handshake()
 
 
+class _Acceptor(asyncio.Protocol):
+    """Creates the ``TlsConnection`` when asyncio provides the socket's transport."""
+
+    def __init__(self, listener: TlsListener, optional: bool) -> None:
+        self._listener = listener
+        self._optional = optional
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        socket = cast(asyncio.Transport, transport)
+        connection = TlsConnection(self._listener, socket, self._optional)
+        socket.set_protocol(connection)
+        connection.start()
+
+
 class TlsConnection(asyncio.Protocol, asyncio.Transport):
     """A connection: the protocol of the socket's transport, and the transport of ``_protocol``."""
 
-    def __init__(self, listener: TlsListener, optional: bool = False) -> None:
+    def __init__(self, listener: TlsListener, socket: asyncio.Transport, optional: bool) -> None:
         super().__init__()
-        self.peer: Any = None
+        self.peer: Any = socket.get_extra_info("peername")
         """Address of the client."""
         self._listener = listener
         self._optional = optional
-        self._socket: asyncio.Transport
+        self._socket = socket
         self._timer: asyncio.TimerHandle | None = None
         self._refused = False
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -113,10 +127,9 @@ class TlsConnection(asyncio.Protocol, asyncio.Transport):
 
     # -- protocol of the socket ------------------------------------------------------------------
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+    def start(self) -> None:
         """Wait for the client's handshake."""
-        self._socket = transport = cast(asyncio.Transport, transport)
-        self.peer = transport.get_extra_info("peername")
+        transport = self._socket
         forksafety.close_connection_in_children(transport)
         if descriptors.uses_reserved_fd(transport):
             self._listener.refusals.add(None, TOO_MANY)
