@@ -1,4 +1,4 @@
-"""Certificates made on the fly: an authority, and what it signs."""
+"""Generates a certificate authority and certificates for tests."""
 
 from __future__ import annotations
 

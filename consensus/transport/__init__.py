@@ -1,1 +1,1 @@
-"""How members reach each other: frames, connections, queues. Nothing here knows Raft's rules."""
+"""Transport between members: frames, connections and queues, independent of Raft's rules."""

@@ -86,7 +86,7 @@ def unreachable_reason(error: Exception) -> str:
     if isinstance(error, socket.gaierror):
         return f"its host name cannot be resolved: {error.strerror}"
     if isinstance(error, BadFrame):
-        return f"what answers there is no member: {error}"
+        return f"the server there is not a member: {error}"
     if isinstance(error, TimeoutError):
         return str(error) or "it did not answer in time"
     if isinstance(error, ConnectionRefusedError):

@@ -96,7 +96,7 @@ async def send_snapshot(
         raise SnapshotRefused(answer.welcome.refusal or "no reason was given")
     received = answer.snapshot_offset
     size = checksum = 0
-    clock = time.monotonic  # the loop's own may stand still for a turn, as uvloop's does
+    clock = time.monotonic  # uvloop's clock does not advance within a turn
     first = began = sent = clock()
     for chunk in _bounded(chunks):
         checksum = google_crc32c.extend(checksum, chunk)
@@ -111,7 +111,7 @@ async def send_snapshot(
         await asyncio.sleep(0 if began > first + PAUSING_MAX_S or is_urgent() else pause_s)
         began = clock()
     writer.write(pack(wire.Envelope(snapshot_end=wire.SnapshotEnd(size=size, checksum=checksum))))
-    answer = await _in_time(read_envelope(reader), "it did not say whether it arrived")
+    answer = await _in_time(read_envelope(reader), "it did not confirm the snapshot")
     if answer.WhichOneof("body") != "welcome" or answer.welcome.refusal:
         raise SnapshotRefused(answer.welcome.refusal or "no reason was given")
 

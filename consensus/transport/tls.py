@@ -10,8 +10,8 @@ from typing import Final
 _ALERTS: Final[Mapping[str, str]] = {
     "UNKNOWN_CA": "it does not trust the authority that signed this member's certificate",
     "BAD_CERTIFICATE": "it does not accept this member's certificate",
-    "CERTIFICATE_EXPIRED": "it says that this member's certificate has expired",
-    "CERTIFICATE_REQUIRED": "it wants a certificate, and this member has none",
+    "CERTIFICATE_EXPIRED": "it reports that this member's certificate has expired",
+    "CERTIFICATE_REQUIRED": "it requires a certificate, and this member has none",
 }
 """Alerts that end a handshake (RFC 8446, section 6.2)."""
 

@@ -145,7 +145,7 @@ async def _serve(config: ServerConfig) -> int:
 async def _serve_once(
     config: ServerConfig, stopping: asyncio.Future[str], systemd: ServiceNotifier
 ) -> int | None:
-    """Run one server until it is over; return the exit status, or None to start another."""
+    """Run one server until it stops; return the exit status, or None to start another."""
     # As etcd does: members that are started one after the other must not wait for each other.
     waiting = partial(systemd.ready, "Waiting for a majority of the members")
     runner = ServerRunner(config, record_crashes=True, on_waiting=waiting)
@@ -155,7 +155,7 @@ async def _serve_once(
         if starting.done():
             server = await starting
             systemd.ready("Serving clients")
-            return await _until_over(server, stopping)
+            return await _wait_for_exit(server, stopping)
         log.info("stopping during startup", signal=stopping.result())
         starting.cancel()
         await asyncio.wait({starting})
@@ -182,8 +182,8 @@ async def first_of(*awaited: asyncio.Future[Any]) -> None:
     await asyncio.wait(awaited, return_when=asyncio.FIRST_COMPLETED)
 
 
-async def _until_over(server: Server, stopping: asyncio.Future[str]) -> int | None:
-    """Wait for a signal (0) or for the node to halt (1, or None if it will be well again)."""
+async def _wait_for_exit(server: Server, stopping: asyncio.Future[str]) -> int | None:
+    """Wait for a signal (0) or for the node to halt (1, or None if a restart repairs it)."""
     halted = asyncio.create_task(server.wait_halted(), name="halted")
     try:
         await first_of(halted, stopping)

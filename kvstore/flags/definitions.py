@@ -211,7 +211,7 @@ _USED: Final[dict[str, dict[str, tuple[Any, str]]]] = {
         "engine": (
             "native",
             "how to replicate: native (our own Raft, on disk before anything is acknowledged); "
-            "pysyncobj, which a power failure on most members can make lose acknowledged writes; "
+            "pysyncobj, which can lose acknowledged writes if a majority loses power; "
             "local (one member, in memory: nothing survives a stop)",
         ),
         "peer-password-file": (

@@ -77,7 +77,7 @@ def parse_url(text: str, flag: str) -> Url:
         raise ConfigError(f"{wrong}URL must not contain a user name: {text}")
     if listens and host != "localhost" and not is_ip_address(host):
         raise ConfigError(
-            f"{wrong}expected IP in URL for binding ({text}); names belong into the advertise flags"
+            f"{wrong}expected IP in URL for binding ({text}); names belong in the advertise flags"
         )
     return Url(text.rstrip("/"), parts.scheme, host, port)
 

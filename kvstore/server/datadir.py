@@ -59,7 +59,7 @@ class WrongEngine(StorageError):
 
     def __init__(self, path: Path, found: str, wanted: str) -> None:
         super().__init__(
-            f"data directory {path} was written by --engine {found}, and this member is to run on "
+            f"data directory {path} was written by --engine {found}, but this member uses "
             f"--engine {wanted}"
         )
         self.path, self.found, self.wanted = path, found, wanted
@@ -76,7 +76,7 @@ class DataDirectory:
         self._member = path / "member"
         if (path / RESTORE_PART).exists() and not self._member.exists():
             raise StorageError(
-                f"a backup was not restored to the end into data directory {path}: run `kvctl "
+                f"a restore was interrupted in data directory {path}: run `kvctl "
                 f"snapshot restore` again, or remove {path / RESTORE_PART} to begin without data"
             )
         try:

@@ -89,9 +89,7 @@ HELP: Final = {
     "etcd_debugging_mvcc_watch_stream_total": "Total number of watch streams.",
     "etcd_debugging_mvcc_watcher_total": "Total number of watchers.",
     "etcd_debugging_mvcc_events": "Total number of events sent by this member.",
-    "raftyard_watchers_fell_behind": (
-        "How often a watcher was too slow and went over to reading history."
-    ),
+    "raftyard_watchers_fell_behind": ("How often a watcher was too slow and became unsynced."),
     "grpc_server_started": "Total number of RPCs started on the server.",
     "grpc_server_msg_received": "Total number of RPC stream messages received on the server.",
     "grpc_server_msg_sent": "Total number of gRPC stream messages sent by the server.",
@@ -106,10 +104,10 @@ HELP: Final = {
     "os_fd_used": "The number of used file descriptors.",
     "os_fd_limit": "The file descriptor limit.",
     "raftyard_event_loop_gap_seconds": (
-        "Longest time in the last 30 to 60 s that the event loop was away from its timers."
+        "Longest time in the last 30 to 60 s that the event loop was blocked."
     ),
     "raftyard_event_loop_gap_max_seconds": (
-        "Longest time since start that the event loop was away from its timers."
+        "Longest time since start that the event loop was blocked."
     ),
     "raftyard_background_task_failing": (
         "Whether a background task has failed and not recovered yet."

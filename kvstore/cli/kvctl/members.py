@@ -32,7 +32,7 @@ Add one member at a time, and remove one that is lost for good before its replac
 
 @click.group(help=_HELP, short_help="Members", no_args_is_help=True)
 def member() -> None:
-    """The group."""
+    """Manage the members of the cluster."""
 
 
 @member.command("list")

@@ -22,7 +22,7 @@ Examples:
 
 @click.group(help=_HELP, short_help="Backups", no_args_is_help=True)
 def snapshot() -> None:
-    """The group."""
+    """Manage backups."""
 
 
 @snapshot.command()

@@ -1,4 +1,4 @@
-"""HTTP/1.1 connections beside each other."""
+"""HTTP/1.1 connections: fairness, header limits and pipelining."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from consensus.serve.http1 import HEADER_BYTES_MAX, HEADER_LINES_MAX, Http1Serve
 CHUNKS = 20_000
 
 
-async def test_a_body_in_very_many_pieces_lets_others_have_their_turn() -> None:
+async def test_fragmented_body_does_not_block_other_connections() -> None:
     begun = asyncio.Event()
     order: list[str] = []
     size = 0
@@ -94,9 +94,7 @@ def head(headers: bytes, path: bytes = b"/", connection: bytes = b"close") -> by
     ],
     ids=["30 KB", "900 KB", "2000"],
 )
-async def test_headers_may_be_as_long_as_gos_servers_take_them(
-    address: tuple[str, int], headers: bytes
-) -> None:
+async def test_header_limit_equals_that_of_go(address: tuple[str, int], headers: bytes) -> None:
     assert (await answers(address, head(headers))).startswith(b"HTTP/1.1 200 ")
 
 
@@ -109,15 +107,13 @@ async def test_headers_may_be_as_long_as_gos_servers_take_them(
     ],
     ids=["just too long", "5 MB", "too many"],
 )
-async def test_longer_ones_are_refused_with_the_limit(
-    address: tuple[str, int], headers: bytes
-) -> None:
+async def test_too_long_headers_are_refused(address: tuple[str, int], headers: bytes) -> None:
     answer = await answers(address, head(headers))
     assert answer.startswith(b"HTTP/1.1 431 Request Header Fields Too Large\r\n")
     assert f"{HEADER_BYTES_MAX} bytes and {HEADER_LINES_MAX} lines".encode() in answer
 
 
-async def test_a_malformed_request_is_told_why(address: tuple[str, int]) -> None:
+async def test_malformed_request_gets_a_reason(address: tuple[str, int]) -> None:
     answer = await answers(address, b"GET / HTTP/1.1\r\n\r\n")
     assert answer.startswith(b"HTTP/1.1 400 Bad Request\r\n")
     assert b"Missing mandatory Host: header" in answer

@@ -126,7 +126,7 @@ async def test_other_protocols_are_logged(logs: list[Any]) -> None:
     await ann.transport.stop()
     assert reasons[0] == ["it did not answer in time"]
     assert len(reasons[1]) == 1
-    assert reasons[1][0].startswith("what answers there is no member: ")
+    assert reasons[1][0].startswith("the server there is not a member: ")
 
 
 def test_log_throttle(monkeypatch: pytest.MonkeyPatch) -> None:

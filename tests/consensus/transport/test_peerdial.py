@@ -8,7 +8,7 @@ from consensus.errors import ConfigError
 from consensus.transport.peerdial import read_peer_dial
 
 
-def test_nothing_changes_nothing() -> None:
+def test_empty_value_redirects_nothing() -> None:
     assert read_peer_dial("") == {}
 
 
@@ -18,6 +18,6 @@ def test_where_each_address_is_dialled() -> None:
 
 
 @pytest.mark.parametrize("text", ["127.0.0.1:1", "127.0.0.1:1=nowhere", "n9=127.0.0.1:9"])
-def test_nonsense_is_refused(text: str) -> None:
+def test_malformed_value_is_refused(text: str) -> None:
     with pytest.raises(ConfigError, match=f"'{text}' should be host:port=host:port"):
         read_peer_dial(text)

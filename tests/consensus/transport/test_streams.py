@@ -99,7 +99,7 @@ async def test_sender_that_skips_data_sends_keepalives(
     assert sink.came == [b""] * 9 + [DATA[900:]]
 
 
-class Laborious:
+class SlowChunks:
     """Chunks that need CPU time; ``worked_s`` is the time of all."""
 
     def __init__(self, each_s: float) -> None:
@@ -115,7 +115,7 @@ class Laborious:
             yield chunk
 
 
-async def rests_of(work: Laborious, hurries: Callable[[], bool] = lambda: False) -> list[float]:
+async def pauses_of(work: SlowChunks, hurries: Callable[[], bool] = lambda: False) -> list[float]:
     """Send the chunks, and return the pause after each one in seconds."""
     slept: list[float] = []
 
@@ -133,8 +133,8 @@ async def rests_of(work: Laborious, hurries: Callable[[], bool] = lambda: False)
 
 
 async def test_sender_pauses_longer_than_it_works() -> None:
-    work = Laborious(0.005)
-    slept = await rests_of(work)
+    work = SlowChunks(0.005)
+    slept = await pauses_of(work)
     assert len(slept) == len(CHUNKS)
     assert sum(slept) >= streams.PAUSE_RATIO * work.worked_s
 
@@ -143,16 +143,16 @@ async def test_longest_pause_after_a_slow_chunk(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(streams, "PAUSE_MAX_S", 0.001)
-    assert set(await rests_of(Laborious(0.005))) == {0.001}
+    assert set(await pauses_of(SlowChunks(0.005))) == {0.001}
 
 
 async def test_urgent_sender_does_not_pause(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert not any(await rests_of(Laborious(0.001), lambda: True))
+    assert not any(await pauses_of(SlowChunks(0.001), lambda: True))
     looks = count()
     clock = SimpleNamespace(monotonic=lambda: next(looks) / 1000)  # a millisecond a look
     monkeypatch.setattr(streams, "time", clock)
     monkeypatch.setattr(streams, "PAUSING_MAX_S", 0.02)
-    slept = await rests_of(Laborious(0.0))
+    slept = await pauses_of(SlowChunks(0.0))
     assert slept[0] > 0
     assert slept[-1] == 0
 

@@ -221,8 +221,8 @@ def test_tls_alerts_are_described(tmp_path: Path, authority: Authority) -> None:
     nameless.load_verify_locations(authority.file)
     for client, words in (
         (foreign, "it does not trust the authority that signed this member's certificate"),
-        (expired, "it says that this member's certificate has expired"),
-        (nameless, "it wants a certificate, and this member has none"),
+        (expired, "it reports that this member's certificate has expired"),
+        (nameless, "it requires a certificate, and this member has none"),
     ):
         assert tls_error_reason(answer_of(server, client)) == words
     assert tls_error_reason(ConnectionRefusedError(111, "Connection refused")) == ""

@@ -60,7 +60,7 @@ async def test_waiting_calls_survive_a_dead_leader_and_compaction(tmp_path: Path
                 last = await client.put("elsewhere", "1")
             await client.compact(last.header.revision)  # etcd 3.4.23 ends the wait for this
             leader.kill()
-            await _insist(lambda: client.delete(f"door/{mine:x}"))
+            await _retry(lambda: client.delete(f"door/{mine:x}"))
             assert (await locking).key == f"door/{theirs:x}".encode()
             last = await client.put("elsewhere", "1")
             await client.compact(last.header.revision)
@@ -74,7 +74,7 @@ async def _is_there(client: AsyncClient, key: str) -> bool:
     return await client.get(key) is not None
 
 
-async def _insist(write: Any) -> None:
+async def _retry(write: Any) -> None:
     """Repeat a write until it succeeds."""
     end = time.monotonic() + LIMIT_S
     while True:

@@ -194,14 +194,14 @@ def test_a_database_without_permission(stopped: Cluster, file_of: Callable[[str]
         capture_output=True,
         timeout=30,
         check=False,
-        preexec_fn=heed_permissions,
+        preexec_fn=enforce_permissions,
     )
     refused = Done(done.stdout.decode(), done.stderr.decode(), done.returncode)
     assert f"{path} cannot be read: Permission denied" in complaint(refused)
     assert "Traceback" not in refused.stderr
 
 
-def heed_permissions() -> None:
+def enforce_permissions() -> None:
     """Make root subject to file permissions, in the child process."""
     if os.geteuid() == 0:
         libc = ctypes.CDLL(None, use_errno=True)

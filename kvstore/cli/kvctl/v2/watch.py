@@ -86,7 +86,7 @@ def _after(index: int) -> int:
     return index + 1 if index else 0
 
 
-@click.command(short_help="See changes")
+@click.command(short_help="Print changes")
 @click.argument("args", metavar="KEY", nargs=-1, type=Bytes())
 @click.option("-f", "--forever", is_flag=True, help="Until interrupted, not just one change.")
 @click.option("-r", "--recursive", is_flag=True, help="All keys below KEY too.")

@@ -122,7 +122,9 @@ def test_a_directory_with_contents_is_kept(
     assert contents(tmp_path) == before
 
 
-def test_what_is_no_directory_is_kept(saved: tuple[Path, Path, int], tmp_path: Path) -> None:
+def test_target_that_is_not_a_directory_is_kept(
+    saved: tuple[Path, Path, int], tmp_path: Path
+) -> None:
     (tmp_path / "file").write_text("mine")
     output = restore(saved[0], tmp_path / "file")
     assert output.status == 1
