@@ -118,7 +118,7 @@ class Admin(Actor):
             return
         cluster.note("change", kind, *sorted(voters), "+", *sorted(learners))
         cluster.count(f"change {kind}")
-        leader.pump()
+        leader.process_events()
 
     def retire_removed(self) -> None:
         """End the processes of removed members, some time after the change is committed."""

@@ -128,7 +128,7 @@ class Member:
         self._check_restart(self.driver)
         self.base_index = self.driver.core.log.snapshot.index
         env.call_at(env.now + self._tick_us, self._tick, self.driver)
-        self.pump()
+        self.process_events()
 
     def _new_driver(self) -> Driver:
         options = self._env.options
@@ -278,7 +278,7 @@ class Member:
             self._defer(self._tick, driver)
             return
         driver.tick()
-        self.pump()
+        self.process_events()
         self._env.call_at(self._env.now + self._tick_us, self._tick, driver)
 
     def receive(self, message: AnyMessage) -> None:
@@ -292,7 +292,7 @@ class Member:
             return
         self._env.trace.message(now, message)
         driver.receive(message)
-        self.pump()
+        self.process_events()
 
     def _defer(self, action: Callable[[Any], None], argument: Any) -> None:
         """Call ``action(argument)`` when the member is neither paused nor busy."""
@@ -308,12 +308,12 @@ class Member:
         for action, argument in deferred:
             action(argument)
 
-    def pump(self) -> None:
+    def process_events(self) -> None:
         """Let the driver do all pending work, then check its state."""
         driver, env = self.driver, self._env
         if driver is None:
             return
-        self._run(Driver.pump, driver)
+        self._run(Driver.process_events, driver)
         if self.driver is not driver:
             return
         if self.host.halted:
@@ -379,14 +379,14 @@ class Member:
             if driver.has_delayed:
                 self._env.count("delayed proposals released")
                 driver.release_delayed()
-                self.pump()
+                self.process_events()
 
     def _restore_slice(self, driver: Driver) -> None:
         if self._is_ready(driver, self._restore_slice):
             self._restore_scheduled = False
             self._env.count("restore slices")
             self._run(Driver.restore_slice, driver)
-            self.pump()
+            self.process_events()
 
     def connection_lost(self, peer: NodeId) -> None:
         """Campaign after a short random delay if the connection was that of the leader."""
@@ -405,7 +405,7 @@ class Member:
         is_paused = self.paused_until > self._env.now
         if self.driver is driver and core.term == term and core.leader is None and not is_paused:
             core.campaign()
-            self.pump()
+            self.process_events()
 
     def _send(self, message: AnyMessage) -> None:
         """Send a message for the driver, after the syncs before it are done."""
@@ -456,7 +456,7 @@ class Member:
     def _report_snapshot(self, receiver: NodeId, *, arrived: bool = False) -> None:
         if self.driver is not None:
             self.driver.core.report_snapshot(receiver, arrived=arrived)
-            self.pump()
+            self.process_events()
 
     def receive_snapshot(self, header: SnapshotHeader, data: bytes, share: float) -> bool:
         """Receive ``share`` of those bytes of a snapshot that earlier transfers did not bring.
@@ -471,7 +471,7 @@ class Member:
             return False
         self._run(lambda driver: self._write_snapshot(driver, header, data, share), driver)
         if self.driver is driver:
-            self.pump()
+            self.process_events()
         if self.driver is not driver or share < 1.0:
             return False
         self.base_index = driver.core.log.snapshot.index
@@ -499,7 +499,7 @@ class Member:
     def transfer_leadership(self, target: NodeId) -> None:
         if self.driver is not None:
             self.driver.transfer_leadership(target)
-            self.pump()
+            self.process_events()
 
     def propose(self, commands: Sequence[bytes]) -> None:
         env, driver = self._env, self.driver
@@ -515,7 +515,7 @@ class Member:
         env.note("propose", self.name, len(commands))
         env.liveness.proposed(env.now)
         driver.submit(proposals)
-        self.pump()
+        self.process_events()
 
     def read(self) -> None:
         """Make a linearizable read, which must see everything acknowledged before it began."""
@@ -531,7 +531,7 @@ class Member:
                 env.invariants.check_read(index, needed, self.name)
 
         driver.read_index(done)
-        self.pump()
+        self.process_events()
 
     # -- Observer of the host -----------------------------------------------------------------
 

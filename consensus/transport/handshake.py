@@ -126,7 +126,7 @@ def _refusal(config: TransportConfig, envelope: wire.Envelope) -> str:
         return f"{sender} is of cluster {hello.cluster}; this is cluster {config.cluster}"
     if hello.origin and config.origin and hello.origin != config.origin:
         return (
-            f"{hello.sender} is of a group that began with {hello.origin}; this one began with "
+            f"{hello.sender} is from a group founded by {hello.origin}, not by "
             f"{config.origin}. If {hello.sender} or {config.node_id} was added to the other's "
             "group, delete the data directory of the one that was added, then start it with "
             "--initial-cluster-state existing (in Python: join=True)"

@@ -168,7 +168,7 @@ class PeerConnection:
             self.writer = SocketWriter(writer.transport)
             since = time.monotonic()
             if self._failures.clear() or self._lost:
-                log.info("a peer is back", peer=self._peer, address=self.address)
+                log.info("peer reconnected", peer=self._peer, address=self.address)
             self._traffic.connected = True
             self._ping_later()
             try:

@@ -101,7 +101,7 @@ def a_restarted_member_answers_reads_with_an_empty_state(stage: Stage) -> None:
     again.append((3, 1), term=1)
     seen: list[list[str]] = []
     again.driver.read_index(lambda index: seen.append(list(again.host.commands)))
-    again.driver.pump()
+    again.driver.process_events()
     (asked,) = [m for m in again.sent if isinstance(m, ReadIndex)]
     again.receive(
         ReadIndexResponse(sender="a", receiver="b", term=1, request=asked.request, index=4)

@@ -143,7 +143,7 @@ def a_late_answer_about_a_command_stops_the_member(stage: Stage) -> None:
     member.append((0, 0), noop(1, 1), term=1, commit=1)
     member.sent.clear()
     member.driver.submit([proposal(1)])
-    member.driver.pump()
+    member.driver.process_events()
     (asked,) = [m for m in member.sent if isinstance(m, Propose)]
     ticks = FORWARD_TIMEOUTS_MAX * member.driver.core.config.election_timeout_ticks
     for index in range(ticks + 1):
@@ -175,7 +175,7 @@ def a_second_snapshot_takes_the_first_ones_file_away(stage: Stage) -> None:
     member.append((0, 0), noop(1, 1), command(2, 1), term=1, commit=2)
     first = snapshot_at(member, 50, ["first"])
     member.driver.receive_snapshot(announce(first), first)
-    member.driver.pump()
+    member.driver.process_events()
     second = snapshot_at(member, 60, ["second"])
     with must("a snapshot is loaded while another arrives"):
         while member.driver.restore_slice():

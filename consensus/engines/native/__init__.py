@@ -1,4 +1,4 @@
-"""The native engine: our own Raft core over a checked, synced log, and a transport of our own."""
+"""The native engine: the Raft core with a write-ahead log and a TCP transport."""
 
 from consensus.engines.native.engine import NativeEngine
 

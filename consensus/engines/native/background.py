@@ -41,7 +41,7 @@ class BackgroundTasks:
         self._check_log = True
 
     def start_due(self) -> None:
-        """Start the tasks that are due; called after ``Driver.pump``."""
+        """Start the tasks that are due; called after ``Driver.process_events``."""
         if self._check_log:
             self._check_log = False
             if self._driver.needs_compaction:

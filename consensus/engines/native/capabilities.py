@@ -27,7 +27,7 @@ CAPABILITIES: Final = Capabilities(
     read_index=True,
     leadership_transfer=True,
     notes=(
-        "A damaged disk is repaired from the other members; the only member of a group stops and "
-        "says what is damaged.",
+        "A damaged disk is repaired from the other members; the only member of a group stops "
+        "and reports the damage.",
     ),
 )

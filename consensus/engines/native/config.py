@@ -52,7 +52,7 @@ class Services:
     """What a member's parts may ask of its event loop.
 
     Args:
-        wake: calls ``Driver.pump`` at the end of this turn of the loop.
+        wake: calls ``Driver.process_events`` at the end of this turn of the loop.
         spawn: starts a task that is cancelled when the engine stops.
         halt: stops this member for the given reason.
     """

@@ -1,7 +1,7 @@
 """One member's Raft core, log, snapshots and state machine, without a clock or sockets.
 
-The engine (or the simulator) reports events, and then calls ``pump``. That processes each ``Ready``
-of the core in the order that ``Ready`` prescribes.
+The engine (or the simulator) reports events, and then calls ``process_events``. That handles each
+``Ready`` of the core in the order that ``Ready`` prescribes.
 
 The log is synced on the event loop. That takes a fraction of a millisecond for each batch, and a
 disk that stalls also stops this member's heartbeats, so that another member can lead.
@@ -61,7 +61,7 @@ class Driver:
     Args:
         bootstrap: the first configuration of a new group; empty for a member that joins a group.
         send: queues a message; never blocks.
-        flush: sends the queued messages; called before a sync and at the end of ``pump``.
+        flush: sends the queued messages; called before a sync and at the end of ``process_events``.
         snapshot_entries: applied commands after which the log is compacted.
         catch_up_entries: applied commands that stay in the log when it is compacted.
         incarnation: grows with each start of this member; only the last 32 bits are used.
@@ -130,7 +130,7 @@ class Driver:
         self.closed = False
         self._index_map = start.index_map
         self._position = start.position
-        self._pumping = False
+        self._processing = False
         # A leader remembers the numbers of forwarded proposals, also across this member's restart.
         self._request_ids = count(((incarnation & 0xFFFF_FFFF) << 32) + 1)
         self.pending = PendingProposals(self.core, host, self._request_ids)
@@ -189,14 +189,14 @@ class Driver:
     def cancel_read(self, done: ReadDone) -> None:
         self._reads = {key: value for key, value in self._reads.items() if value is not done}
 
-    def pump(self) -> None:
+    def process_events(self) -> None:
         """Process events until the core has nothing more to do.
 
-        After a ``StorageError`` the node must stop; nothing was promised that is not on disk.
+        After a ``StorageError`` the node must stop; no unsynced data was acknowledged.
         """
-        if self._pumping:
-            return  # called by the host from within ``pump``
-        self._pumping = True
+        if self._processing:
+            return  # called by the host from within ``process_events``
+        self._processing = True
         try:
             self.pending.send_queued()
             if self._commit_notifier.is_due:
@@ -205,9 +205,9 @@ class Driver:
                 self._batcher.release_if_due()
                 if not self.core.has_ready:
                     break
-                self._process(self.core.take_ready())
+                self._handle_ready(self.core.take_ready())
         finally:
-            self._pumping = False
+            self._processing = False
 
     @property
     def has_delayed(self) -> bool:
@@ -215,7 +215,7 @@ class Driver:
         return self._batcher.has_delayed or self._commit_notifier.has_delayed
 
     def release_delayed(self) -> None:
-        """Let the next ``pump`` send the delayed proposals and commit updates."""
+        """Let the next ``process_events`` send the delayed proposals and commit updates."""
         self._batcher.release()
         self._commit_notifier.release()
 
@@ -339,7 +339,7 @@ class Driver:
         for message in messages:
             self._send(message)
 
-    def _process(self, ready: Ready) -> None:
+    def _handle_ready(self, ready: Ready) -> None:
         self._send_all(self._commit_notifier.filter(ready.messages))
         if ready.snapshot is not None:
             self._install_snapshot(ready.snapshot)

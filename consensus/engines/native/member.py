@@ -1,7 +1,7 @@
 """A running member: connects its driver with the event loop, the network and the disk.
 
-Every event (a tick, a message, a proposal) is passed to the driver. ``Driver.pump`` is called once
-at the end of the loop's turn, so that all events of a turn share one write and one sync.
+Every event (a tick, a message, a proposal) is passed to the driver. ``Driver.process_events`` is
+called once at the end of the loop's turn, so that all its events share one write and one sync.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class RunningMember:
         self._syncs = Durations()
         self._late_heartbeats = 0
         self._tasks: set[asyncio.Task[None]] = set()
-        self._pump_handle: asyncio.Handle | None = None
+        self._process_handle: asyncio.Handle | None = None
         self._release_handle: asyncio.TimerHandle | None = None
         self._tick_handle: asyncio.TimerHandle | None = None
         self._tick_due = 0.0
@@ -107,7 +107,7 @@ class RunningMember:
         try:
             log_files = RealFileSystem(directory / "wal", self._syncs)
             if data.has_log and not segment_numbers(log_files):
-                raise DataDamaged(f"the log of this member is gone from {log_files.directory}")
+                raise DataDamaged(f"this member's log is missing from {log_files.directory}")
             driver = Driver(
                 config.core,
                 log_files,
@@ -140,7 +140,7 @@ class RunningMember:
         await self.transport.start()
         driver = self.driver
         if driver.torn_bytes:
-            log.info("cut an unfinished record off the log", bytes=driver.torn_bytes)
+            log.info("truncated an incomplete log record", bytes=driver.torn_bytes)
         if driver.damage:
             log.error(
                 "this member's disk is damaged: the other members repair it, and it does not "
@@ -237,17 +237,17 @@ class RunningMember:
         return self._snapshots.receive(sender, term, header)
 
     def wake(self) -> None:
-        """Call ``Driver.pump`` at the end of this turn of the loop."""
-        if self._pump_handle is None and not self.driver.closed:
-            self._pump_handle = self._loop.call_soon(self._pump)
+        """Call ``Driver.process_events`` at the end of this turn of the loop."""
+        if self._process_handle is None and not self.driver.closed:
+            self._process_handle = self._loop.call_soon(self._process_events)
 
-    def _pump(self) -> None:
-        self._pump_handle = None
+    def _process_events(self) -> None:
+        self._process_handle = None
         driver = self.driver
         if driver.closed:
             return
         try:
-            driver.pump()
+            driver.process_events()
             self.peers.follow_configurations()
             self.changes.resolve_waiting()
             if self._host.is_halted():
@@ -316,7 +316,7 @@ class RunningMember:
     def _publish_status(self) -> None:
         core = self.driver.core
         if self._repairing and not core.repairing:
-            log.info("repaired: this member has everything that is committed, and votes again")
+            log.info("repaired: this member has all committed entries and votes again")
         self._repairing = core.repairing
         now = (core.role, core.term, core.leader, core.configuration, core.transfer_target)
         if now != self._published_status:
@@ -333,7 +333,7 @@ class RunningMember:
             self.leave()
 
     def _halt_unexpected(self, error: Exception) -> None:
-        """Stop after a bug: what had to be on disk before it was promised may be lost."""
+        """Stop after an unexpected error, which may have interrupted a write to disk."""
         log.error("the engine failed", exc_info=error)
         self._halt(f"the engine failed: {type(error).__name__}: {error}")
 
@@ -358,7 +358,7 @@ class RunningMember:
         self._close(Stopped("this member stopped replicating"))
 
     def _close(self, error: ConsensusError) -> None:
-        for handle in (self._tick_handle, self._pump_handle, self._release_handle):
+        for handle in (self._tick_handle, self._process_handle, self._release_handle):
             if handle is not None:
                 handle.cancel()
         if not self.driver.closed:
@@ -376,9 +376,9 @@ def _check_origin(config: EngineConfig, data: DataDirectory) -> str:
         data.set_origin("" if data.incarnation else config.origin)
     elif data.origin and config.founders and data.origin != config.founders:
         raise StorageError(
-            f"data directory {config.directory} is of a group that began with {data.origin}, "
-            f"and this member is to begin one with {config.founders}: a new group begins with "
-            "empty directories. Where members were added to the old one, name those that it "
-            "began with, or start this one as one that joins (--initial-cluster-state existing)"
+            f"data directory {config.directory} is from a group founded by {data.origin}, "
+            f"but the configured founders are {config.founders}: a new group needs empty "
+            "directories. If the old group has grown, list only its founders, or let this "
+            "member join the group (--initial-cluster-state existing)"
         )
     return data.origin or ""

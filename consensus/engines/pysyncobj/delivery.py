@@ -62,9 +62,9 @@ class Delivery:
             self._has = None
             if term != has.term:
                 self._host.halt(
-                    f"the machine stands at index {has.index} of term {has.term}, but the "
-                    f"group committed index {has.index} in term {term}: the log was "
-                    "replaced under it. Remove this member's data and let it join again"
+                    f"the machine is at index {has.index} of term {has.term}, but the "
+                    f"group committed index {has.index} in term {term}: the log "
+                    "was replaced. Remove this member's data and let it join again"
                 )
             if has.index == self.index:
                 return

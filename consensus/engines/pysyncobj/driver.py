@@ -174,14 +174,14 @@ class Driver:
         self._deliver()
         if self._transport.can_resume:
             self.tick_soon()
-        self._hasten_first_election()
+        self._schedule_first_election()
         raft = self.raft
         state = (raft.term, raft.role, raft.leader, raft.has_quorum)
         if state != self._last_state:
             self._last_state = state
             self._changed()
 
-    def _hasten_first_election(self) -> None:
+    def _schedule_first_election(self) -> None:
         """Elect a leader soon after a majority of a new group is connected.
 
         The members wait for a few heartbeats, during which an existing leader would contact them,

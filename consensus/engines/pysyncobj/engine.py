@@ -241,7 +241,7 @@ class PySyncObjEngine(Engine):
             return
         node = next((node for node in self._config.peers if node.name == target), None)
         if node is None:
-            raise BadTransferTarget(f"{target!r} is no other member of this cluster")
+            raise BadTransferTarget(f"{target!r} is not another member of this cluster")
         try:
             async with asyncio.timeout(timeout_s):
                 while (leader := driver.raft.leader) != node:

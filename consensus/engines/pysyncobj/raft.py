@@ -43,7 +43,7 @@ STEP_DOWN_FACTOR: Final = 2.0
 """A leader without answers from a quorum steps down after this many longest election timeouts."""
 
 
-def _also_taking(kind: type, create: Callable[[Any], Any]) -> Callable[[Any], Any]:
+def _accepting_instances(kind: type, create: Callable[[Any], Any]) -> Callable[[Any], Any]:
     """Extend a factory of PySyncObj, which takes a name, to return an object of ``kind`` as is."""
     return lambda value: value if isinstance(value, kind) else create(value)
 
@@ -68,8 +68,8 @@ class StoredZlib:
         return head + data + struct.pack(">I", zlib.adler32(data))
 
 
-syncobj.createPoller = _also_taking(EpollPoller, syncobj.createPoller)
-syncobj.createJournal = _also_taking(SegmentJournal, syncobj.createJournal)
+syncobj.createPoller = _accepting_instances(EpollPoller, syncobj.createPoller)
+syncobj.createJournal = _accepting_instances(SegmentJournal, syncobj.createJournal)
 tcp_connection.zlib = StoredZlib
 
 

@@ -44,7 +44,7 @@ def _find_mismatch(position: Position, base: Position, journal: SegmentJournal) 
 
     ``base`` is the position of the snapshot, whose last two entries the log begins with.
     """
-    machine = f"the machine stands at index {position.index} of term {position.term}"
+    machine = f"the machine is at index {position.index} of term {position.term}"
     if position.group_id != base.group_id:
         return f"{machine} of group {position.group_id}; this log is of group {base.group_id}"
     if position.index < base.index:

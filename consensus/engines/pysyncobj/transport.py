@@ -156,7 +156,7 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
         if not exchanging_keys:
             node = self._nodeAddrToNode.get(message) if isinstance(message, str) else None
             if node is None:
-                log.warning("refused a connection of no member", received=type(message).__name__)
+                log.warning("refused a non-member connection", received=type(message).__name__)
                 self._unknownConnections.discard(conn)
                 conn.disconnect()
                 return

@@ -40,7 +40,7 @@ class UnreachablePeers:
         """Log that ``node`` is reachable again, if the opposite was logged."""
         _, throttle = self._peers.pop(node, (0.0, None))
         if throttle is not None and throttle.clear():
-            log.info("a peer is back", peer=node.name, address=node.address)
+            log.info("peer reconnected", peer=node.name, address=node.address)
 
     def close(self) -> None:
         for task in self._tasks:

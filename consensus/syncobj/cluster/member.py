@@ -237,7 +237,7 @@ class Member:
         if self._directory.durable and not driver.closed and index != self._stored_commit_index:
             self._stored_commit_index = index
             try:
-                driver.pump()
+                driver.process_events()
                 driver.store_commit_index()
             except StorageError as error:
                 self.halt(str(error))

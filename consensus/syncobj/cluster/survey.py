@@ -70,7 +70,7 @@ class LogSurvey:
             driver.receive(
                 RequestVote(own, own, term, entries.last_index, entries.last_term, transfer=True)
             )
-            driver.pump()
+            driver.process_events()
 
     def _has_caught_up(self) -> bool:
         entries = self._engine.running.driver.core.log

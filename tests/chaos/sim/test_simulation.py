@@ -81,25 +81,25 @@ def test_seeds_depend_on_the_commit() -> None:
 
 
 def _votes_forgotten(patch: pytest.MonkeyPatch) -> None:
-    handle = Driver._process
+    handle = Driver._handle_ready
 
     def forgetful(self: Driver, ready: Ready) -> None:
         if ready.hard_state is not None:
             ready = attrs.evolve(ready, hard_state=attrs.evolve(ready.hard_state, voted_for=None))
         handle(self, ready)
 
-    patch.setattr(Driver, "_process", forgetful)
+    patch.setattr(Driver, "_handle_ready", forgetful)
 
 
 def _acknowledged_before_the_sync(patch: pytest.MonkeyPatch) -> None:
-    handle = Driver._process
+    handle = Driver._handle_ready
 
     def hasty(self: Driver, ready: Ready) -> None:
         for message in ready.messages_after_persist:
             self._send(message)
         handle(self, attrs.evolve(ready, messages_after_persist=()))
 
-    patch.setattr(Driver, "_process", hasty)
+    patch.setattr(Driver, "_handle_ready", hasty)
 
 
 def _never_synced(patch: pytest.MonkeyPatch) -> None:
@@ -214,7 +214,7 @@ def test_leadership_transfer_ends_within_one_election_timeout() -> None:
     assert leader is not None and leader.driver is not None
     target = next(name for name in simulation.members if name != leader.name)
     leader.driver.core.transfer_leadership(target)
-    leader.pump()
+    leader.process_events()
     simulation.advance(simulation.options.election_timeout_us)
     new = simulation.leader()
     assert new is not None and new.name == target
@@ -229,7 +229,7 @@ def test_leadership_transfer_to_a_stopped_member_is_aborted() -> None:
         if name != target:
             cut(simulation, target, name)
     leader.driver.core.transfer_leadership(target)
-    leader.pump()
+    leader.process_events()
     simulation.advance(simulation.options.election_timeout_us + simulation.options.tick_us)
     before = simulation.invariants.acknowledged
     simulation.advance(simulation.options.election_timeout_us)

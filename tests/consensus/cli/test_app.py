@@ -295,7 +295,7 @@ def test_data_of_a_single_member_cannot_found_a_larger_group(tmp_path: Path) -> 
     members = f"ann={urls[1]},bob=http://127.0.0.1:{next(ports)},cas=http://127.0.0.1:{next(ports)}"
     done = raftyard("serve", "statemachines:Counter", *data, *urls, "--initial-cluster", members)
     assert done.exit_code == 1
-    assert "is of a group that began with ann, and this member is to begin one with" in done.stderr
+    assert "is from a group founded by ann, but the configured founders are" in done.stderr
 
 
 def test_membership_changes_in_a_running_group(tmp_path: Path) -> None:

@@ -67,7 +67,7 @@ async def test_unreachable_peer_is_logged_once_and_when_it_returns(
     assert told[0]["log_level"] == "warning"
     await bob.transport.start()
     await wait_until(lambda: ann.transport.connected("bob"))
-    assert logs[-1]["event"] == "a peer is back"
+    assert logs[-1]["event"] == "peer reconnected"
     await ann.transport.stop()
     await bob.transport.stop()
 

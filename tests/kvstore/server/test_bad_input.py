@@ -246,7 +246,7 @@ def test_a_damaged_log(stopped: Cluster, file_of: Callable[[str], Path]) -> None
     path.write_bytes(content)
     line = refusal(stopped)
     assert f"log segment {path.name} is damaged at offset" in line
-    assert "This is the only member, so nobody else has what was lost: restore" in line
+    assert "This is the only member, so there is no other copy: restore" in line
 
 
 def test_a_damaged_identity_of_the_log(stopped: Cluster, file_of: Callable[[str], Path]) -> None:

@@ -37,7 +37,7 @@ def test_no_acknowledged_put_is_lost_with_a_members_data(tmp_path: Path) -> None
         cluster.launch(emptied)
         cluster.launch(behind)
         wait_until_sync(
-            lambda: "has come back with other data than it had" in emptied.log.read_text(),
+            lambda: "restarted with a different data directory" in emptied.log.read_text(),
             PATIENCE_S,
             "its log has the reason",
         )

@@ -204,7 +204,7 @@ class MemberChanges:
         return before.voters == (core.node_id,) != after.voters
 
     async def _until(self, condition: Callable[[], bool]) -> None:
-        """Wait until ``condition()`` is true after a ``pump``."""
+        """Wait until ``condition()`` is true after a ``process_events``."""
         if condition():
             return
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()

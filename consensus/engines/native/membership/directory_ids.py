@@ -44,9 +44,9 @@ class DirectoryIds:
         for member, said in ((sender, sender_id), (self._node_id, own_id)):
             if said and self.of(member) not in ("", said):
                 return (
-                    f"{member} has come back with other data than it had: it has forgotten how it "
-                    "voted and what it acknowledged. Start it with the data that it had; where "
-                    "they are lost, remove it from the group while most of the others run, add it "
+                    f"{member} restarted with a different data directory and has lost its votes "
+                    "and acknowledged entries. Start it with its original data; if they are "
+                    "lost, remove it from the group while a majority is running, add it "
                     "again as a new member, and start that with an empty directory"
                 )
         if sender_id and not self.of(sender):

@@ -5,7 +5,7 @@ Each proposal has one outcome:
 * applied: the node finds its id in a committed batch;
 * dropped for certain: another entry took its log index, the leader refused it, or an entry of a
   later term was applied first;
-* unknown: the leader did not answer in time, or a snapshot replaced the log that would have told.
+* unknown: the leader did not answer in time, or a snapshot replaced that part of the log.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ class PendingProposals:
 
     @property
     def can_send_queued(self) -> bool:
-        """Whether ``Driver.pump`` must be called again: it sends a limited number of bytes."""
+        """Whether ``Driver.process_events`` must be called again to send more bytes."""
         return bool(self._queue) and self._may_send(self._queue[0].size)
 
     def send_queued(self) -> None:
@@ -237,7 +237,7 @@ class PendingProposals:
 
     def _fail_forwarded(self, request: int) -> None:
         self._end_forwarded(
-            request, OutcomeUnknown("the leader that the proposal was sent to gave no answer")
+            request, OutcomeUnknown("the leader did not answer the forwarded proposal")
         )
 
     def _end_forwarded(self, request: int, error: ConsensusError) -> None:

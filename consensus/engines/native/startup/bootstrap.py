@@ -42,7 +42,7 @@ class BootstrapState:
     Args:
         snapshot: its metadata and data; None if the log has all entries.
         entries: the log entries after the snapshot.
-        term, voted_for: what the member last promised.
+        term, voted_for: the member's last term and vote.
         new_group: whether a new group begins with the snapshot; otherwise its group continues.
     """
 

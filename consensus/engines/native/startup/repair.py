@@ -72,12 +72,12 @@ def repair_instructions(directory: Path, *, alone: bool) -> str:
     """Return instructions for damage that a member cannot repair."""
     if alone:
         return (
-            "This is the only member, so nobody else has what was lost: restore "
+            "This is the only member, so there is no other copy: restore "
             f"{directory} from a backup. (An empty directory starts an empty store.)"
         )
     return (
-        "The other members have what was lost: while most of them run, remove this member from "
+        "The other members have the lost data: while a majority runs, remove this member from "
         f"the group, delete {directory}, add it again and start it. Do not start it "
-        "with an empty directory under its old membership: it may have voted or acknowledged "
-        "what it would then have forgotten"
+        "with an empty directory under its old membership: it would lose its votes and the "
+        "entries that it acknowledged"
     )

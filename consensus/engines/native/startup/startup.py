@@ -59,7 +59,7 @@ class StartUp:
         recovered, self.damage = open_log(wal, bootstrap)
         self.torn_bytes = recovered.torn_bytes
         if has_log and _is_new(recovered):
-            raise DataDamaged("the log of this member is gone: there is an empty one in its place")
+            raise DataDamaged("this member's log is missing: there is an empty one in its place")
         vote_for_itself(wal, recovered, config.node_id)
         try:
             if distrust:

@@ -21,7 +21,7 @@ from tests.mutation import Mutant
 ENGINE_BUGS = (
     Mutant(
         "messages that depend on a sync are sent before it",
-        Driver._process,
+        Driver._handle_ready,
         "self._news.pass_on(ready.messages))\n    if ready.snapshot",
         "self._news.pass_on((*ready.messages, *ready.messages_after_persist)))\n"
         "    if ready.snapshot",
@@ -29,7 +29,7 @@ ENGINE_BUGS = (
     ),
     Mutant(
         "the hard state is written before its entries",
-        Driver._process,
+        Driver._handle_ready,
         "records.append(ready.hard_state)",
         "records.insert(0, ready.hard_state)",
         test_recovery.test_commit_index_after_a_crash_covers_only_written_entries,

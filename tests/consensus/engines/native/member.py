@@ -119,7 +119,7 @@ class Member:
             snapshot_entries=snapshot_entries,
             distrust=distrust,
         )
-        self.driver.pump()
+        self.driver.process_events()
 
     def again(self, image: dict[str, bytes] | None = None, host: ListHost | None = None) -> Member:
         """Restart with the same files, or with this content of the log files."""
@@ -133,7 +133,7 @@ class Member:
     def install(self, message: InstallSnapshot, stored: StoredMeta) -> None:
         """Install a snapshot whose data are stored, and restore the state machine."""
         self.driver.receive_snapshot(message, stored)
-        self.driver.pump()
+        self.driver.process_events()
         while self.driver.restore_slice():
             pass
 
@@ -141,7 +141,7 @@ class Member:
         """Handle a message, and return the messages that were sent."""
         self.sent.clear()
         self.driver.receive(message)
-        self.driver.pump()
+        self.driver.process_events()
         return list(self.sent)
 
     def append(
@@ -188,7 +188,7 @@ def leader(**settings: Any) -> Member:
     core = member.driver.core
     core.now_ticks = 100
     core.campaign()
-    member.driver.pump()
+    member.driver.process_events()
     member.receive(PreVoteResponse(sender="a", receiver="b", term=1, granted=True))
     member.receive(RequestVoteResponse(sender="a", receiver="b", term=1, granted=True))
     assert core.is_leader
@@ -213,4 +213,4 @@ def acknowledge(member: Member, peer: str = "a") -> None:
 def propose(member: Member, *sequences: int) -> None:
     """Propose numbered commands in one turn."""
     member.driver.submit([proposal(sequence) for sequence in sequences])
-    member.driver.pump()
+    member.driver.process_events()

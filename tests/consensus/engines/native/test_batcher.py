@@ -57,18 +57,18 @@ def test_proposals_of_one_turn_share_a_message() -> None:
     member.driver.submit([proposal(1)])
     member.driver.receive(forwarded(1, 2))
     member.driver.receive(forwarded(2, 3))
-    member.driver.pump()
+    member.driver.process_events()
     assert appended(member.sent) == [3]
 
 
 def test_single_member_writes_proposals_of_one_turn_together() -> None:
     member = Member("b", bootstrap=Configuration.of("b"))
     member.driver.core.campaign()
-    member.driver.pump()
+    member.driver.process_events()
     before = len(member.log_files.operations)
     for number in (1, 2, 3):
         member.driver.submit([proposal(number)])
-    member.driver.pump()
+    member.driver.process_events()
     syncs = [o for o in member.log_files.operations[before:] if o.kind == "sync"]
     assert len(syncs) == 1
     assert member.host.commands == ["c1", "c2", "c3"]
@@ -95,7 +95,7 @@ def test_release_before_the_end_of_the_round() -> None:
     propose(member, 1)
     propose(member, 2)
     member.driver.release_delayed()
-    member.driver.pump()
+    member.driver.process_events()
     assert in_log(member) == 2
     assert member.host.commands == []
 
@@ -119,7 +119,7 @@ def test_tick_releases_delayed_proposals() -> None:
     propose(member, 1)
     propose(member, 2)
     member.driver.tick()
-    member.driver.pump()
+    member.driver.process_events()
     assert in_log(member) == 2
 
 
@@ -157,7 +157,7 @@ def test_leader_without_majority_drops_its_delayed_proposals() -> None:
     propose(member, 2)
     core = member.driver.core
     become_follower(core, core.term, None)
-    member.driver.pump()
+    member.driver.process_events()
     assert isinstance(member.host.outcomes[2], NotLeader)
     assert 1 not in member.host.outcomes  # it is in the log: nobody can tell yet
 
@@ -178,7 +178,7 @@ def test_delayed_proposals_are_appended_before_a_leadership_transfer() -> None:
     propose(member, 2)
     member.receive(forwarded(1, 3))
     member.driver.transfer_leadership("a")
-    member.driver.pump()
+    member.driver.process_events()
     assert in_log(member) == 3
     assert member.host.outcomes == {}
 
@@ -189,7 +189,7 @@ def test_delayed_proposals_are_appended_before_a_change_of_members() -> None:
     propose(member, 1)
     member.receive(forwarded(1, 2))
     member.driver.change_members([RemoveMember("a")])
-    member.driver.pump()
+    member.driver.process_events()
     assert in_log(member) == 2
 
 
@@ -198,7 +198,7 @@ def test_removed_leader_refuses_proposals_at_once() -> None:
     member = leader()
     hear_all(member)
     member.driver.change_members([RemoveMember("b")])
-    member.driver.pump()
+    member.driver.process_events()
     said = member.receive(forwarded(1, 2))
     assert [message.request for message in said if isinstance(message, ProposeRejected)] == [1]
 
@@ -229,7 +229,7 @@ def settled() -> Member:
     member = leader()
     acknowledge(member, "c")
     member.driver.release_delayed()
-    member.driver.pump()
+    member.driver.process_events()
     assert not member.driver.has_delayed
     return member
 
@@ -291,7 +291,7 @@ def test_commit_index_is_released_without_further_entries() -> None:
     propose(member, 1)
     acknowledge(member)
     member.driver.release_delayed()
-    member.driver.pump()
+    member.driver.process_events()
     commit = member.driver.core.commit_index
     assert told(member) == {"a": commit, "c": commit}
     assert not member.driver.has_delayed

@@ -120,7 +120,7 @@ def test_long_entry_does_not_cause_repeated_compaction() -> None:
     member = Member("b", bootstrap=Configuration.of("b"), snapshot_entries=10, catch_up_entries=10)
     driver = member.driver
     driver.core.campaign()
-    driver.pump()
+    driver.process_events()
     propose(member, *range(1, 101))
     assert driver.log_commands == 100
     assert not driver.needs_compaction

@@ -18,11 +18,11 @@ from consensus.types import RemoveMember
 from tests.consensus.engines.native.groups import NAMES, PATIENCE_S, Group, group
 from tests.waiting import wait_until
 
-LOST = "bob has come back with other data than it had"
+LOST = "bob restarted with a different data directory"
 
 
 @contextmanager
-def marks_of(path: Path, name: str) -> Iterator[DirectoryIds]:
+def directory_ids_of(path: Path, name: str) -> Iterator[DirectoryIds]:
     data = DataDirectory(path / name, {"engine": "native", "member": name}, data="*.wal")
     try:
         yield DirectoryIds(data, name)
@@ -36,7 +36,7 @@ def noted(running: Group) -> list[dict[str, str]]:
     return [json.loads(file.read_text())["marks"] for file in files]
 
 
-async def all_have_met(running: Group) -> dict[str, str]:
+async def all_ids_exchanged(running: Group) -> dict[str, str]:
     """Wait until all members know each other, and return the ids of their directories."""
     await wait_until(lambda: all(len(each) == len(NAMES) for each in noted(running)), PATIENCE_S)
     first, *others = noted(running)
@@ -47,7 +47,7 @@ async def all_have_met(running: Group) -> dict[str, str]:
 async def test_member_that_lost_its_data_cannot_vote(tmp_path: Path) -> None:
     """With a member that is behind it would form a majority without acknowledged commands."""
     async with group(tmp_path) as running:
-        await all_have_met(running)
+        await all_ids_exchanged(running)
         await running.propose(1)
         await running.stop("cas")
         await running.propose(3)
@@ -81,23 +81,23 @@ async def test_member_that_lost_its_data_cannot_vote(tmp_path: Path) -> None:
 
 async def test_new_group_with_the_old_names(tmp_path: Path) -> None:
     async with group(tmp_path) as running:
-        before = await all_have_met(running)
+        before = await all_ids_exchanged(running)
         for name in NAMES:
             await running.stop(name)
             shutil.rmtree(tmp_path / name)
         for name in NAMES:
             await running.start(name)
         await running.propose(1)
-        after = await all_have_met(running)
+        after = await all_ids_exchanged(running)
         assert not set(before.values()) & set(after.values())
 
 
 async def test_data_of_an_older_release_get_an_id_at_the_next_start(tmp_path: Path) -> None:
     async with group(tmp_path) as running:
-        before = await all_have_met(running)
+        before = await all_ids_exchanged(running)
         await running.stop("bob")
         await running.start("bob")
-        assert await all_have_met(running) == before, "a start changes none"
+        assert await all_ids_exchanged(running) == before, "a start changes none"
         for name in NAMES:
             await running.stop(name)
             file = tmp_path / name / "identity.json"
@@ -107,26 +107,28 @@ async def test_data_of_an_older_release_get_an_id_at_the_next_start(tmp_path: Pa
         for name in NAMES:
             await running.start(name)
         await running.propose(1)
-        await all_have_met(running)
+        await all_ids_exchanged(running)
 
 
 def test_id_of_a_refused_peer_is_not_stored(tmp_path: Path) -> None:
     """Otherwise members that are replaced one after the other would refuse each other for ever."""
-    with marks_of(tmp_path, "ann") as ann:
+    with directory_ids_of(tmp_path, "ann") as ann:
         own = ann.of("ann")
-        assert "ann has come back with other data" in ann.refusal("bob", "b1", "an older one")
+        assert "ann restarted with a different data directory" in ann.refusal(
+            "bob", "b1", "an older one"
+        )
         assert ann.of("bob") == ""
         assert ann.refusal("bob", "b2", own) == ""
         assert LOST in ann.refusal("bob", "b1", own)
         assert ann.refusal("bob", "", "") == "", "an older release says nothing of marks"
         assert ann.of("bob") == "b2"
-    with marks_of(tmp_path, "ann") as ann:
+    with directory_ids_of(tmp_path, "ann") as ann:
         assert (ann.of("ann"), ann.of("bob")) == (own, "b2")
 
 
 @pytest.mark.parametrize("known", [False, True])
 def test_disk_error_refuses_only_new_peers(tmp_path: Path, known: bool) -> None:
-    with marks_of(tmp_path, "ann") as ann:
+    with directory_ids_of(tmp_path, "ann") as ann:
         if known:
             assert ann.refusal("bob", "b1", "") == ""
         shutil.rmtree(tmp_path / "ann")

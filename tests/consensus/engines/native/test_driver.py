@@ -33,7 +33,7 @@ from tests.consensus.engines.native.member import (
 def alone() -> Member:
     member = Member("b", bootstrap=Configuration.of("b"))
     member.driver.core.campaign()
-    member.driver.pump()
+    member.driver.process_events()
     assert member.driver.core.is_leader
     return member
 
@@ -190,7 +190,7 @@ def test_read_waits_until_its_index_is_applied() -> None:
     done: list[int | None] = []
     member.sent.clear()
     member.driver.read_index(done.append)
-    member.driver.pump()
+    member.driver.process_events()
     rounds = [message.round for message in member.sent if isinstance(message, Heartbeat)]
     assert done == []
     member.receive(HeartbeatResponse(sender="a", receiver="b", term=1, round=rounds[-1]))
@@ -202,7 +202,7 @@ def test_follower_read_waits_until_its_index_is_applied() -> None:
     done: list[int | None] = []
     member.sent.clear()
     member.driver.read_index(done.append)
-    member.driver.pump()
+    member.driver.process_events()
     (asked,) = [message for message in member.sent if isinstance(message, ReadIndex)]
     member.receive(
         ReadIndexResponse(sender="a", receiver="b", term=1, request=asked.request, index=3)
@@ -228,7 +228,7 @@ def test_reads_of_a_deposed_leader_fail() -> None:
     member = leader()
     done: list[int | None] = []
     member.driver.read_index(done.append)
-    member.driver.pump()
+    member.driver.process_events()
     member.receive(Heartbeat(sender="c", receiver="b", term=2, leader_commit=0, round=1))
     assert done == [None]
 
@@ -237,7 +237,7 @@ def test_reads_of_a_deposed_leader_fail() -> None:
 def test_compacted_log_keeps_entries_for_slow_members(catch_up: int) -> None:
     member = Member("b", bootstrap=Configuration.of("b"), catch_up_entries=catch_up)
     member.driver.core.campaign()
-    member.driver.pump()
+    member.driver.process_events()
     for sequence in range(1, 31):
         propose(member, sequence)
     for _ in member.driver.take_snapshot():

@@ -74,7 +74,7 @@ def test_leader_writes_large_commands_in_several_turns() -> None:
     member = leader()
     core = member.driver.core
     member.driver.submit(proposals(40, MIB))
-    member.driver.pump()
+    member.driver.process_events()
     placed = []
     while len(member.host.commands) < 40:
         assert 0 < core.uncommitted_bytes <= core.config.inflight_bytes_max
@@ -89,7 +89,7 @@ def test_follower_forwards_large_commands_in_several_messages() -> None:
     member.append((0, 0), noop(1, 1), term=1, commit=1)
     member.sent.clear()
     member.driver.submit(proposals(40, MIB))
-    member.driver.pump()
+    member.driver.process_events()
     sent = [message for message in member.sent if isinstance(message, Propose)]
     assert 1 < len(sent) <= 8
     assert all(sum(map(len, message.commands)) < 2 * MIB for message in sent)
@@ -99,7 +99,7 @@ def test_follower_forwards_large_commands_in_several_messages() -> None:
     assert len(dropped) == len(sent), "the new leader is sent what has waited, in order"
     assert all(isinstance(error, ProposalDropped) for error in dropped.values())
     assert member.driver.pending.can_send_queued
-    member.driver.pump()
+    member.driver.process_events()
     again = [message for message in member.sent if isinstance(message, Propose)]
     assert {message.receiver for message in again} == {"c"}
 

@@ -157,7 +157,7 @@ async def test_lost_and_returned_peers_are_logged(
         await members.stop("c3")
         await wait_until(lambda: said("lost a peer"), WAIT_S)
         await members.start("c3")
-        await wait_until(lambda: said("a peer is back"), WAIT_S)
+        await wait_until(lambda: said("peer reconnected"), WAIT_S)
 
 
 async def test_failed_leadership_transfer_ends_before_its_timeout(members: Members) -> None:

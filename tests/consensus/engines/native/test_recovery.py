@@ -279,7 +279,7 @@ def test_entries_committed_during_a_restore_are_applied_after_it() -> None:
     put_aside(member, meta, ["from snapshot"])
     message = InstallSnapshot(sender="a", receiver="b", term=1, snapshot=meta.raft)
     member.driver.receive_snapshot(message, meta)
-    member.driver.pump()
+    member.driver.process_events()
     assert member.driver.restoring
     assert member.host.commands == ["2@1"], "nothing was restored inside the turn of the message"
     reads: list[int | None] = []

@@ -70,7 +70,7 @@ def asks_for_votes(member: Member) -> list[type]:
     member.sent.clear()
     for _ in range(50):
         member.driver.tick()
-        member.driver.pump()
+        member.driver.process_events()
     return [type(message) for message in member.sent]
 
 

@@ -74,7 +74,7 @@ def half_received(member: Member) -> None:
 
 def installed(member: Member) -> list[str]:
     """The state machine's commands after all received data are restored."""
-    member.driver.pump()
+    member.driver.process_events()
     while member.driver.restore_slice():
         pass
     return member.host.commands
@@ -160,7 +160,7 @@ def test_obsolete_snapshot_is_acknowledged_and_refused() -> None:
     with pytest.raises(SnapshotRefused, match="already at index 2"):
         member.driver.incoming.begin(announced(meta=early))
     member.sent.clear()
-    member.driver.pump()
+    member.driver.process_events()
     # Its leader never heard that it arrived, and would send it for ever.
     (answer,) = member.sent
     assert isinstance(answer, AppendEntriesResponse)

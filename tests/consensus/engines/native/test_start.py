@@ -93,7 +93,7 @@ async def test_damage_of_a_single_member_asks_for_a_backup(tmp_path: Path) -> No
         await node.start(ListHost())
     text = str(damaged.value)
     assert f"log segment {segment.name} is damaged at offset " in text
-    assert f"This is the only member, so nobody else has what was lost: restore {tmp_path}" in text
+    assert f"This is the only member, so there is no other copy: restore {tmp_path}" in text
     assert segment.read_bytes() == data, "nothing was cut"
     assert "damaged at offset" in await refused(engine(tmp_path)), "and it is not held locked"
 
@@ -118,7 +118,7 @@ async def test_missing_log_is_damage(tmp_path: Path) -> None:
     for segment in (tmp_path / "wal").glob("*.wal"):
         segment.unlink()
     text = await refused(engine(tmp_path, members=3, origin="ann"))
-    assert "the log of this member is gone from" in text
+    assert "this member's log is missing from" in text
     assert "remove this member" in text
 
 
@@ -130,7 +130,7 @@ async def test_truncated_log_file_is_damage(tmp_path: Path, share: float) -> Non
     os.truncate(path, int(path.stat().st_size * share))
     for _ in range(2):
         text = await refused(engine(tmp_path))
-        assert "the log of this member is gone" in text or "before its end" in text, text
+        assert "this member's log is missing" in text or "before its end" in text, text
         assert "restore" in text
 
 
@@ -162,9 +162,7 @@ async def test_directory_of_other_founders_is_refused(tmp_path: Path) -> None:
     """The other two are a majority without the entries that it acknowledged alone."""
     await run_once(tmp_path)
     text = await refused(engine(tmp_path, members=3))
-    assert (
-        "is of a group that began with ann, and this member is to begin one with ann, bob" in text
-    )
+    assert "is from a group founded by ann, but the configured founders are ann, bob" in text
     node = engine(tmp_path, members=3, join=True)  # in the group that it is in
     await node.start(ListHost())
     await wait_until(lambda: node.status().leader == "ann", 5)
@@ -242,7 +240,7 @@ async def test_refusal_of_a_member_with_its_own_group_names_the_remedy(
     members = {"ann": ann.status().members[0].address, "bob": f"127.0.0.1:{port}"}
     await ann.change_membership([AddMember("bob", members["bob"], learner=True)], 5)
     cure = (
-        "bob is of a group that began with ann, bob; this one began with ann. If bob or ann was "
+        "bob is from a group founded by ann, bob, not by ann. If bob or ann was "
         "added to the other's group, delete the data directory of the one that was added, then "
         "start it with --initial-cluster-state existing (in Python: join=True)"
     )

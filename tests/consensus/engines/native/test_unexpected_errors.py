@@ -20,7 +20,7 @@ def fail(*_: object) -> None:
     raise RuntimeError("a defect")
 
 
-@pytest.mark.parametrize("method", ["pump", "tick"])
+@pytest.mark.parametrize("method", ["process_events", "tick"])
 async def test_unexpected_error_stops_the_member(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, method: str
 ) -> None:

@@ -184,7 +184,7 @@ async def test_a_peer_that_cannot_be_reached_is_logged_once_with_the_reason(
             refused = "connection refused: no member listens there"
             assert [reason for _, reason in said("a peer cannot be reached")] == [refused, refused]
             await group.start("bob")
-            await wait_until(lambda: ("bob", "") in said("a peer is back"), 20)
+            await wait_until(lambda: ("bob", "") in said("peer reconnected"), 20)
 
 
 async def test_a_command_that_is_too_large_is_refused(tmp_path: Path) -> None:
