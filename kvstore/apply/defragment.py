@@ -42,7 +42,7 @@ class Backlog:
         self._bytes += len(entry.command)
         self.entries.append(entry)
         if self._bytes > BACKLOG_BYTES_MAX:
-            self.cancel("writes come faster than they can be copied; try again when it is quieter")
+            self.cancel("writes come faster than they can be copied; try again under less load")
 
     def take(self) -> Entry:
         """Remove and return the oldest entry."""
@@ -58,7 +58,9 @@ class Backlog:
     def check(self) -> None:
         """Raise ``StorageError`` with the reason after ``cancel``."""
         if self._cancelled:
-            raise StorageError(f"defragmenting gave up: {self._cancelled}. Nothing was changed")
+            raise StorageError(
+                f"defragmentation was cancelled: {self._cancelled}. Nothing was changed"
+            )
 
 
 def rewrite_steps(

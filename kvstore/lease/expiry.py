@@ -83,7 +83,7 @@ class LeaseExpiry:
 
     # -- leadership ---------------------------------------------------------------------------
 
-    def observe(self, status: EngineStatus) -> None:
+    def update_status(self, status: EngineStatus) -> None:
         """Start or stop tracking deadlines when the role or the term of this member changes."""
         term = status.term if status.role is Role.LEADER else 0
         if term != self._term:

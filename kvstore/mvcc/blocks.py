@@ -160,7 +160,7 @@ class Blocks:
     def _split(self, at: int) -> None:
         heads, live, start = self._read_block(self._starts[at])
         if start is None:
-            raise Damaged("index", self._starts[at], "rows behind it are missing")
+            raise Damaged("index", self._starts[at], "rows after it are missing")
         self._starts.insert(at + 1, start)
         self._heads[at : at + 1] = heads, self._heads[at] - heads
         self._live[at : at + 1] = live, self._live[at] - live

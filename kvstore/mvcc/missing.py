@@ -19,7 +19,7 @@ from kvstore.mvcc.records import REVISION, Damaged, verify_checksum
 FIRST_REVISION: Final = 1
 """The revision of an empty store, as in etcd: no record has it."""
 
-OUT_OF_ORDER: Final = "what is stored around it is out of order"
+OUT_OF_ORDER: Final = "the adjacent rows are out of order"
 
 
 def verify_missing(

@@ -47,8 +47,8 @@ class StoreSnapshot(StateSnapshot):
             for piece in encode_stream(self.rows()):
                 if time.monotonic() - self._created_s > SNAPSHOT_AGE_MAX_S:
                     raise StorageError(
-                        f"a snapshot was not written within {SNAPSHOT_AGE_MAX_S:.0f} s and gives "
-                        "up, since it keeps the database from reusing space. Check the disk or the "
+                        f"a snapshot was not written within {SNAPSHOT_AGE_MAX_S:.0f} s and was "
+                        "aborted: it keeps the database from reusing space. Check the disk or the "
                         "link"
                     )
                 yield piece
@@ -70,7 +70,7 @@ class StoreSnapshot(StateSnapshot):
                     rows += 1
                     yield number, name, value
             if rows != self._txn.stat(self._tables[table])["entries"]:
-                raise Damaged(label, last, "rows behind it are missing")
+                raise Damaged(label, last, "rows after it are missing")
 
     def release(self) -> None:
         """End the read transaction."""

@@ -177,6 +177,5 @@ def stored_state(stored: bytes | None) -> StoreState:
 def invalid_snapshot(problem: str) -> StorageError:
     """Return the error for a stream that cannot be restored."""
     return StorageError(
-        f"the snapshot cannot be restored: {problem}. The state before it is untouched; take "
-        "another"
+        f"the snapshot cannot be restored: {problem}. The state is unchanged; use another snapshot"
     )

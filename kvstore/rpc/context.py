@@ -71,15 +71,15 @@ class ServerContext:
         self.health_failures = 0
         self._auth = machine.auth
 
-    def observe(self, status: EngineStatus) -> None:
+    def update_status(self, status: EngineStatus) -> None:
         """Update the term, the leader and this member's role."""
-        self.observe_term(status.term)
-        self.leader.observe(status.leader is not None)
+        self.advance_term(status.term)
+        self.leader.set_has_leader(status.leader is not None)
         self.is_learner = any(
             member.learner and member.id == status.node_id for member in status.members
         )
 
-    def observe_term(self, term: int) -> None:
+    def advance_term(self, term: int) -> None:
         """Update the term, which never decreases in response headers."""
         self.term = max(self.term, term)
 
@@ -132,7 +132,7 @@ class ServerContext:
             except ConsensusError:
                 self.proposals_failed += 1
                 raise
-            self.observe_term(applied.term)
+            self.advance_term(applied.term)
             response = applied.result
             if not isinstance(response, Status):
                 break

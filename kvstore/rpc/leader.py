@@ -34,7 +34,7 @@ class LeaderMonitor:
         self._streams: dict[asyncio.Task[Any], bool] = {}
         """The tasks of streams that require a leader, and whether they were canceled here."""
 
-    def observe(self, has_leader: bool) -> None:
+    def set_has_leader(self, has_leader: bool) -> None:
         """Update whether there is a leader."""
         self._has_leader = has_leader
         if has_leader:

@@ -56,7 +56,7 @@ class MaintenanceService(Service):
         """Return the state of this member."""
         context, machine = self._context, self._context.machine
         status = context.node.status()
-        context.observe_term(status.engine.term)
+        context.advance_term(status.engine.term)
         response = pb.StatusResponse(
             header=context.header(),
             version=ETCD_VERSION,

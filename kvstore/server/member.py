@@ -161,9 +161,9 @@ class Server:
         """Pass each new status of the node to the parts that depend on it."""
         leader: str | None = None
         async for status in self.node.watch_status():
-            self.context.observe(status)
-            self.services.metrics.observe(status)
-            self.leases.observe(status)
+            self.context.update_status(status)
+            self.services.metrics.update_status(status)
+            self.leases.update_status(status)
             if status.leader != leader:
                 leader = status.leader
                 _log_leader(status)

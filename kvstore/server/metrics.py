@@ -145,7 +145,7 @@ class ServerCollector(Collector):
         self._leader: NodeId | None = None
         self._leader_changes = 0
 
-    def observe(self, status: EngineStatus) -> None:
+    def update_status(self, status: EngineStatus) -> None:
         """Count changes of the leader."""
         if status.leader not in (None, self._leader):
             self._leader_changes += 1

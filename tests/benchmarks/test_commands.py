@@ -1,4 +1,4 @@
-"""Each benchmark command runs on real processes, in a tiny mode, and its figures make sense."""
+"""Each benchmark command runs briefly on real processes and reports plausible figures."""
 
 from __future__ import annotations
 

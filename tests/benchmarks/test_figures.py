@@ -15,7 +15,7 @@ from benchmarks.watches import summarize as summarize_watches
 from tests.clusters import Program
 
 
-def test_quantile_is_the_value_that_so_many_lie_below() -> None:
+def test_quantile() -> None:
     ordered = [float(number) for number in range(1, 101)]
     assert quantile(ordered, 0.5) == 51.0
     assert quantile(ordered, 0.99) == 100.0
@@ -23,7 +23,7 @@ def test_quantile_is_the_value_that_so_many_lie_below() -> None:
     assert quantile([], 0.5) == 0.0
 
 
-def test_median_and_ratio_pass_over_what_is_missing() -> None:
+def test_median_and_ratio_ignore_missing_values() -> None:
     assert median([3.0, None, 1.0]) == 2.0
     assert median([None]) is None
     assert ratio(1.0, 4.0) == 0.25
@@ -40,7 +40,7 @@ def test_cpu_seconds_grow_with_work() -> None:
     )
 
 
-def test_the_order_turns_around_from_round_to_round() -> None:
+def test_order_is_reversed_each_round() -> None:
     first, second = Program("kvstore", ()), Program("etcd", ())
     orders = [in_turn([first, second], number) for number in (1, 2, 3)]
     assert orders == [[first, second], [second, first], [first, second]]
@@ -77,7 +77,7 @@ def test_ratios_are_taken_within_rounds() -> None:
     assert (row.loop_gap_ms, row.loop_gap_worst_ms) == (pytest.approx(20), pytest.approx(30))
 
 
-def test_a_round_with_errors_is_marked_and_told() -> None:
+def test_round_with_errors_is_reported() -> None:
     row = summary()
     assert row.bad_rounds == (2,)
     sheet = side_by_side([row])

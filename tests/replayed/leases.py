@@ -49,7 +49,7 @@ class Leader:
         """Begin to lead in a term; 0: no longer."""
         self.member.term = term or self.member.term
         role = Role.LEADER if term else Role.FOLLOWER
-        self.expiry.observe(EngineStatus("a", role, self.member.term, "a", 0, 0, (), True))
+        self.expiry.update_status(EngineStatus("a", role, self.member.term, "a", 0, 0, (), True))
 
     async def until(self, now_s: float) -> None:
         """Let time pass."""

@@ -86,11 +86,11 @@ class Cluster:
 
     def lead(self, term: int = 1) -> None:
         self.entry_term = term
-        self.expiry.observe(status(Role.LEADER, term))
+        self.expiry.update_status(status(Role.LEADER, term))
 
     def step_down(self, term: int) -> None:
         self.entry_term = term
-        self.expiry.observe(status(Role.FOLLOWER, term))
+        self.expiry.update_status(status(Role.FOLLOWER, term))
 
     async def pass_time(self, seconds: float) -> None:
         """Advance the clock in ticks."""

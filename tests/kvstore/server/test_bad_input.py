@@ -218,7 +218,7 @@ def test_a_truncated_database(
     os.truncate(path, left_pages * 4096 + 100)
     line = refusal(stopped)
     assert str(path) in line or "the store is damaged" in line
-    assert "the disk" in line or "let it rebuild from the other members" in line
+    assert "the disk" in line or "rebuild it from the other members" in line
 
 
 def test_a_damaged_value(stopped: Cluster, file_of: Callable[[str], Path]) -> None:
@@ -236,7 +236,7 @@ def test_a_damaged_value(stopped: Cluster, file_of: Callable[[str], Path]) -> No
     ]
     assert "the store is damaged" in last
     assert "checksum mismatch" in last
-    assert "let it rebuild from the other members, or restore a snapshot" in last
+    assert "rebuild it from the other members, or restore a snapshot" in last
 
 
 def test_a_damaged_log(stopped: Cluster, file_of: Callable[[str], Path]) -> None:
