@@ -5,6 +5,7 @@ Text from ``record_property("counted", "one or more lines")`` is printed at the 
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Iterator
 
 import pytest
@@ -16,6 +17,8 @@ from chaos import guardian
 def pytest_configure() -> None:
     """Start the guardian, which stops all child processes even if this run is killed."""
     guardian.start()
+    # A background job ignores SIGINT, and so would the programs that tests interrupt.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 @pytest.fixture(autouse=True)

@@ -125,7 +125,7 @@ def killed(machine: str) -> CellOptions:
     return CellOptions(
         target=MachineTarget(f"{EXAMPLE}:{machine}", "native"),
         faults=("kill",),
-        seconds=3.0,
+        seconds=6.0,
         seed=3,
         workload=f"{EXAMPLE}:Customers",
     )

@@ -91,7 +91,7 @@ class ForgetfulEtcd(EtcdTarget):
 
 
 async def test_lost_disks_are_detected(target: EtcdTarget, tmp_path: Path) -> None:
-    options = CellOptions(target=ForgetfulEtcd(), faults=("kill-all",), seconds=3.0, seed=1)
+    options = CellOptions(target=ForgetfulEtcd(), faults=("kill-all",), seconds=6.0, seed=1)
     said: list[str] = []
     result = await run_cell(options, tmp_path, said.append)
     assert result.verdict is Verdict.VIOLATED

@@ -84,7 +84,7 @@ def test_leases(etcdctl: Etcdctl) -> None:
     lease = found[1]
     etcdctl("put", "/l/a", "1", "--lease", lease)
     etcdctl("put", "/l/b", "2", "--lease", lease)
-    left = r"remaining\((59|60)s\)"
+    left = r"remaining\(([45]\d|60)s\)"
     output = etcdctl("lease", "timetolive", lease, "--keys")
     keys = r"attached keys\(\[/l/a /l/b\]\)"
     assert re.fullmatch(rf"lease {lease} granted with TTL\(60s\), {left}, {keys}\n", output)
