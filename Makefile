@@ -33,7 +33,7 @@ run: $(VENV)/.product ## Start a three-node kvstore cluster on loopback; Ctrl-C 
 test: $(VENV)/.dev ## Run the essential tests (3 minutes on 2 cores)
 	$(BIN)/python -m pytest -n 4 --dist loadgroup -m "not slow" $(PYTEST_ARGS)
 
-test-all: setup ## Install etcd, Chromium and others, and run all tests (15 minutes)
+test-all: setup ## Install etcd, Chromium and others, and run all tests (30 minutes)
 	$(BIN)/python -m pytest -n 4 --dist loadgroup $(PYTEST_ARGS)
 
 coverage: ## Run the essential tests and measure their branch coverage

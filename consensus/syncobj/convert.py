@@ -145,8 +145,8 @@ def _member_files(address: str, *files: str) -> MemberFiles:
     )
 
 
-def main(args: Sequence[str] | None = None) -> int:
-    """Run the command, and return its exit status."""
+def create_parser() -> argparse.ArgumentParser:
+    """Return the parser of the command line."""
     parser = argparse.ArgumentParser(prog="syncobj_convert", description=__doc__)
     parser.add_argument(
         "--member",
@@ -159,6 +159,12 @@ def main(args: Sequence[str] | None = None) -> int:
     parser.add_argument(
         "--custom-serializer", action="store_true", help="the program's serializer wrote the dumps"
     )
+    return parser
+
+
+def main(args: Sequence[str] | None = None) -> int:
+    """Run the command, and return its exit status."""
+    parser = create_parser()
     options = parser.parse_args(args)
     try:
         members = [_member_files(*words) for words in options.member]

@@ -23,7 +23,8 @@ def checkCorrectAddress(address: str) -> bool:
     return True
 
 
-def _parser() -> argparse.ArgumentParser:
+def create_parser() -> argparse.ArgumentParser:
+    """Return the parser of the command line."""
     parser = argparse.ArgumentParser(prog="syncobj_admin", description=__doc__)
     add = parser.add_argument
     add("-conn", metavar="HOST:PORT", help="the member to ask")
@@ -70,7 +71,7 @@ def _utility(options: argparse.Namespace) -> TcpUtility:
 
 def _execute(args: Sequence[str] | None) -> tuple[str, bool]:
     """Return the text to print, and whether the command succeeded."""
-    options = _parser().parse_args(args)
+    options = create_parser().parse_args(args)
     try:
         answer = _utility(options).executeCommand(options.conn, _command(options))
     except (UtilityException, SyncObjException, ImportError) as error:

@@ -1,7 +1,8 @@
-"""One description for click's commands and for the server, which parses etcd's flags itself."""
+"""One description for the commands of click and argparse, and for the server's own flags."""
 
 from __future__ import annotations
 
+import argparse
 import inspect
 import re
 from collections.abc import Iterator
@@ -12,6 +13,7 @@ import click
 
 import chaos.cli
 import consensus.cli
+from consensus.syncobj import convert, syncobj_admin
 from kvstore.cli.kvctl.app import program as kvctl
 from kvstore.cli.server_help import INTRO, OUTRO
 from kvstore.flags.definitions import USED, Flag
@@ -74,7 +76,12 @@ class Command:
 def programs() -> list[Command]:
     """Return all programs of the distribution."""
     roots = {"kvctl": kvctl("3"), "raftyard": consensus.cli.main, "chaos": chaos.cli.main}
-    return [_server(), *(_from_click(name, root) for name, root in roots.items())]
+    return [
+        _server(),
+        *(_from_click(name, root) for name, root in roots.items()),
+        _from_argparse("raftyard_syncobj_admin", syncobj_admin.create_parser()),
+        _from_argparse("syncobj_convert", convert.create_parser()),
+    ]
 
 
 def first_sentence(text: str) -> str:
@@ -120,6 +127,16 @@ def _from_click(
         inherited=tuple(option for option in shared if option.names in hidden),
         choices=choices,
     )
+
+
+def _from_argparse(name: str, parser: argparse.ArgumentParser) -> Command:
+    options = []
+    for action in parser._actions:
+        value = action.metavar if isinstance(action.metavar, str) else action.dest.upper()
+        names = tuple(action.option_strings)
+        options.append(Option(names, "" if action.nargs == 0 else value, action.help or ""))
+    text = parser.description or ""
+    return Command(name, first_sentence(text), "[OPTIONS]", text, tuple(options))
 
 
 def _server() -> Command:

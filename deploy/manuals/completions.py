@@ -90,7 +90,8 @@ def fish(program: Command) -> str:
 
 def _fish_option(option: Option) -> Iterable[str]:
     for name in option.names:
-        yield from ("-l" if name.startswith("--") else "-s", name.lstrip("-"))
+        kind = "-l" if name.startswith("--") else "-s" if len(name) == 2 else "-o"
+        yield from (kind, name.lstrip("-"))
     if option.value:
         yield from ("-x", "-a", " ".join(option.choices)) if option.choices else ("-r", "-F")
     yield from ("-d", first_sentence(option.help))

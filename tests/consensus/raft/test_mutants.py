@@ -20,7 +20,7 @@ SIMULATED = (
     "votes twice in a term",
     "a vote alone is not synced",
     "the log is not synced",
-    "the driver says what it must sync first",
+    "messages that depend on a sync are sent before it",
 )
 """Mutants that the simulator must find, too."""
 
