@@ -29,7 +29,7 @@ def check_text(what: str, value: Any, bytes_max: int = NAME_BYTES_MAX) -> str:
     try:
         size = len(value.encode())
     except UnicodeEncodeError:
-        raise Refused(f"{what} must be encodable as UTF-8") from None
+        raise Refused(f"{what} must be text that UTF-8 can hold") from None
     if not 1 <= size <= bytes_max:
         raise Refused(f"{what} must have 1 to {bytes_max} bytes, not {size}")
     return value
@@ -78,7 +78,7 @@ def check_value(what: str, value: Any, bytes_max: int) -> str:
             elif isinstance(item, list):
                 below.extend(item)
             elif isinstance(item, float) and not math.isfinite(item):
-                raise Refused(f"{what} holds {item}, which is not valid JSON")
+                raise Refused(f"{what} holds {item}, which JSON does not have")
         level = below
         depth += 1
     text = json.dumps(value, sort_keys=True, separators=(",", ":"))

@@ -179,7 +179,7 @@ class Queue(TimedMachine):
         item = self._items.get(identity)
         if item is None or item.receipt != receipt:
             raise Refused(
-                f"receipt {receipt} is not valid for item {identity}: "
+                f"receipt {receipt} is not good for item {identity}: "
                 "the claim has ended, or the item is gone"
             )
         return item

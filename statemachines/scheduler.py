@@ -184,7 +184,7 @@ class Scheduler(TimedMachine):
                 raise Refused(f"task {task!r} exists with other content; choose another name")
             return self._describe(task)
         if len(self._tasks) - len(self._finished) >= TASKS_MAX:
-            raise Refused(f"{TASKS_MAX} tasks are pending or running; try again later")
+            raise Refused(f"{TASKS_MAX} tasks wait or run already; try again later")
         self._last_number += 1
         self._tasks[task] = Task(self._last_number, text, attempts_max)
         self._pending.append((self._last_number, task))
