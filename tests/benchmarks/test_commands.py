@@ -18,7 +18,7 @@ from benchmarks.bulk import tasks_for
 from tests.interop import SETUP_BIN, require_etcd, require_program, unavailable
 from tests.waiting import wait_until_sync
 
-pytestmark = pytest.mark.xdist_group("benchmarks")
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("benchmarks")]
 
 ROOT = Path(__file__).resolve().parents[2]
 CLIENTS = ("python", "go")
@@ -97,7 +97,6 @@ def test_side_by_side_with_both_clients(tmp_path: Path) -> None:
     assert "[  6/6," in report["stderr"]
 
 
-@pytest.mark.slow
 @pytest.mark.interop
 def test_bulk_runs_every_task_on_kvstore_and_etcd(tmp_path: Path) -> None:
     require_etcd()
@@ -110,7 +109,6 @@ def test_bulk_runs_every_task_on_kvstore_and_etcd(tmp_path: Path) -> None:
     assert "| delete 2,000 keys |" in report["stdout"]
 
 
-@pytest.mark.slow
 def test_slices_measures_each_operation() -> None:
     result = subprocess.run(
         command("slices", "--keys", "8000", "--markdown"),

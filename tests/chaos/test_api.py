@@ -131,6 +131,7 @@ def killed(machine: str) -> CellOptions:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.xdist_group("chaos-clusters")
 @pytest.mark.timeout(240)
 async def test_correct_machine_survives_a_killed_leader(tmp_path: Path) -> None:
@@ -141,6 +142,7 @@ async def test_correct_machine_survives_a_killed_leader(tmp_path: Path) -> None:
     assert result.operations[Outcome.OK.value] > 10
 
 
+@pytest.mark.slow
 @pytest.mark.xdist_group("chaos-clusters")
 @pytest.mark.timeout(240)
 async def test_incomplete_restore_is_found(tmp_path: Path) -> None:
@@ -152,6 +154,7 @@ async def test_incomplete_restore_is_found(tmp_path: Path) -> None:
     assert "<td><code>deliveries</code></td>" in (tmp_path / "report.html").read_text("utf-8")
 
 
+@pytest.mark.slow
 @pytest.mark.xdist_group("chaos-clusters")
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize(

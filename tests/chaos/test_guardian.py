@@ -72,6 +72,7 @@ def harness(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[subproce
 RUN = ["-m", "chaos.cli", "run", "--seconds", "60", "--faults", "kill", "--out", "TMP", "--json"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("harness", [RUN], indirect=True)
 def test_killed_run_leaves_no_process(harness: subprocess.Popen[bytes], tmp_path: Path) -> None:
     logs = tmp_path / "control" / "logs"
@@ -96,6 +97,7 @@ def test_that_takes_long():
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("harness", [TESTS], indirect=True)
 def test_killed_tests_leave_no_process(harness: subprocess.Popen[bytes], tmp_path: Path) -> None:
     wait_until_sync(lambda: bool(token_below(harness.pid)), 60.0, "children with a token")

@@ -23,6 +23,7 @@ def endpoints(
         yield ",".join(cluster.endpoints)
 
 
+@pytest.mark.slow
 def test_configuration(endpoints: str) -> None:
     output = output_of("kvstore.configuration", endpoints)
     assert "alice: done\n" in output
@@ -36,6 +37,7 @@ def test_configuration(endpoints: str) -> None:
     ]
 
 
+@pytest.mark.slow
 def test_service_discovery(endpoints: str) -> None:
     output = output_of("kvstore.service_discovery", endpoints)
     for line in (
@@ -57,6 +59,7 @@ def test_leader_election(endpoints: str) -> None:
     assert output.endswith("3 terms, each larger than the last\n")
 
 
+@pytest.mark.slow
 def test_scheduling(endpoints: str) -> None:
     output = output_of("kvstore.scheduling", endpoints)
     assert output.startswith("lost worker: takes fetch\n")
@@ -65,6 +68,7 @@ def test_scheduling(endpoints: str) -> None:
     assert output.count(" is done\n") == 3
 
 
+@pytest.mark.slow
 def test_distributed_lock(endpoints: str) -> None:
     output = output_of("kvstore.distributed_lock", endpoints)
     assert "the number is 9 after 9 turns\n" in output

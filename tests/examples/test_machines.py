@@ -6,6 +6,8 @@ import pytest
 
 from tests.examples.running import output_of, run_example
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(params=["local", "pysyncobj", "native"])
 def engine(request: pytest.FixtureRequest) -> str:

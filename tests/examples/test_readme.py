@@ -32,6 +32,7 @@ def added(member: subprocess.Popen[str]) -> int:
     return next(int(match[1]) for match in found if match)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("readme", ["README.md", "README.zh-CN.md"])
 def test_the_first_program_keeps_its_count(readme: str, tmp_path: Path) -> None:
     (program,) = programs(readme)
@@ -76,6 +77,7 @@ def test_a_member_inside_a_program(tmp_path: Path) -> None:
     assert sorted(totals) == [5, 10, 15]
 
 
+@pytest.mark.slow
 def test_the_guide_to_machines_from_its_first_line_to_its_last(tmp_path: Path) -> None:
     """Its machine is served on three members, called, and put under the contract."""
     text = (ROOT / "docs" / "MACHINES.md").read_text()

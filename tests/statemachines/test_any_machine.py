@@ -71,6 +71,7 @@ def calls(machine: type[MethodMachine]) -> st.SearchStrategy[tuple[str, dict[str
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("machine", MACHINES)
 @settings(max_examples=60, deadline=None)
 @given(data=st.data())

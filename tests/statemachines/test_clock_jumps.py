@@ -17,7 +17,7 @@ from statemachines import Locks
 from tests.consensus.served import Served
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.xdist_group("processes")
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("processes")]
 
 DAY_MS = 24 * 3_600_000
 JUMPS_MS = (DAY_MS, -DAY_MS, 365 * DAY_MS, -365 * DAY_MS)

@@ -130,7 +130,7 @@ class LockRules(MachineRules):
         )
 
 
-TestLocks = LockRules.TestCase
+TestLocks = pytest.mark.slow(LockRules.TestCase)
 TestLocks.settings = STATEFUL
 
 

@@ -81,7 +81,7 @@ class MapRules(MachineRules):
         assert size["bytes"] == sum(map(len, texts))
 
 
-TestMap = MapRules.TestCase
+TestMap = pytest.mark.slow(MapRules.TestCase)
 TestMap.settings = STATEFUL
 
 

@@ -118,7 +118,7 @@ class QueueRules(MachineRules):
         assert (size["free"], size["claimed"]) == (len(self.model) - claimed, claimed)
 
 
-TestQueue = QueueRules.TestCase
+TestQueue = pytest.mark.slow(QueueRules.TestCase)
 TestQueue.settings = STATEFUL
 
 

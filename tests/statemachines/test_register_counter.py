@@ -73,7 +73,7 @@ class CounterRules(MachineRules):
         assert self.ask("read") == self.count
 
 
-TestRegister = RegisterRules.TestCase
+TestRegister = pytest.mark.slow(RegisterRules.TestCase)
 TestRegister.settings = STATEFUL
 TestCounter = CounterRules.TestCase
 TestCounter.settings = STATEFUL

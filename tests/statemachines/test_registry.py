@@ -70,7 +70,7 @@ class RegistryRules(MachineRules):
         assert counts.get(service, 0) == len(found["instances"])
 
 
-TestRegistry = RegistryRules.TestCase
+TestRegistry = pytest.mark.slow(RegistryRules.TestCase)
 TestRegistry.settings = STATEFUL
 
 

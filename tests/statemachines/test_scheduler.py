@@ -148,7 +148,7 @@ class SchedulerRules(MachineRules):
             assert all(len(row["tasks"]) >= row["capacity"] for row in workers.values())
 
 
-TestScheduler = SchedulerRules.TestCase
+TestScheduler = pytest.mark.slow(SchedulerRules.TestCase)
 TestScheduler.settings = STATEFUL
 
 

@@ -88,7 +88,7 @@ class SemaphoreRules(MachineRules):
         }
 
 
-TestSemaphores = SemaphoreRules.TestCase
+TestSemaphores = pytest.mark.slow(SemaphoreRules.TestCase)
 TestSemaphores.settings = STATEFUL
 
 

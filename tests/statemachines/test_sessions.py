@@ -25,6 +25,7 @@ def push(item: Any) -> bytes:
     return Queue.encode("push", item=item)
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(data=st.data())
 def test_repetitions_in_any_order_have_one_effect_and_the_first_answer(data: st.DataObject) -> None:

@@ -13,7 +13,7 @@ from tests.tutorial.conftest import ADVERTISED
 from tests.tutorial.shell import FIXED_PORTS, Running, typed, words
 from tests.waiting import wait_until_sync
 
-pytestmark = [FIXED_PORTS, pytest.mark.usefixtures("nodes")]
+pytestmark = [pytest.mark.slow, FIXED_PORTS, pytest.mark.usefixtures("nodes")]
 
 Terminal = Callable[[list[str]], Running]
 

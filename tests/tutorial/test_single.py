@@ -5,9 +5,11 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
+import pytest
+
 from tests.tutorial.shell import FIXED_PORTS, Running, require_free, typed, words
 
-pytestmark = FIXED_PORTS
+pytestmark = [pytest.mark.slow, FIXED_PORTS]
 
 
 def test_one_node_with_its_defaults(tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ from tests.upgrade.cluster import PASSWORD, USER
 from tests.upgrade.releases import ROOT, first_release
 from tests.upgrade.servers import MACHINE, Group
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 KVCTL = "from kvstore.cli.kvctl import main; main()"
 

@@ -21,7 +21,7 @@ from tests.upgrade.cluster import MACHINES as USERS_MACHINES
 from tests.upgrade.logged import calls, session_commands, store_commands, times
 from tests.upgrade.releases import PRESENT, ROOT, Release, first_release
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 MACHINES = (
     *("Counter", "Elections", "Locks", "Map", "Queue", "Register", "Scheduler", "Semaphores"),

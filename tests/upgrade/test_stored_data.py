@@ -21,7 +21,7 @@ from tests.upgrade import contents
 from tests.upgrade.make_samples import STORED
 from tests.upgrade.servers import MACHINE, Group
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 
 def unpack(name: str, directory: Path) -> Any:

@@ -10,6 +10,7 @@ from tests.upgrade import surface
 from tests.upgrade.make_samples import STORED
 
 
+@pytest.mark.slow
 def test_everything_that_the_first_release_offered_is_still_there() -> None:
     old = json.loads((STORED / "surface.json").read_text())
     assert len(old["names"]) > 1_000

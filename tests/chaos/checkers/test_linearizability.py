@@ -232,6 +232,7 @@ def test_findings_are_limited_but_all_are_counted() -> None:
     assert len(result.findings) == 50
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(seed=st.integers(0, 2**32), unknown=st.sampled_from([0.0, 0.2]))
 def test_generated_histories_pass(seed: int, unknown: float) -> None:
@@ -305,6 +306,7 @@ def test_both_checkers_agree_on_small_histories(seed: int, unknown: float) -> No
         pytest.fail("without unknown writes nothing is undecided")
 
 
+@pytest.mark.slow
 def test_a_hundred_thousand_operations_take_under_a_second() -> None:
     operations, log = generate(Random(1), 100_000, keys=20, clients=50)
     began = time.process_time()

@@ -15,7 +15,7 @@ from chaos.cluster.links import peer_link
 from chaos.cluster.targets.kvstore import KvstoreTarget
 from chaos.history.reader import read_history
 
-pytestmark = pytest.mark.xdist_group("chaos-clusters")
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("chaos-clusters")]
 
 
 def bytes_by_proxy(address: str) -> dict[str, int]:

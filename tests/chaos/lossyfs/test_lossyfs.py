@@ -252,6 +252,7 @@ def test_errors_affect_only_selected_files_and_blocks(disk: LossyDisk) -> None:
     assert os.pread(moved, 10, 2 * 4096) == b"x" * 10
 
 
+@pytest.mark.slow
 def test_mount_is_removed_when_the_harness_is_killed(tmp_path: Path) -> None:
     if unavailable_reason():
         pytest.skip(unavailable_reason())

@@ -263,6 +263,7 @@ def test_unsafe_workloads_have_a_reason() -> None:
     assert all(len(kind.unsafe.split()) > 3 for kind in unsafe)
 
 
+@pytest.mark.slow
 @pytest.mark.xdist_group("chaos-clusters")
 def test_a_matrix_of_real_cells(tmp_path: Path) -> None:
     words = [

@@ -35,7 +35,7 @@ from tests.chaos.nemesis.pinging import (
 )
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.xdist_group("chaos-faults")
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("chaos-faults")]
 
 ALL = ["n1", "n2", "n3"]
 

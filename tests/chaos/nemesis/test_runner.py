@@ -17,7 +17,7 @@ from chaos.nemesis.runner import Nemesis
 from tests.chaos.nemesis.pinging import PingTarget, wait_until_healthy
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.xdist_group("chaos-faults")
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("chaos-faults")]
 
 OVERLAPPING = """
 version = 1

@@ -123,6 +123,7 @@ def test_a_directory_with_a_run_is_not_overwritten(tmp_path: Path) -> None:
     assert "already holds a run; choose another directory" in json.loads(result.output)["error"]
 
 
+@pytest.mark.slow
 def test_toxid_serves_until_sigterm() -> None:
     with subprocess.Popen(
         [sys.executable, "-m", "chaos.cli", "toxid", "--port", "0"],
@@ -138,6 +139,7 @@ def test_toxid_serves_until_sigterm() -> None:
             assert process.wait(timeout=10) == 0
 
 
+@pytest.mark.slow
 def test_toxid_on_a_used_port() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = str(taken.getsockname()[1])

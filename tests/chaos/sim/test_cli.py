@@ -31,6 +31,7 @@ def violating(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(chaos.sim.runner, "Simulation", Violating)
 
 
+@pytest.mark.slow
 def test_seeds_without_a_violation_are_ok() -> None:
     result = sim("--seeds", "3", "--seconds", "10", "--replay", "2")
     assert result.exit_code == 0, result.output
@@ -55,6 +56,7 @@ def test_violation_is_printed_with_its_replay_command() -> None:
     assert "options {" in result.output
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("violating")
 def test_violation_in_the_json_document() -> None:
     result = sim("--seeds", "3", "--seconds", "10", "--json")
@@ -74,6 +76,7 @@ def test_unexpected_error_is_a_violation_with_its_location(monkeypatch: pytest.M
     assert "Traceback" not in result.output
 
 
+@pytest.mark.slow
 def test_trace_prints_events() -> None:
     result = sim("--seed", "2", "--seconds", "10", "--trace")
     assert result.exit_code == 0
@@ -81,6 +84,7 @@ def test_trace_prints_events() -> None:
         assert text in result.output
 
 
+@pytest.mark.slow
 def test_seeds_are_divided_among_processes() -> None:
     result = CliRunner().invoke(
         main, ["sim", "--seeds", "9", "--jobs", "2", "--seconds", "10", "--json"]
@@ -88,6 +92,7 @@ def test_seeds_are_divided_among_processes() -> None:
     assert json.loads(result.output)["seeds"] == 9
 
 
+@pytest.mark.slow
 def test_seeds_of_a_commit_continue_until_the_time_limit() -> None:
     result = sim(
         *("--seeds", "1", "--from-commit", "abc", "--time-limit", "2", "--seconds", "10", "--json")

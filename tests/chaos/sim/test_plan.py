@@ -19,6 +19,8 @@ from chaos.sim.plan import SIMULATED_FAULTS, PlanRunner, check_simulable
 from chaos.sim.runner import run_seed
 from chaos.sim.simulation import Simulation
 
+pytestmark = pytest.mark.slow
+
 
 def one_of_each() -> Plan:
     text = "version = 1\nseed = 5\n"

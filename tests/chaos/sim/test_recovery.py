@@ -14,7 +14,7 @@ from chaos.sim.trace import Trace
 from consensus.engines.native.proposals import batches
 from consensus.raft.messages import AnyMessage, AppendEntriesResponse
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 DIVERGENT = 10_000
 ROUND_TRIPS_MAX = 3
 KILL_ALL_SEEDS = 3

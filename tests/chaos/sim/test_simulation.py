@@ -29,6 +29,7 @@ EFFECT_SEEDS = range(30, 55)
 PLANTED_SEEDS_MAX = 100
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_fixed_seeds_have_no_violation_and_every_fault_has_an_effect() -> None:
     summary = Summary()
@@ -48,6 +49,7 @@ def test_run_without_faults_has_one_election() -> None:
     assert simulation.counts["messages lost"] == simulation.counts["crash lose_all"] == 0
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_trace_in_another_process() -> None:
     seeds = [3, 14, 15, 92]
     here = {seed: run_seed(seed).digest for seed in seeds}

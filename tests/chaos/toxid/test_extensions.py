@@ -194,6 +194,7 @@ def _lost_pattern(toxid: Proxies, echo: EchoServer) -> list[bool]:
     return pattern
 
 
+@pytest.mark.slow
 def test_the_seed_determines_packet_loss(toxid: Proxies, echo: EchoServer) -> None:
     first, second = _lost_pattern(toxid, echo), _lost_pattern(toxid, echo)
     assert 5 <= sum(first) <= 35

@@ -28,7 +28,7 @@ from chaos.workloads.transactions import BankWorkload
 from kvstore.client import AsyncClient
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.xdist_group("chaos-clusters")
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("chaos-clusters")]
 
 SECONDS = 1.5
 ENOUGH = 12

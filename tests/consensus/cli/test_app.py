@@ -44,6 +44,7 @@ def alone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
         yield served
 
 
+@pytest.mark.slow
 def test_a_served_machine_is_called_and_queried(alone: Served) -> None:
     endpoint = ("--endpoints", alone.endpoints[0])
     done = raftyard("call", "add", "text=first note", *endpoint)
@@ -55,6 +56,7 @@ def test_a_served_machine_is_called_and_queried(alone: Served) -> None:
     assert raftyard("query", "--raw", raw, *endpoint).stdout == '["first note", "22"]\n'
 
 
+@pytest.mark.slow
 def test_the_log_has_no_arguments_of_failed_requests(alone: Served) -> None:
     done = raftyard("query", "find", "text=hunter2", "--endpoints", alone.endpoints[0])
     assert done.exit_code == 1
@@ -79,6 +81,7 @@ def test_a_refusal_is_one_line(alone: Served) -> None:
     assert done.stderr == "raftyard: argument 'note' is not name=value\n"
 
 
+@pytest.mark.slow
 def test_renamed_machine_skips_the_given_calls(tmp_path: Path) -> None:
     with Served(tmp_path, size=1) as served:
         endpoint = ("--endpoints", served.endpoints[0])
@@ -136,6 +139,7 @@ def test_unreachable_endpoint_gives_a_one_line_error() -> None:
     assert len(done.stderr.splitlines()) == 1
 
 
+@pytest.mark.slow
 def test_the_installed_command_is_the_same(alone: Served) -> None:
     done = subprocess.run(
         [sys.executable, "-m", "consensus.cli", "query", "all", "--endpoints", alone.endpoints[0]],
@@ -146,6 +150,7 @@ def test_the_installed_command_is_the_same(alone: Served) -> None:
     assert done.returncode == 0 and done.stdout.startswith(b"[")
 
 
+@pytest.mark.slow
 def test_sigterm_stops_the_server_and_keeps_its_data(tmp_path: Path) -> None:
     with Served(tmp_path, size=1) as served:
         endpoint = ("--endpoints", served.endpoints[0], "--timeout", "20")
@@ -248,6 +253,7 @@ def test_invalid_start_gives_a_one_line_error(
     assert re.search(said, done.stderr), done.stderr
 
 
+@pytest.mark.slow
 def test_peer_tls_accepts_only_members(tmp_path: Path) -> None:
     authority = Authority(tmp_path / "authority")
     cert, key = authority.sign("member")
@@ -279,6 +285,7 @@ def is_let_in(address: str, context: ssl.SSLContext) -> bool:
             return False
 
 
+@pytest.mark.slow
 def test_data_of_a_single_member_cannot_found_a_larger_group(tmp_path: Path) -> None:
     ports = iter(free_ports(4))
     data = ("--name", "ann", "--data-dir", str(tmp_path / "ann"))
@@ -298,6 +305,7 @@ def test_data_of_a_single_member_cannot_found_a_larger_group(tmp_path: Path) -> 
     assert "is from a group founded by ann, but the configured founders are" in done.stderr
 
 
+@pytest.mark.slow
 def test_membership_changes_in_a_running_group(tmp_path: Path) -> None:
     with Served(tmp_path, size=1) as served:
         here = ("--endpoints", served.endpoints[0], "--timeout", "20")
@@ -324,6 +332,7 @@ def test_membership_changes_in_a_running_group(tmp_path: Path) -> None:
         assert "is not name=http://host:port" in raftyard("member", "add", "dan", *there).stderr
 
 
+@pytest.mark.slow
 def test_member_with_another_machine_is_refused(tmp_path: Path) -> None:
     """It would apply the same commands to something else, and answer for it."""
     with Served(tmp_path, size=1) as served:
@@ -337,6 +346,7 @@ def test_member_with_another_machine_is_refused(tmp_path: Path) -> None:
         assert raftyard("call", "add", "text=x", *here).stdout == "1\n"
 
 
+@pytest.mark.slow
 def test_adding_a_second_voter_prints_its_start_command(tmp_path: Path) -> None:
     with Served(tmp_path, size=1) as served:
         here = ("--endpoints", served.endpoints[0])

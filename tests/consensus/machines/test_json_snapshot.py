@@ -81,6 +81,7 @@ def timed(steps: Iterator[Any]) -> Iterator[Any]:
         yield step
 
 
+@pytest.mark.slow
 def test_a_large_state_is_frozen_and_encoded_in_short_steps() -> None:
     machine = Store(rows=60_000)
     expected = plain(vars(machine))
@@ -95,6 +96,7 @@ def test_a_large_state_is_frozen_and_encoded_in_short_steps() -> None:
     frozen.release()
 
 
+@pytest.mark.slow
 def test_large_nested_items_are_split() -> None:
     heavy = {"history": [row(number) for number in range(3_000)]}
     state = {"users": {f"user{number}": [heavy] if number % 50 else [] for number in range(100)}}
@@ -148,6 +150,7 @@ def test_json_states_are_encoded_as_plain_json(state: Any) -> None:
     assert b"".join(JsonSnapshot("M", state).chunks()) == plain(state)
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(JSON, st.integers(1, 40))
 def test_chunked_reading_equals_json_loads(value: Any, size: int) -> None:
@@ -220,6 +223,7 @@ def test_a_small_state_fails_at_once_and_is_one_piece() -> None:
         machine.snapshot()
 
 
+@pytest.mark.slow
 async def test_commands_wait_while_the_state_is_frozen_and_the_loop_does_not() -> None:
     machine = Store(rows=60_000)
     async with Node(machine, LocalEngine()) as node:
@@ -237,6 +241,7 @@ async def test_commands_wait_while_the_state_is_frozen_and_the_loop_does_not() -
         assert b"".join(frozen.chunks()) == expected
 
 
+@pytest.mark.slow
 async def test_a_large_machine_restarts_from_its_snapshot(tmp_path: Path) -> None:
     (port,) = free_ports(1)
 

@@ -439,6 +439,7 @@ def test_a_learner_never_campaigns() -> None:
     assert not group.wire
 
 
+@pytest.mark.slow
 def test_no_two_leaders_ever_share_a_term() -> None:
     """Paper, figure 3, election safety: 30 seeds of lost, repeated and reordered messages."""
     for seed in range(30):

@@ -112,7 +112,7 @@ class LogTwin(RuleBasedStateMachine):
             assert not log.has(self.base - 1, 0), "terms inside the snapshot are unknown"
 
 
-TestLogTwin = LogTwin.TestCase
+TestLogTwin = pytest.mark.slow(LogTwin.TestCase)
 TestLogTwin.settings = settings(max_examples=40, stateful_step_count=25, deadline=None)
 
 

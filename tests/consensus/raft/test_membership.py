@@ -346,6 +346,7 @@ def next_members(core: Core, prng: random.Random, names: str) -> tuple[str, str]
     return "".join(sorted(voters)), "".join(sorted(learners - voters))
 
 
+@pytest.mark.slow
 def test_random_membership_changes_keep_one_order_of_commands() -> None:
     """Changes, lost messages, elections and restarts are random."""
     changes = 0

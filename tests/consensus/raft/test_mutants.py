@@ -28,11 +28,13 @@ SEEDS_MAX = 30
 SECONDS = 20.0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 def test_each_bug_is_found_by_its_test(mutant: Mutant, tmp_path: Path) -> None:
     assert found_by_test(mutant, tmp_path), f"{mutant.killer} passes although: {mutant.name}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SIMULATED)
 def test_the_simulator_finds_some_bugs(name: str) -> None:
     row = judge(name, Effort(SEEDS_MAX, SECONDS, states=0, tests=False))

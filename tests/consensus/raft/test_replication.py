@@ -107,6 +107,7 @@ def test_replication_continues_after_everything_in_flight_was_lost(bound: str) -
     assert all(len(group.members[name].commands) == 4 for name in "abc")
 
 
+@pytest.mark.slow
 def test_all_members_have_one_log_after_lost_repeated_and_reordered_messages() -> None:
     """Messages are lost, repeated and reordered at random, and later no more."""
     for seed in range(15):

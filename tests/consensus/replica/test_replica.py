@@ -197,6 +197,7 @@ print([counter.add() for _ in range(150)][-1], len(full_syncs) >= 150)
 """
 
 
+@pytest.mark.slow
 def test_without_the_system_calls_that_macos_lacks(tmp_path):
     address = f"127.0.0.1:{free_ports(1)[0]}"
     command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", AS_ON_MACOS, address]

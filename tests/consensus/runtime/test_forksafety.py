@@ -13,6 +13,8 @@ import pytest
 
 from tests.interop import free_ports
 
+pytestmark = pytest.mark.slow
+
 TIMEOUT_S = 60.0
 
 PROGRAM = """

@@ -37,6 +37,7 @@ def test_warnings_reach_standard_error_of_an_unconfigured_program() -> None:
     assert run_program("") == ("", "a problem peer='b' index=7\n")
 
 
+@pytest.mark.slow
 def test_a_program_silences_the_library_with_logging() -> None:
     assert run_program("logging.disable(logging.CRITICAL)") == ("", "")
     assert run_program("logging.getLogger('consensus').setLevel(logging.ERROR)") == ("", "")

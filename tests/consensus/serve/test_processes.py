@@ -19,7 +19,7 @@ from tests.consensus.served import Notes, Served
 from tests.interop import free_ports
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.xdist_group("processes")
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("processes")]
 
 ENGINES = {"native": "*.snap", "pysyncobj": "snapshot.dump"}
 """Engines with several members, and what their snapshots are called."""

@@ -125,6 +125,7 @@ class Run:
         return states
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_every_crash_keeps_synced_records_and_no_partial_ones(seed: int) -> None:
     files = MemoryFiles()
@@ -228,6 +229,7 @@ def used(data: bytes) -> list[int]:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("roll", [False, True], ids=["one segment", "three segments"])
 def test_a_flipped_bit_in_synced_data_is_damage(roll: bool) -> None:
     """After a crash of the process the last sync marker exists, and covers every bit."""
@@ -289,6 +291,7 @@ def test_a_bad_block_of_synced_data_is_damage(bad: str, power_lost: bool) -> Non
             WriteAheadLog(MemoryFiles({NAME: data})).open()
 
 
+@pytest.mark.slow
 def test_synced_damage_is_found_after_a_power_loss() -> None:
     """The last sync marker is lost; damage is still distinguished before the last batch."""
     batches = 5
@@ -300,6 +303,7 @@ def test_synced_damage_is_found_after_a_power_loss() -> None:
                 WriteAheadLog(MemoryFiles(flipped(durable, NAME, position, 3))).open()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [100, 5_000, 9_000])
 def test_a_power_loss_during_reset_leaves_the_old_log_or_the_new_one(size: int) -> None:
     """Also if the initial records need several blocks (many removed members)."""

@@ -4,12 +4,16 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from consensus.engine import Engine
 from consensus.engines.local import LocalEngine, LocalLog
 from consensus.engines.native import NativeEngine
 from consensus.engines.pysyncobj import PySyncObjEngine
 from consensus.testing import EngineContract, EngineGroup, MembershipContract
 from tests.interop import free_ports
+
+pytestmark = pytest.mark.slow
 
 NAMES = ("ann", "bob", "cas")
 

@@ -184,6 +184,7 @@ class IgnoresDiscard(RecordingMachine):
         self.discarded += 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("machine", "durable", "test", "text"),
     [

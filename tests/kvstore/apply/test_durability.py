@@ -15,6 +15,8 @@ from kvstore.apply.machine import COMMIT_BYTES, COMMIT_RECORDS, KVStateMachine
 from tests.kvstore.apply.driver import Driver, keys_of
 from tests.waiting import wait_until_sync
 
+pytestmark = pytest.mark.slow
+
 
 def test_a_killed_process_keeps_a_prefix(tmp_path: Path) -> None:
     """After SIGKILL the state is that of the log up to the stored position."""

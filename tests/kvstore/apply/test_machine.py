@@ -16,6 +16,7 @@ from kvstore.pb.command_pb2 import Command, LeaseExpire, MemberAttributes
 from tests.kvstore.apply.driver import Driver, keys_of
 
 
+@pytest.mark.slow
 class TestContract(StateMachineContract):
     """The contract of ``consensus.statemachine``, including killed restores."""
 

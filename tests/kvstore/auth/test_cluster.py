@@ -14,6 +14,8 @@ from tests.interop import require_program
 from tests.kvstore.auth.member import CHEAP, Raw, add_users, as_user
 from tests.kvstore.interop.conftest import Etcdctl
 
+pytestmark = pytest.mark.slow
+
 ROOT = ("--user", "root:top")
 ANN = ("--user", "ann:secret")
 

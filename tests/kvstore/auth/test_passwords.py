@@ -42,6 +42,7 @@ async def test_no_password_matches_an_empty_hash() -> None:
     found.close()
 
 
+@pytest.mark.slow
 async def test_unknown_user_takes_as_long_as_a_known_one() -> None:
     found = Passwords(4)
     dear = await Passwords(11).hash("secret", "a")

@@ -14,6 +14,7 @@ import time
 from pathlib import Path
 
 import grpc
+import pytest
 
 from kvstore.pb import etcdserverpb_pb2 as pb
 from tests.waiting import wait_until_sync
@@ -36,6 +37,7 @@ def free_offset() -> int:
     raise AssertionError("no free ports")
 
 
+@pytest.mark.slow
 def test_three_members_serve_and_stop_together(tmp_path: Path) -> None:
     offset = free_offset()
     log = tmp_path / "log"

@@ -7,8 +7,11 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 import grpc
+import pytest
 
 from kvstore.client import AsyncClient, EtcdError
+
+pytestmark = pytest.mark.slow
 
 ROUNDS = 15
 TOGETHER = 40

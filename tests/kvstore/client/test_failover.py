@@ -127,6 +127,7 @@ async def test_a_silent_endpoint_costs_the_dial_timeout_only(server: Server) -> 
             assert time.monotonic() - began < 3
 
 
+@pytest.mark.slow
 async def test_slow_handshake_succeeds(server: Server) -> None:
     async with link_to(server) as link:
         link.delay_s = 0.4
@@ -134,6 +135,7 @@ async def test_slow_handshake_succeeds(server: Server) -> None:
             await client.put("/far", "1")
 
 
+@pytest.mark.slow
 async def test_a_write_whose_answer_is_lost_is_unknown_and_not_sent_again(server: Server) -> None:
     """The link goes silent under a put: the server has it, the client must not claim either."""
     async with link_to(server) as link, AsyncClient(server.endpoint) as direct:
@@ -209,6 +211,7 @@ def test_a_certificate_without_its_key_is_refused() -> None:
         Tls(cert_file="client.pem")
 
 
+@pytest.mark.slow
 async def test_calls_go_on_when_members_of_three_die(kind: str, tmp_path: Path) -> None:
     """Kill the member in use, leader or not: reads and writes go on through the others."""
     with cluster(kind, tmp_path, 3) as servers:

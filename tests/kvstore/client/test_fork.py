@@ -8,7 +8,11 @@ import subprocess
 import sys
 import textwrap
 
+import pytest
+
 from tests.kvstore.client.servers import Server
+
+pytestmark = pytest.mark.slow
 
 LIMIT_S = 20.0
 

@@ -25,6 +25,7 @@ from kvstore.client import (
 )
 
 
+@pytest.mark.slow
 async def test_put_returns_the_previous_pair(client: AsyncClient) -> None:
     first = await client.put("/a", "1", prev_kv=True)
     second = await client.put("/a", b"2", prev_kv=True)
@@ -34,6 +35,7 @@ async def test_put_returns_the_previous_pair(client: AsyncClient) -> None:
     assert second.header.revision == first.header.revision + 1
 
 
+@pytest.mark.slow
 async def test_get_reads_current_and_past_revisions(client: AsyncClient) -> None:
     first = await client.put("/a", "1")
     await client.put("/a", "2")

@@ -50,6 +50,7 @@ async def test_lease_calls(client: AsyncClient) -> None:
         await client.lease_grant(9_000_000_001)
 
 
+@pytest.mark.slow
 async def test_a_lease_is_kept_alive_and_revoked_at_the_end(client: AsyncClient) -> None:
     async with client.lease(2) as lease:
         await client.put("/alive", "1", lease=lease.id)
@@ -70,6 +71,7 @@ async def test_a_revoked_lease_is_noticed(client: AsyncClient) -> None:
             lease.check()
 
 
+@pytest.mark.slow
 async def test_a_lease_that_cannot_be_renewed_is_lost_in_time(kind: str, tmp_path: Path) -> None:
     with cluster(kind, tmp_path) as (server,):
         async with (
@@ -153,6 +155,7 @@ async def test_an_election_hands_over(client: AsyncClient) -> None:
     assert seen == [b"node1", b"node1, busy", b"node2"]
 
 
+@pytest.mark.slow
 async def test_waiters_survive_compaction_and_restart(kind: str, tmp_path: Path) -> None:
     with cluster(kind, tmp_path) as (server,):
         async with AsyncClient(server.endpoint) as holder, AsyncClient(server.endpoint) as waiter:
@@ -192,6 +195,7 @@ async def _has(client: AsyncClient, prefix: str, count: int) -> bool:
     return len(await client.get_prefix(prefix)) == count
 
 
+@pytest.mark.slow
 async def test_waiter_that_loses_its_lease_queues_again(client: AsyncClient) -> None:
     async with client.lock("/anew") as first:
         second = client.lock("/anew")
@@ -229,6 +233,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow
 async def test_suspended_process_detects_its_lost_lease_at_once(client: AsyncClient) -> None:
     endpoint = client.connection.endpoints[0].text
     process = await asyncio.create_subprocess_exec(

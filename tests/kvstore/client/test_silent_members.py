@@ -15,6 +15,8 @@ from tests.kvstore.client.servers import Server, cluster
 from tests.kvstore.client.test_failover import link_to
 from tests.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 LIMIT_S = 10.0
 """Far more than going on with another member takes, far less than gRPC's own limits."""
 

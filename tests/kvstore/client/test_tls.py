@@ -88,6 +88,7 @@ def refusal_of(server: Server) -> str:
     return "it requires a client certificate" if ours else "the endpoint did not answer"
 
 
+@pytest.mark.slow
 async def test_calls_and_watches_over_tls(secure: Server, files: Files) -> None:
     async with (
         AsyncClient(secure.endpoint, tls=files.tls) as client,

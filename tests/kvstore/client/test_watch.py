@@ -93,6 +93,7 @@ async def test_close_ends_an_iteration_that_waits(client: AsyncClient) -> None:
         assert await asyncio.wait_for(waiting, 5) is None
 
 
+@pytest.mark.slow
 async def test_watch_resumes_where_it_was(kind: str, tmp_path: Path) -> None:
     """Neither a killed server nor what happened while away makes a gap or a repetition."""
     with cluster(kind, tmp_path) as (server,):
@@ -114,6 +115,7 @@ async def test_watch_resumes_where_it_was(kind: str, tmp_path: Path) -> None:
             ]
 
 
+@pytest.mark.slow
 async def test_watch_fails_after_its_reconnect_timeout(kind: str, tmp_path: Path) -> None:
     with cluster(kind, tmp_path) as (server,):
         async with (
@@ -125,6 +127,7 @@ async def test_watch_fails_after_its_reconnect_timeout(kind: str, tmp_path: Path
                 await take(watch, 1)
 
 
+@pytest.mark.slow
 async def test_watch_resumes_after_compaction_with_an_error(kind: str, tmp_path: Path) -> None:
     """What was compacted while the watch was cut off is reported, never skipped."""
     with cluster(kind, tmp_path) as (server,):

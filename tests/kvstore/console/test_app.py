@@ -28,6 +28,7 @@ def read_all(member, operation, prefix=b"", **fields):
     return entries
 
 
+@pytest.mark.slow
 def test_files_have_a_policy_and_are_revalidated(member):
     page = member.request("GET", "/ui", follow_redirects=True)
     assert (page.status_code, page.url.path) == (200, "/ui/")
@@ -87,6 +88,7 @@ def test_invalid_requests_name_their_cause(running_member, operation, body, mess
     assert message in response.json()["message"]
 
 
+@pytest.mark.slow
 def test_tree_contains_every_key_once_with_correct_counts(member):
     rng = random.Random(1)
     keys = {bytes(rng.choices(b"/0a\0\xff", k=rng.randint(1, 3))) for _ in range(80)}
@@ -133,6 +135,7 @@ def test_leases_are_listed_in_pages(member):
     assert Counter(int(lease["id"]) for page in pages for lease in page["leases"]) == Counter(ids)
 
 
+@pytest.mark.slow
 def test_operations_have_the_permissions_of_their_user(member):
     for folder, lease in (("mine", 9), ("mine", 3), ("secret", 5)):
         member.put(f"{folder}/lock/{lease}", lease=member.grant(id=lease))

@@ -17,6 +17,7 @@ from tests.kvstore.damage.flips import Content, wrong_answers
 from tests.kvstore.damage.pages import KINDS, PAGE, Place, places_in
 
 
+@pytest.mark.slow
 def test_no_flipped_bit_causes_an_undetected_error() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "tests.kvstore.damage.flips", "--flips", "4", "--seed", "3"],

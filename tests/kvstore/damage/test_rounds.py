@@ -16,6 +16,7 @@ pytestmark = pytest.mark.xdist_group("durability")
 SAMPLE = (Cell("log", "bit flip", "while down"),)
 
 
+@pytest.mark.slow
 async def test_a_sample_of_damage_under_load(tmp_path: Path) -> None:
     if unavailable_reason():
         pytest.skip(unavailable_reason())

@@ -51,6 +51,7 @@ def outcome(decoder: FieldDecoder | hpack.Decoder, block: bytes) -> object:
         return "refused"
 
 
+@pytest.mark.slow
 @given(st.lists(st.lists(FIELDS, max_size=12), max_size=40), st.booleans())
 def test_valid_blocks_decode_as_in_the_library(blocks: list[list[Field]], huffman: bool) -> None:
     encoder, short, library = hpack.Encoder(), FieldDecoder(), hpack.Decoder()
@@ -59,6 +60,7 @@ def test_valid_blocks_decode_as_in_the_library(blocks: list[list[Field]], huffma
         assert outcome(short, block) == outcome(library, block) == fields
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.one_of(st.binary(max_size=30), st.lists(FIELDS, min_size=1, max_size=3))),
 )

@@ -79,6 +79,7 @@ async def test_headers_that_go_servers_accept(more: bytes) -> None:
         client.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "more",
     [

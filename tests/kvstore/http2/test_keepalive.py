@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from kvstore.http2 import frames
 from kvstore.http2.listener import ProtocolListener
 from tests.kvstore.http2.test_connection import GREETING, TIMEOUT_S, Client, no_app
+
+pytestmark = pytest.mark.slow
 
 INTERVAL_S = 0.05
 

@@ -137,6 +137,7 @@ async def test_refused_client_gets_a_tls_alert(
         assert any(each in str(line["reason"]) for each in word.split("|")), logs
 
 
+@pytest.mark.slow
 async def test_large_bodies_in_both_directions(files: Files) -> None:
     context = client_context(files.client)
     async with listening(files) as (_, secure), asyncio.timeout(PATIENCE_S):

@@ -17,6 +17,8 @@ from tests.interop import require_program
 from tests.kvstore.grpc_api import Api
 from tests.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 
 async def run_requests(api: Api) -> list[Any]:
     """Send fixed requests to a server, and return comparable responses."""
@@ -222,7 +224,6 @@ async def test_leases_survive_a_restart_of_all_members(tmp_path: Path) -> None:
             assert await api.count(b"a") == 1
 
 
-@pytest.mark.slow
 async def test_many_renewals_on_one_stream_are_answered_in_order(tmp_path: Path) -> None:
     with Cluster(Program.kvstore(), tmp_path, 3) as cluster:
         async with Api(cluster.endpoints[0]) as api:

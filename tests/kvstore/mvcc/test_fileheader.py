@@ -84,6 +84,7 @@ def visit(library: Path, directory: Path, what: str, page_bytes: int, release: s
     return done.stdout
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("release", ["0", "1"])
 @pytest.mark.parametrize("page_bytes", PAGE_SIZES)
 def test_a_store_works_with_other_page_sizes(

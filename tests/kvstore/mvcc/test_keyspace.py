@@ -14,6 +14,8 @@ from hypothesis import strategies as st
 from kvstore.mvcc.keyspace import SEGMENT_BYTES, Keyspace
 from kvstore.mvcc.records import add_checksum
 
+pytestmark = pytest.mark.slow
+
 BYTE = st.sampled_from([b"\0", b"\1", b"a", b"\xfe", b"\xff"])
 SHORT = st.lists(BYTE, min_size=1, max_size=12).map(b"".join)
 ROOTS = [b"p" * length for length in (400, 479, 480, 481, 959, 960, 961, 1441, 2000)]

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import attrs
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
@@ -21,6 +22,8 @@ from kvstore.mvcc.store import run_to_end
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.mvccpb_pb2 import Event, KeyValue
 from tests.kvstore.apply.driver import Driver, WatchRecorder
+
+pytestmark = pytest.mark.slow
 
 KEYS = st.sampled_from([b"a", b"b", b"b\0", b"c", b"d" * 481, b"d" * 481 + b"x", b"e\xff"])
 ENDS = st.sampled_from([b"", b"\0", b"b", b"c", b"d" * 500, b"f"])

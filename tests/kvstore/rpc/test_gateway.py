@@ -218,6 +218,7 @@ async def test_watch_sends_a_line_for_each_response(member: Member) -> None:
         assert event["type"] == "DELETE"
 
 
+@pytest.mark.slow
 async def test_many_requests_in_one_body_do_not_block_others(member: Member) -> None:
     _, client = member
     answered = 0
@@ -250,6 +251,7 @@ async def longest_hold(work: Coroutine[Any, Any, T]) -> tuple[T, float]:
     return task.result(), longest / (time.process_time() - begun)
 
 
+@pytest.mark.slow
 async def test_large_request_does_not_block_the_event_loop(member: Member) -> None:
     _, client = member
     body = b'{"success": [%b]}' % b",".join([b'{"request_range": {"key": "YQ=="}}'] * 20_000)
@@ -258,6 +260,7 @@ async def test_large_request_does_not_block_the_event_loop(member: Member) -> No
     assert held < 0.6
 
 
+@pytest.mark.slow
 async def test_large_response_does_not_block_the_event_loop(member: Member) -> None:
     _, client = member
     for first in range(0, 1000, 100):

@@ -8,12 +8,15 @@ from pathlib import Path
 from typing import Any
 
 import grpc
+import pytest
 
 from kvstore.client import AsyncClient, EtcdError
 from kvstore.pb import v3electionpb_pb2 as electionpb
 from kvstore.pb import v3lockpb_pb2 as lockpb
 from tests.kvstore.client.servers import Server, cluster
 from tests.waiting import wait_until
+
+pytestmark = pytest.mark.slow
 
 LIMIT_S = 30.0
 

@@ -15,6 +15,7 @@ from tests.kvstore.rpc.member import running_member
 from tests.waiting import wait_until
 
 
+@pytest.mark.slow
 async def test_a_failing_task_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(supervisor, "RESTART_MIN_S", 0.01)
     monkeypatch.setattr(supervisor, "ESSENTIAL_FAILURES_MAX", 3)

@@ -29,7 +29,7 @@ from tests.interop import free_ports
 from tests.kvstore.cli.kvctl import running
 from tests.waiting import wait_until_sync
 
-pytestmark = pytest.mark.xdist_group("bad-input")
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("bad-input")]
 
 SERVER = (sys.executable, "-m", "kvstore.cli.server")
 PR_CAPBSET_DROP, CAP_DAC_OVERRIDE, CAP_DAC_READ_SEARCH = 24, 1, 2

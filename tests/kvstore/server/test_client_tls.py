@@ -73,6 +73,7 @@ async def test_allowed_names_without_an_authority(tmp_path: Path, authority: Aut
         assert not await Visitor(authority, *authority.sign("ann")).is_served(address)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("version", "der"), [("TLS1.2", True), ("TLS1.3", False)])
 async def test_revocation_needs_no_restart(
     tmp_path: Path, authority: Authority, version: str, der: bool

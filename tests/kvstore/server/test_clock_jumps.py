@@ -18,6 +18,8 @@ from tests.clusters import Cluster, Member, Program
 from tests.kvstore.auth.member import CHEAP, Raw, add_users
 from tests.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 TTL_S = 5
 KEPT_S = 3.0
 HOUR_MS = 3_600_000

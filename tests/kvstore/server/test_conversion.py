@@ -16,6 +16,8 @@ from kvstore.client import Client, EtcdError
 from tests.clusters import Cluster, Member, Program
 from tests.waiting import wait_until_sync
 
+pytestmark = pytest.mark.slow
+
 ROUNDS = 3
 KEYS = 40
 

@@ -32,7 +32,7 @@ from tests.kvstore.ledger import (
 )
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.xdist_group("durability")
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("durability")]
 
 ROUNDS = 3
 LOAD = 150

@@ -9,9 +9,13 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from kvstore.client import Client, EtcdError
 from tests.interop import free_ports
 from tests.waiting import wait_until_sync
+
+pytestmark = pytest.mark.slow
 
 PATIENCE_S = 30.0
 

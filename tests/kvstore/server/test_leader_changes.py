@@ -21,6 +21,8 @@ from tests.interop import require_program
 from tests.kvstore.grpc_api import Api
 from tests.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 WRITERS, READERS = 8, 4
 CALL_TIMEOUT_S = 30.0
 PATIENCE_S = 60.0

@@ -73,6 +73,7 @@ async def test_http_on_a_port_of_its_own(tmp_path: Path) -> None:
             assert caught.value.code() is grpc.StatusCode.UNIMPLEMENTED
 
 
+@pytest.mark.slow
 async def test_the_host_whitelist_applies_to_plain_http_only(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     cert, key = authority.sign("ann")

@@ -18,6 +18,8 @@ from tests.clusters import Cluster, Program, healthy
 from tests.disks import fill, small_disk
 from tests.waiting import wait_until_sync
 
+pytestmark = pytest.mark.slow
+
 PIPE_FILLER = b"." * 4095 + b"\n"
 
 
@@ -44,7 +46,6 @@ def notices(lines: Sequence[str]) -> list[int]:
     return [event["lines"] for event in events if "log lines were lost" in event["msg"]]
 
 
-@pytest.mark.slow
 def test_rotation_and_the_fields_of_a_line(tmp_path: Path) -> None:
     log, old = tmp_path / "member.log", b"\n" * 1024**2
     log.write_bytes(old)

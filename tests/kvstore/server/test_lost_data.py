@@ -6,9 +6,13 @@ import json
 import shutil
 from pathlib import Path
 
+import pytest
+
 from kvstore.client import Client, EtcdError
 from tests.clusters import Cluster, Program
 from tests.waiting import wait_until_sync
+
+pytestmark = pytest.mark.slow
 
 PATIENCE_S = 30.0
 

@@ -13,7 +13,7 @@ from tests.clusters import Cluster, Member, Program, healthy, tail
 from tests.kvstore.cli.kvctl.running import kvctl
 from tests.waiting import wait_until_sync
 
-pytestmark = pytest.mark.xdist_group("peer tls")
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("peer tls")]
 
 PATIENCE_S = 60.0
 NO_CONNECTION = "no TLS connection to a peer"

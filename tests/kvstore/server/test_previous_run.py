@@ -63,6 +63,7 @@ def damage(directory: Path) -> None:
     (directory / DATABASE_NAME).write_bytes(changed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("how", "cause"), [("SIGBUS", "Bus error"), ("SIGSEGV", "Segmentation")])
 def test_the_fatal_error_is_recorded(tmp_path: Path, how: str, cause: str) -> None:
     path = tmp_path / "last-life"
@@ -101,6 +102,7 @@ async def test_the_check_finds_damage_before_serving(filled: Path) -> None:
     last.close()
 
 
+@pytest.mark.slow
 async def test_a_store_whose_check_failed_is_replaced(filled: Path) -> None:
     die(filled / "last-life", CHECKING, "SIGBUS")
     last = PreviousRun(filled / "last-life")

@@ -11,6 +11,8 @@ from kvstore.client import AsyncClient, EtcdError, rpcs
 from kvstore.pb import etcdserverpb_pb2 as pb
 from tests.clusters import Cluster, Program
 
+pytestmark = pytest.mark.slow
+
 QUOTA = 16 * 2**20
 VALUE = b"x" * 1_000_000
 

@@ -11,7 +11,7 @@ from kvstore.client import AsyncClient, EtcdError
 from tests.clusters import Cluster, Member, Program
 from tests.waiting import wait_until
 
-pytestmark = pytest.mark.xdist_group("durability")
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("durability")]
 
 KEYS = 60
 PATIENCE_S = 60.0

@@ -27,6 +27,8 @@ from tests.interop import free_ports, require_program
 from tests.kvstore.rpc.member import running_member
 from tests.waiting import wait_until, wait_until_sync
 
+pytestmark = pytest.mark.slow
+
 COMMAND = (sys.executable, "-m", "kvstore.cli.server")
 READY = "ready to serve client requests"
 

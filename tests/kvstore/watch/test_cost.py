@@ -18,6 +18,8 @@ from kvstore.watch.watcher import Watcher
 from tests.kvstore.watch.fakes import header
 from tests.kvstore.watch.real_store import RealStore
 
+pytestmark = pytest.mark.slow
+
 WATCHERS = 10_000
 ROUNDS = 300
 PUTS_PER_ROUND = 15

@@ -47,6 +47,7 @@ async def test_buffer_is_limited_in_bytes(store: AnyStore) -> None:
         assert events_of(slow.taken) == [(PUT, b"a", r) for r in range(2, 202)]
 
 
+@pytest.mark.slow
 async def test_slices_shrink_for_large_values_and_grow_for_small_ones(store: AnyStore) -> None:
     hub = make_hub(store)
     for _ in range(150):
@@ -202,6 +203,7 @@ async def test_event_is_encoded_once_for_all_watchers(
             assert len(await client.take(100)) == 100
 
 
+@pytest.mark.slow
 async def test_many_unsynced_watchers_do_not_block_the_event_loop(store: AnyStore) -> None:
     hub = make_hub(store)
     for number in range(3000):

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 
 import attrs
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
@@ -18,6 +19,8 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb import mvccpb_pb2
 from tests.kvstore.watch.fakes import PUT, Client, FakeStore, in_range, make_hub
+
+pytestmark = pytest.mark.slow
 
 KEYS = [b"a", b"b", b"ba", b"c"]
 RANGES = [(b"a", b""), (b"b", b""), (b"a", b"c"), (b"b", b"c"), (b"\0", b"\0"), (b"b", b"\0")]

@@ -24,6 +24,8 @@ from tests.kvstore.watch.fakes import Client, header, in_range
 from tests.kvstore.watch.real_store import RealStore
 from tests.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 KEYS = [b"a", b"b", b"ba", b"c", b"d" * 490]
 RANGES = [(b"a", b""), (b"a", b"c"), (b"a", b"\0"), (b"b", b"\0"), (b"d" * 490, b"")]
 FILTERS: list[Any] = [[], [], [0], [1]]

@@ -17,6 +17,8 @@ from tests.clusters import Cluster, Program
 from tests.interop import require_program
 from tests.kvstore.grpc_api import Api, WatchCall
 
+pytestmark = pytest.mark.slow
+
 STOP_MAX_S = 2.0
 HAS_LEADER = (("hasleader", "true"),)
 

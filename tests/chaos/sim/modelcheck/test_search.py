@@ -38,6 +38,7 @@ def test_tiny_scope_is_searched_completely() -> None:
     assert (again.states, again.transitions) == (found.states, found.transitions)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mutant", "scope", "text"),
     [

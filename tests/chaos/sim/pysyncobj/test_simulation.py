@@ -40,6 +40,7 @@ def test_restart_after_compaction_without_dump_file_loses_everything() -> None:
     assert any("acknowledged commands are on no member any more" in each for each in found), found
 
 
+@pytest.mark.slow
 def test_command_that_raises_stops_the_cluster_permanently() -> None:
     found = [violation_of(seed, PySyncObjOptions(poison=True)) for seed in range(SEEDS_MAX)]
     assert any(
@@ -49,6 +50,7 @@ def test_command_that_raises_stops_the_cluster_permanently() -> None:
     ), found
 
 
+@pytest.mark.slow
 def test_a_seed_replays_in_another_process() -> None:
     here = {seed: run_seed(seed, 10, engine=PYSYNCOBJ).digest for seed in (7, 9)}
     assert here == digests_elsewhere((7, 9), seconds=10, engine=PYSYNCOBJ)

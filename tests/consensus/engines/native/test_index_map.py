@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
@@ -10,6 +11,8 @@ from consensus.engines.native.proposals.batches import encode_batch
 from consensus.engines.native.proposals.index_map import IndexMap
 from consensus.raft.messages import EntryKind, LogEntry
 from tests.consensus.engines.native.member import proposal
+
+pytestmark = pytest.mark.slow
 
 
 def entry(place: int, commands: int) -> LogEntry:

@@ -41,6 +41,7 @@ def proposals(count: int, size: int, first: int = 1) -> list[Proposal]:
     return [Proposal(ProposalId(1, 1, first + n), 0, bytes(size)) for n in range(count)]
 
 
+@pytest.mark.slow
 def test_longest_command_fits_in_records_and_frames() -> None:
     member = leader()
     (largest,) = proposals(1, COMMAND_BYTES_LIMIT)
@@ -104,6 +105,7 @@ def test_follower_forwards_large_commands_in_several_messages() -> None:
     assert {message.receiver for message in again} == {"c"}
 
 
+@pytest.mark.slow
 def test_open_a_log_with_a_longer_record_than_0_1_0_reads(
     tmp_path: Path,
 ) -> None:
@@ -124,6 +126,7 @@ def test_invalid_command_limit_is_refused(tmp_path: Path, size: int) -> None:
         NativeEngine("a", {"a": "127.0.0.1:1"}, tmp_path, command_bytes_max=size)
 
 
+@pytest.mark.slow
 async def test_longest_commands_cause_no_election(
     tmp_path: Path,
 ) -> None:
@@ -140,6 +143,7 @@ async def test_longest_commands_cause_no_election(
         assert {node.status().engine.term for node in running.nodes.values()} == {term}
 
 
+@pytest.mark.slow
 async def test_longest_names_and_contexts(tmp_path: Path) -> None:
     names = [letter * NAME_BYTES_MAX for letter in "abc"]
     addresses = [f"127.0.0.1:{port}" for port in free_ports(4)]
@@ -235,6 +239,7 @@ class SlowLink(Link):
                 await asyncio.sleep(len(data) / 5e6)
 
 
+@pytest.mark.slow
 async def test_long_transfer_on_a_slow_link_causes_no_election(
     tmp_path: Path,
 ) -> None:

@@ -18,6 +18,8 @@ from consensus.types import AddMember, MemberChange, RemoveMember, Role
 from tests.interop import free_ports
 from tests.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 WAIT_S = 30.0
 FOUNDERS = ("a1", "b2", "c3")
 

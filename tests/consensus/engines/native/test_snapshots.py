@@ -389,6 +389,7 @@ async def away_past_compaction(running: Group, victim: str) -> None:
     await wait_until(lambda: core.log.snapshot.index > 20, PATIENCE_S, "the log is shortened")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("secure", [False, True], ids=["plain", "tls"])
 async def test_interrupted_transfers_send_no_data_twice(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, secure: bool

@@ -25,6 +25,7 @@ class WallClock:
         monkeypatch.setattr(time, "time", lambda: real() / 10**9 + self.shift_s)
 
 
+@pytest.mark.slow
 async def test_group_with_jumping_wall_clocks(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -148,6 +148,7 @@ async def test_many_concurrent_proposals(tmp_path: Path) -> None:
         assert logs[0] == logs[1] == logs[2]
 
 
+@pytest.mark.slow
 async def test_idle_members_use_little_processor_time(tmp_path: Path) -> None:
     async with trio(tmp_path, election_timeout_ms=1000, heartbeat_interval_ms=100):
         used, began = time.process_time(), time.monotonic()
@@ -197,6 +198,7 @@ async def test_a_command_that_is_too_large_is_refused(tmp_path: Path) -> None:
         assert (await node.propose(b"x")).index == 1
 
 
+@pytest.mark.slow
 async def test_an_isolated_leader_steps_down_and_its_proposals_are_dropped(
     tmp_path: Path,
 ) -> None:
@@ -244,6 +246,7 @@ async def test_an_isolated_leader_steps_down_and_its_proposals_are_dropped(
             assert recording(node).commands == [b"first", b"second"]
 
 
+@pytest.mark.slow
 async def test_outcomes_are_correct_while_leaders_stop(tmp_path: Path) -> None:
     """Each proposal is applied once, certainly dropped, or its outcome is unknown."""
     async with trio(tmp_path) as group:
@@ -340,6 +343,7 @@ async def test_a_slow_snapshot_does_not_block_the_event_loop(tmp_path: Path) -> 
         assert len(recording(again).commands) == 5 + applied_meanwhile
 
 
+@pytest.mark.slow
 async def test_a_large_snapshot_reaches_a_member_far_behind(tmp_path: Path) -> None:
     async with trio(tmp_path, start=False, snapshot_entries=20) as group:
         await group.start("ann", Heavy(chunks=100))
@@ -555,6 +559,7 @@ async def test_a_member_with_another_password_cannot_connect(tmp_path: Path) -> 
         await stranger.stop()
 
 
+@pytest.mark.slow
 async def test_a_member_of_another_cluster_is_refused(tmp_path: Path) -> None:
     async with trio(tmp_path, start=False) as group:
         await group.start("ann")

@@ -20,6 +20,8 @@ from tests.consensus.links import Link
 from tests.interop import free_ports
 from tests.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 NAMES = ("ann", "bob", "cas")
 FAULTS = 12
 

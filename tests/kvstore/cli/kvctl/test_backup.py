@@ -13,6 +13,8 @@ import pytest
 from tests.kvstore.cli.kvctl.running import etcdctl, kvctl
 from tests.kvstore.client.servers import Server, cluster
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def original(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:

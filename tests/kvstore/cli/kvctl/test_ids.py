@@ -53,6 +53,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
         yield server
 
 
+@pytest.mark.slow
 def test_a_transaction_compares_a_lease(server: Server) -> None:
     here = {"ETCDCTL_ENDPOINTS": server.endpoint}
     granted = kvctl(("lease", "grant", "600"), here).stdout.split()[1].decode()

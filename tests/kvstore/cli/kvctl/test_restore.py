@@ -20,6 +20,8 @@ from tests.kvstore.cli.kvctl.running import Output, clean_environment, kvctl
 from tests.kvstore.client.servers import Server, cluster
 from tests.waiting import wait_until_sync
 
+pytestmark = pytest.mark.slow
+
 CHANGES = 30
 
 

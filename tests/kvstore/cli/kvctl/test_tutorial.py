@@ -7,10 +7,14 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.interop import free_ports
 from tests.kvstore.cli.kvctl.running import clean_environment, kvctl
 from tests.kvstore.client.servers import cluster
 from tests.waiting import wait_until_sync
+
+pytestmark = pytest.mark.slow
 
 
 def test_the_tutorial_line_by_line(tmp_path: Path) -> None:
