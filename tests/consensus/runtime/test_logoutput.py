@@ -92,6 +92,7 @@ def test_a_reader_that_is_gone(make: Callable[[], tuple[int, int]]) -> None:
         assert lost_log_lines() - before == 2
 
 
+@pytest.mark.slow
 def test_a_full_disk(tmp_path: Path) -> None:
     with small_disk(tmp_path / "disk") as disk:
         path = disk / "log"
@@ -111,6 +112,7 @@ def test_a_full_disk(tmp_path: Path) -> None:
     assert lines == ["first", *kept, NOTICE.format(lost), "last"]
 
 
+@pytest.mark.slow
 def test_a_file_that_a_full_disk_cannot_create(tmp_path: Path) -> None:
     with small_disk(tmp_path / "disk") as disk:
         names = iter(range(1000))

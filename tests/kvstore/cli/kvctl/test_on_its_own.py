@@ -34,6 +34,7 @@ def dead() -> str:
     return f"127.0.0.1:{free_ports(1)[0]}"
 
 
+@pytest.mark.slow
 def test_nobody_answers(here: dict[str, str]) -> None:
     one, two = dead(), dead()
     for command in (
