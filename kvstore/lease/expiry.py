@@ -112,11 +112,15 @@ class LeaseExpiry:
             revoked.set()
 
     def interrupted(self, seconds: float) -> None:
-        """Extend all deadlines, if no lease could be renewed for an election timeout or more."""
-        if seconds < self._election_timeout_s or not self._term:
+        """Extend all deadlines by a time in which no lease could be renewed.
+
+        Short times count too: a renewal waits for all large writes that were committed before it.
+        """
+        if not self._term:
             return
-        log.warning("this process was interrupted; extending all leases", seconds=seconds)
-        self._ticked_s = self._clock()
+        if seconds >= self._election_timeout_s:
+            log.warning("this process was interrupted; extending all leases", seconds=seconds)
+            self._ticked_s = self._clock()
         for lease in self._leases.values():
             lease.deadline_s += seconds
         self._rebuild_heap()
@@ -210,7 +214,9 @@ class LeaseExpiry:
 
     async def tick(self) -> None:
         """Extend deadlines after an interruption of this process, and revoke expired leases."""
-        self.interrupted(self._clock() - self._ticked_s - TICK_S)
+        late_s = self._clock() - self._ticked_s - TICK_S
+        if late_s >= self._election_timeout_s:
+            self.interrupted(late_s)
         try:
             await self._revoke_expired()
         finally:

@@ -422,3 +422,18 @@ async def test_one_request_renews_leases_up_to_one_that_is_not_alive(
     )
     assert (response.granted_ttl_s, response.more_ttls_s) == (10, [20])
     assert [(await cluster.remaining(id)).remaining_ms for id in (2, 3, 5)] == [20_000, 0, 45_000]
+
+
+async def test_consecutive_short_writes_do_not_expire_a_lease() -> None:
+    cluster = Cluster()
+    cluster.expiry.update_status(status(Role.LEADER, 1))
+    cluster.grant(7, 3)
+    for _ in range(6):  # renewals wait for all of them
+        cluster.now_s += 0.6
+        cluster.expiry.interrupted(0.6)
+        await cluster.expiry.tick()
+    assert 7 in cluster.applied
+    for _ in range(6):
+        cluster.now_s += 0.6
+        await cluster.expiry.tick()
+    assert 7 not in cluster.applied
