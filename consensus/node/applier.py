@@ -11,7 +11,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from itertools import accumulate, count, repeat
 from typing import Final
 
-from consensus.errors import ConsensusError, DataDamaged, OutcomeUnknown
+from consensus.errors import ConsensusError, DataDamaged, OutcomeUnknown, SnapshotFailed
 from consensus.machines.json_snapshot import snapshot_error
 from consensus.machines.unknown_calls import UnknownCall
 from consensus.machines.values import InvalidValue
@@ -122,7 +122,7 @@ class Applier:
         if self._applying and self._next_slice is None:
             self._next_slice = asyncio.get_running_loop().call_soon(self._run_slice)
 
-    def finish_batch(self) -> None:
+    def finish_applying(self) -> None:
         """Apply the rest of a batch without pauses, so that the state is that of ``applied``."""
         while self._applying:
             self._step(self._applying)
@@ -206,9 +206,11 @@ class Applier:
         """Return a snapshot of the machine and its position.
 
         Raises:
-            SnapshotFailed: the machine's ``snapshot`` raised an exception.
+            SnapshotFailed: the machine's ``snapshot`` raised an exception, or the node halted.
         """
-        self.finish_batch()
+        self.finish_applying()
+        if self._failed:  # the state may contain a part of a batch
+            raise SnapshotFailed("the node has halted")
         position = self.applied
         try:
             snapshot = self._machine.snapshot()

@@ -411,7 +411,7 @@ class Node:
 
         For tests: it reads the whole state and blocks the event loop meanwhile.
         """
-        self._applier.finish_batch()
+        self._applier.finish_applying()
         return self._applier.applied.index, self.machine.state_hash()
 
     async def wait_halted(self) -> str:

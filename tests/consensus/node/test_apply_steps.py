@@ -6,7 +6,10 @@ import asyncio
 from collections.abc import Generator, Sequence
 from typing import Any
 
+import pytest
+
 from consensus import Entry, Node, Position, Proposal, ProposalId
+from consensus.errors import SnapshotFailed
 from consensus.testing import RecordingMachine
 from tests.consensus.node.test_node import ScriptedEngine
 from tests.waiting import wait_until
@@ -82,3 +85,12 @@ async def test_an_exception_in_a_later_step_halts_the_node() -> None:
         machine.held = False
         assert "in a later step" in await node.wait_halted()
     assert machine.commands == []
+
+
+async def test_a_node_that_halted_within_a_batch_makes_no_snapshot() -> None:
+    engine = ScriptedEngine()
+    async with Node(SteppingMachine(), engine) as node:
+        commit(engine, b"a")
+        node.halt("the disk is full")
+        with pytest.raises(SnapshotFailed):
+            node.snapshot()
