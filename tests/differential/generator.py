@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import attrs
 
+from kvstore.apply.quota import txn_cost
 from kvstore.pb import etcdserverpb_pb2 as pb
 from tests.differential.operations import (
     CHOSEN_LEASE,
@@ -387,12 +388,20 @@ class Generator:
     def _corrupt(self) -> Iterator[list[Operation]]:
         yield from self._under_alarm(pb.CORRUPT)
 
+    def _draw_txn_for_quota(self) -> Operation:
+        """A txn unless all its puts are nested: etcd 3.4 lets those bypass the space quota."""
+        while True:
+            operation = self._draw_txn()
+            if txn_cost(operation.request, nested=False) or not txn_cost(operation.request):
+                return operation
+            self.number -= 1
+
     def _under_alarm(self, alarm: int) -> Iterator[list[Operation]]:
         member = self.rng.randint(1, 9)
         yield [self._alarm(pb.AlarmRequest.ACTIVATE, member, alarm)]
         draws = [
             self._draw_put,
-            self._draw_txn,
+            self._draw_txn_for_quota if alarm == pb.NOSPACE else self._draw_txn,
             self._draw_delete,
             self._draw_grant,
             self._draw_range,
