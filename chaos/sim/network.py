@@ -51,23 +51,25 @@ class Network:
         self._cuts: dict[Link, int] = {}
         self._stalls: dict[Link, int] = {}
 
-    def send(self, message: AnyMessage, leaves_at: int) -> None:
+    def send(self, message: AnyMessage, send_time_us: int) -> None:
         """Send a message at a time in microseconds."""
         random = self._random
         if self._loss and random() < self._loss:
             self._loop.count("messages lost")
             return
         if self._duplication and random() < self._duplication:
-            self._duplicate(message, leaves_at)
-        arrives = leaves_at + self._low + int(random() * self._span)
+            self._duplicate(message, send_time_us)
+        arrives = send_time_us + self._low + int(random() * self._span)
         if self._in_order or self._stalls:
             arrives = self._delayed(message, arrives)
         self._loop.call_at(arrives, self._deliver, message)
 
-    def stream(self, message: AnyMessage, leaves_at: int, arrive: Callable[[float], None]) -> None:
+    def stream(
+        self, message: AnyMessage, send_time_us: int, arrive: Callable[[float], None]
+    ) -> None:
         """Transfer a snapshot: ``arrive`` is called once, with the share of it that arrives."""
         link = (message.sender, message.receiver)
-        arrives = self._arrival(leaves_at)
+        arrives = self._arrival(send_time_us)
         share = 1.0
         if self._prng.random() < self._loss:
             share = self._breaks.random()
@@ -113,14 +115,14 @@ class Network:
         self._last.clear()
         self._loss = self._duplication = 0.0
 
-    def _arrival(self, leaves_at: int) -> int:
-        return leaves_at + self._low + int(self._prng.random() * self._span)
+    def _arrival(self, send_time_us: int) -> int:
+        return send_time_us + self._low + int(self._prng.random() * self._span)
 
-    def _duplicate(self, message: AnyMessage, leaves_at: int) -> None:
+    def _duplicate(self, message: AnyMessage, send_time_us: int) -> None:
         late = self._late and self._prng.random() < 0.3
         self._loop.count("messages repeated late" if late else "messages repeated")
         span = LATE_US_MAX if late else self._span
-        arrives = leaves_at + self._low + int(self._prng.random() * span)
+        arrives = send_time_us + self._low + int(self._prng.random() * span)
         self._loop.call_at(arrives, self._deliver, message)
 
     def _delayed(self, message: AnyMessage, arrives: int) -> int:

@@ -47,7 +47,7 @@ def _quorum_is_active(state: RaftState) -> bool:
 
 def handle_append_entries_response(state: RaftState, message: AppendEntriesResponse) -> None:
     """Update a member's match index and next index, commit, and send what it still lacks."""
-    progress = _active_progress(state, message.sender)
+    progress = _mark_active(state, message.sender)
     if progress is None:
         return
     if not message.success:
@@ -75,7 +75,7 @@ def handle_append_entries_response(state: RaftState, message: AppendEntriesRespo
             membership.forget_removed(state)
 
 
-def _active_progress(state: RaftState, peer: NodeId) -> Progress | None:
+def _mark_active(state: RaftState, peer: NodeId) -> Progress | None:
     """Record that a member has answered; None if this leader does not replicate to it."""
     progress = state.progress.get(peer)
     if progress is not None:
@@ -110,7 +110,7 @@ def advance_commit(state: RaftState) -> None:
 
 def handle_heartbeat_response(state: RaftState, message: HeartbeatResponse) -> None:
     """Count the response for reads, and send again what the member may have lost."""
-    progress = _active_progress(state, message.sender)
+    progress = _mark_active(state, message.sender)
     if progress is None:
         return
     progress.heartbeat_round = max(progress.heartbeat_round, message.round)

@@ -156,9 +156,9 @@ class PeerConnection:
 
     async def _keep_connected(self) -> None:
         pause_s = RETRY_MIN_S
-        away_since = time.monotonic()
+        unreachable_since = time.monotonic()
         while True:
-            streams = await self._dial_any(away_since)
+            streams = await self._dial_any(unreachable_since)
             if streams is None:
                 await asyncio.sleep(pause_s * (1 + random.random() / 2))
                 pause_s = min(pause_s * 2, RETRY_MAX_S)
@@ -186,7 +186,7 @@ class PeerConnection:
                 self._traffic.disconnects += 1
                 with contextlib.suppress(OSError):
                     writer.close()
-            away_since = time.monotonic()
+            unreachable_since = time.monotonic()
 
     def _ping_later(self) -> None:
         self._ping_timer = asyncio.get_running_loop().call_later(PING_INTERVAL_S, self._ping)
@@ -197,7 +197,7 @@ class PeerConnection:
         self._ping_later()
 
     async def _dial_any(
-        self, away_since: float
+        self, unreachable_since: float
     ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter] | None:
         """Connect to the first endpoint that accepts this member; None if none does."""
         streams, failures = None, []
@@ -207,7 +207,7 @@ class PeerConnection:
                 streams = await self.dial(wire.Hello.MESSAGES)
                 break
             except DIAL_ERRORS as error:
-                self._log_failure(error, time.monotonic() - away_since)
+                self._log_failure(error, time.monotonic() - unreachable_since)
                 failures.append(f"{endpoint.address}: {self._describe(error)[1]}")
         if self._config.network is not None:
             self._config.network.dialled(self._peer, "" if streams else "; ".join(failures))
@@ -228,9 +228,9 @@ class PeerConnection:
             return "no TLS connection to a peer", reason
         return UNREACHABLE, unreachable_reason(error)
 
-    def _log_failure(self, error: Exception, away_s: float) -> None:
+    def _log_failure(self, error: Exception, unreachable_s: float) -> None:
         event, reason = self._describe(error)
-        if event == UNREACHABLE and away_s < UNREACHABLE_S:
+        if event == UNREACHABLE and unreachable_s < UNREACHABLE_S:
             return
         address = self._endpoint.address
         if self._failures.is_due((address, reason)):

@@ -48,24 +48,26 @@ class Passwords:
             raise EtcdError(PASSWORD_TOO_LONG)
         return await self._run(client, lambda: _hash(data, self._cost))
 
-    async def match(self, password: str, hashed: bytes, client: str, like: bytes = b"") -> bool:
+    async def match(
+        self, password: str, hashed: bytes, client: str, reference_hash: bytes = b""
+    ) -> bool:
         """Return whether a password has this hash; no password matches an empty one.
 
         Args:
             client: the client's address.
-            like: another user's hash. An empty ``hashed`` takes as long as this one, so that the
-                time does not show which users exist.
+            reference_hash: another user's hash. An empty ``hashed`` takes as long as this one,
+                so that the time does not show which users exist.
         """
         data = password.encode()
-        return await self._run(client, lambda: self._match(data, hashed, like))
+        return await self._run(client, lambda: self._match(data, hashed, reference_hash))
 
     def close(self) -> None:
         """Stop the thread."""
         self._thread.shutdown(wait=False, cancel_futures=True)
 
-    def _match(self, password: bytes, hashed: bytes, like: bytes) -> bool:
+    def _match(self, password: bytes, hashed: bytes, reference_hash: bytes) -> bool:
         # bcrypt's format is "$2a$COST$...".
-        cost = int(like.split(b"$", 3)[2]) if like else self._cost
+        cost = int(reference_hash.split(b"$", 3)[2]) if reference_hash else self._cost
         if not hashed and cost not in self._dummies:
             self._dummies[cost] = _hash(b"", cost)
         equal = bcrypt.checkpw(password[:PASSWORD_BYTES_MAX], hashed or self._dummies[cost])

@@ -213,25 +213,29 @@ class Keyspace:
         """Scan a node and all nodes below it; iterative, because keys may have 3000 levels.
 
         ``parts`` is the prefix of the current node. It is joined, and compared with ``end``, only
-        where a key ends. ``follows``: whether ``start`` begins with it.
+        where a key ends. ``on_start_path``: whether ``start`` begins with it.
         """
         segment = self._segment
         hasher = blake2b(prefix, digest_size=NODE_BYTES)
-        follows = start[:segment] == prefix
+        on_start_path = start[:segment] == prefix
         parts = [prefix]
-        stack = [(hasher, follows, self._scan_rows(txn, hasher, start, segment, follows))]
+        stack = [
+            (hasher, on_start_path, self._scan_rows(txn, hasher, start, segment, on_start_path))
+        ]
         while stack:
-            hasher, follows, rows = stack[-1]
+            hasher, on_start_path, rows = stack[-1]
             for tail, value in rows:
                 if len(tail) > segment:
                     verify_checksum("index", hasher.digest() + tail, value)
                     depth = segment * len(parts)
-                    follows = follows and start[depth : depth + segment] == tail[:segment]
+                    on_start_path = (
+                        on_start_path and start[depth : depth + segment] == tail[:segment]
+                    )
                     hasher = hasher.copy()
                     hasher.update(tail[:segment])
                     parts.append(tail[:segment])
-                    below = self._scan_rows(txn, hasher, start, depth + segment, follows)
-                    stack.append((hasher, follows, below))
+                    below = self._scan_rows(txn, hasher, start, depth + segment, on_start_path)
+                    stack.append((hasher, on_start_path, below))
                     break
                 key = b"".join(parts) + tail
                 if end is not None and key >= end:
@@ -248,11 +252,11 @@ class Keyspace:
         hasher: blake2b,
         start: bytes,
         depth: int,
-        follows: bool,
+        on_start_path: bool,
     ) -> Iterator[tuple[bytes, bytes]]:
         """Yield (last segment, value) of a node's rows that lead to keys from ``start`` on."""
         node = hasher.digest()
-        first = node + start[depth : depth + self._segment] if follows else node
+        first = node + start[depth : depth + self._segment] if on_start_path else node
         with txn.cursor(db=self._long) as cursor:
             if not cursor.set_range(first):
                 return

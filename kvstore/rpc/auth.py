@@ -82,7 +82,9 @@ class AuthService(Service):
             if hashed != matched:
                 root_hash = self._auth.users[ROOT].user.password
                 host = call.client_host
-                if not await self._passwords.match(request.password, hashed, host, like=root_hash):
+                if not await self._passwords.match(
+                    request.password, hashed, host, reference_hash=root_hash
+                ):
                     raise EtcdError(errors.AUTH_FAILED)
                 matched = hashed
             try:

@@ -79,7 +79,7 @@ class GrpcCall:
         self.started = False
         """Whether the response headers were sent."""
         self.end_status: Status | None = None
-        """Why ``end`` has canceled the call."""
+        """Why ``abort`` has canceled the call."""
         self._scope = scope
         self._send = send
         self._task: asyncio.Task[Any] | None = None
@@ -103,10 +103,10 @@ class GrpcCall:
             check_encoding(self.encoding)
         timeout = self.metadata.get(b"grpc-timeout")
         if timeout is not None:
-            expire = partial(self.end, DEADLINE_EXCEEDED)
+            expire = partial(self.abort, DEADLINE_EXCEEDED)
             self._deadline = deadlines.add(timeout_s(timeout), expire)
 
-    def end(self, status: Status) -> None:
+    def abort(self, status: Status) -> None:
         """Cancel the call's task, unless it is being canceled already, and report ``status``."""
         if self.end_status is None and self._task is not None and not self._task.cancelling():
             self.end_status = status
@@ -174,7 +174,7 @@ class GrpcStream(GrpcCall):
     def _disconnected(self) -> Disconnected:
         """Cancel the handler if another task is reading the requests."""
         if self._task is not None and self._task is not asyncio.current_task():
-            self.end(CANCELED)
+            self.abort(CANCELED)
         self.end_status = CANCELED
         return Disconnected()
 
@@ -239,7 +239,7 @@ class GrpcApp:
         """End all calls with SERVER_STOPPED, and refuse new ones."""
         self._closing = True
         for call in tuple(self._calls):
-            call.end(SERVER_STOPPED)
+            call.abort(SERVER_STOPPED)
 
     async def __call__(self, scope: dict[str, Any], receive: Receive, send: Send) -> None:
         """Serve one call (an ASGI application)."""

@@ -54,7 +54,7 @@ def a_restart_forgets_members_that_were_added(stage: Stage) -> None:
     promise="nothing that arrives stops a leader",
     mutant=Mutant(
         "an answer of a member that left breaks the leader",
-        leader._active_progress,
+        leader._mark_active,
         "state.progress.get(peer)",
         "state.progress[peer]",
     ),

@@ -149,9 +149,11 @@ class PySyncObjSimulation(EventLoop):
     def _soon(self, mean_s: float) -> int:
         return self.now + 1 + int(self._prng.expovariate(1 / mean_s) * SECOND_US)
 
-    def _repeat(self, mean_s: float, action: Callable[[], None], going: Callable[[], bool]) -> None:
+    def _repeat(
+        self, mean_s: float, action: Callable[[], None], should_continue: Callable[[], bool]
+    ) -> None:
         def run(_: object) -> None:
-            if going():
+            if should_continue():
                 action()
                 self.call_at(self._soon(mean_s), run)
 

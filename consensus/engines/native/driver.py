@@ -65,7 +65,7 @@ class Driver:
         snapshot_entries: applied commands after which the log is compacted.
         catch_up_entries: applied commands that stay in the log when it is compacted.
         incarnation: grows with each start of this member; only the last 32 bits are used.
-        distrust: why the state machine must be rebuilt from the other members; empty if not.
+        rebuild_reason: why the state machine must be rebuilt from the other members; empty if not.
         force_new_cluster: continue as the only member of the group.
         has_log: whether this member has had a log before, so that an empty one means data loss.
         fixed_members: ``bootstrap`` replaces the members at the beginning of the log.
@@ -90,7 +90,7 @@ class Driver:
         segment_bytes: int = SEGMENT_BYTES,
         catch_up_entries: int = CATCH_UP_ENTRIES,
         incarnation: int = 0,
-        distrust: str = "",
+        rebuild_reason: str = "",
         force_new_cluster: bool = False,
         has_log: bool = False,
         fixed_members: bool = False,
@@ -111,7 +111,7 @@ class Driver:
                 host,
                 bootstrap,
                 prng,
-                distrust=distrust,
+                rebuild_reason=rebuild_reason,
                 force_new_cluster=force_new_cluster,
                 has_log=has_log,
                 fixed_members=fixed_members,
@@ -340,7 +340,7 @@ class Driver:
             self._send(message)
 
     def _handle_ready(self, ready: Ready) -> None:
-        self._send_all(self._commit_notifier.filter(ready.messages))
+        self._send_all(self._commit_notifier.delay_updates(ready.messages))
         if ready.snapshot is not None:
             self._install_snapshot(ready.snapshot)
         if ready.must_sync:
@@ -354,7 +354,7 @@ class Driver:
             self.core.persisted(ready.number)
         if ready.messages_after_persist:
             failpoints.hit("send.before")
-            self._send_all(self._commit_notifier.filter(ready.messages_after_persist))
+            self._send_all(self._commit_notifier.delay_updates(ready.messages_after_persist))
             self._flush()
             failpoints.hit("send.after")
         else:

@@ -120,7 +120,7 @@ class RunningMember:
                 snapshot_entries=config.snapshot_entries,
                 catch_up_entries=config.catch_up_entries,
                 incarnation=data.next_incarnation(at_least=min(int(time.time()), START_TIME_MAX)),
-                distrust=data.rebuild_reason,
+                rebuild_reason=data.rebuild_reason,
                 force_new_cluster=config.force_new_cluster,
                 has_log=data.has_log,
                 fixed_members=config.fixed_members,

@@ -46,9 +46,9 @@ async def attempts(ann: Party, count: int) -> None:
     seen: list[object] = []
     log_failure = connection._log_failure
 
-    def counted(error: Exception, away_s: float) -> None:
+    def counted(error: Exception, unreachable_s: float) -> None:
         seen.append(error)
-        log_failure(error, away_s)
+        log_failure(error, unreachable_s)
 
     connection._log_failure = counted  # type: ignore[method-assign]
     await wait_until(lambda: len(seen) >= count)

@@ -46,11 +46,11 @@ async def test_no_password_matches_an_empty_hash() -> None:
 async def test_unknown_user_takes_as_long_as_a_known_one() -> None:
     found = Passwords(4)
     dear = await Passwords(11).hash("secret", "a")
-    await found.match("", b"", "a", like=dear)  # creates the dummy hash
+    await found.match("", b"", "a", reference_hash=dear)  # creates the dummy hash
     times_s = []
     for hashed in (dear, b""):
         began = time.process_time()
-        assert not await found.match("wrong", hashed, "a", like=dear)
+        assert not await found.match("wrong", hashed, "a", reference_hash=dear)
         times_s.append(time.process_time() - began)
     assert max(times_s) < 8 * min(times_s), "a hash with the cost 4 takes a hundredth of the time"
     found.close()

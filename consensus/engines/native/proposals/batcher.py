@@ -123,7 +123,7 @@ class CommitNotifier:
     def has_delayed(self) -> bool:
         return bool(self._delayed)
 
-    def filter(self, messages: Sequence[AnyMessage]) -> Iterator[AnyMessage]:
+    def delay_updates(self, messages: Sequence[AnyMessage]) -> Iterator[AnyMessage]:
         """Yield the messages to send now, and keep commit updates that can wait."""
         for message in messages:
             if isinstance(message, AppendEntries):

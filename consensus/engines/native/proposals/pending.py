@@ -75,9 +75,9 @@ class PendingProposals:
 
     def append_or_forward(self, proposals: Batch) -> None:
         """Append proposals or forward them to the leader; queue them if too much is in flight."""
-        for message in self._messages(proposals):
+        for message in self._encode_or_drop(proposals):
             if not self._queue and self._may_send(message.size):
-                self._send(message)
+                self._append_or_forward_now(message)
             elif self._queue_bytes + message.size > self._core.config.uncommitted_bytes_max:
                 self._drop(message, QueueFull(f"{self._queue_bytes} bytes of commands are waiting"))
             else:
@@ -94,7 +94,7 @@ class PendingProposals:
         while self.can_send_queued:
             message = self._queue.popleft()
             self._queue_bytes -= message.size
-            self._send(message)
+            self._append_or_forward_now(message)
 
     def tick(self) -> None:
         """Report forwarded proposals that timed out as unknown."""
@@ -171,7 +171,7 @@ class PendingProposals:
         for request in list(self._forwarded):
             self._fail_forwarded(request)
 
-    def _messages(self, proposals: Batch) -> Iterator[_Message]:
+    def _encode_or_drop(self, proposals: Batch) -> Iterator[_Message]:
         """Encode proposals as log entries, grouped by the maximum length of a message."""
         config = self._core.config
         message = _Message()
@@ -200,7 +200,7 @@ class PendingProposals:
         in_flight = core.uncommitted_bytes if core.is_leader else self._forwarded_bytes
         return not in_flight or in_flight + size <= core.config.inflight_bytes_max
 
-    def _send(self, message: _Message) -> None:
+    def _append_or_forward_now(self, message: _Message) -> None:
         core = self._core
         if core.is_leader:
             try:

@@ -45,7 +45,7 @@ class StartUp:
         bootstrap: Configuration,
         prng: random.Random,
         *,
-        distrust: str,
+        rebuild_reason: str,
         force_new_cluster: bool,
         has_log: bool,
         fixed_members: bool = False,
@@ -62,14 +62,14 @@ class StartUp:
             raise DataDamaged("this member's log is missing: there is an empty one in its place")
         vote_for_itself(wal, recovered, config.node_id)
         try:
-            if distrust:
-                raise DataDamaged(distrust)
+            if rebuild_reason:
+                raise DataDamaged(rebuild_reason)
             base = self._settle(recovered)
         except DataDamaged as error:
             self.damage = f"{self.damage}; {error}" if self.damage else str(error)
             recovered = empty_log(wal, recovered, bootstrap, error)
-            if distrust:
-                host.discard(distrust)
+            if rebuild_reason:
+                host.discard(rebuild_reason)
             snapshots.clear()
             base = self._settle(recovered)
         # With reusable ids, a wrong list of members can be corrected while the log is empty.

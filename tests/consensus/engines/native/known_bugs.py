@@ -117,7 +117,7 @@ ENGINE_BUGS = (
     Mutant(
         "leadership is transferred before delayed proposals are appended",
         Driver.transfer_leadership,
-        "self._gathering.release()",
+        "self._batcher.release()",
         "pass",
         test_batcher.test_delayed_proposals_are_appended_before_a_leadership_transfer,
     ),

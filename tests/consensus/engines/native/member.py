@@ -99,7 +99,7 @@ class Member:
         incarnation: int = 1,
         catch_up_entries: int = 0,
         snapshot_entries: int = 10_000,
-        distrust: str = "",
+        rebuild_reason: str = "",
     ) -> None:
         self.log_files = log_files or MemoryFiles()
         self.snapshot_files = snapshot_files or MemoryFiles()
@@ -117,7 +117,7 @@ class Member:
             incarnation=incarnation,
             catch_up_entries=catch_up_entries,
             snapshot_entries=snapshot_entries,
-            distrust=distrust,
+            rebuild_reason=rebuild_reason,
         )
         self.driver.process_events()
 

@@ -252,7 +252,7 @@ def test_distrusted_machine_is_rebuilt() -> None:
     member = acknowledged()
     host = ListHost()
     image = member.log_files.image()
-    again = Member(log_files=MemoryFiles(image), host=host, distrust="the store is damaged")
+    again = Member(log_files=MemoryFiles(image), host=host, rebuild_reason="the store is damaged")
     core = again.driver.core
     assert host.discarded == ["the store is damaged"]
     assert again.driver.damage == "the store is damaged"
@@ -278,7 +278,7 @@ def test_single_member_keeps_a_distrusted_machine() -> None:
             log_files=logs,
             host=host,
             bootstrap=Configuration.of("b"),
-            distrust="the store is damaged",
+            rebuild_reason="the store is damaged",
         )
     assert not host.discarded
     assert records(logs) == records(member.log_files)
