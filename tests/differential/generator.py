@@ -90,6 +90,7 @@ class StreamShadow:
 
     member: int
     watchers: set[int] = attrs.field(factory=set)
+    latest_start_revision: int = 0
 
 
 class Generator:
@@ -142,6 +143,7 @@ class Generator:
             if not message.canceled and not doomed:
                 stream.watchers.add(message.watch_id)
                 start = request.create_request.start_revision
+                stream.latest_start_revision = max(stream.latest_start_revision, start)
                 if 0 < start <= message.header.revision:
                     self._catching_up.append((operation.number, start))
         elif request.HasField("cancel_request"):
@@ -336,6 +338,9 @@ class Generator:
             return None
         stream = self.rng.choice(sorted(self.streams))
         request = pb.WatchRequest(progress_request=pb.WatchProgressRequest())
+        if self.streams[stream].latest_start_revision > self.shadow.revision:
+            # kvstore, like etcd since 3.5.18, reports no progress before the start of a watch.
+            request = pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=77))
         return self._watch_operation(stream, request, "stream")
 
     def _draw_close(self) -> Operation | None:
