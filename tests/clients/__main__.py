@@ -56,7 +56,7 @@ STORIES: Final = {
         "Maven's jetcd-core (grpc-java, Netty)",
         ("java", "mvn"),
         (("mvn", "-q", "-B", "compile", "dependency:copy-dependencies"),),
-        ("java", "-cp", "target/classes:target/dependency/*", "ClientProgram"),
+        ("java", "-cp", "target/classes:target/dependency/*", "Story"),
     ),
     "python": ClientProgram(
         "PyPI's etcd3 (grpcio)",
