@@ -204,7 +204,10 @@ async def test_event_is_encoded_once_for_all_watchers(
 
 
 @pytest.mark.slow
-async def test_many_unsynced_watchers_do_not_block_the_event_loop(store: AnyStore) -> None:
+async def test_many_unsynced_watchers_do_not_block_the_event_loop(
+    store: AnyStore, monkeypatch
+) -> None:
+    monkeypatch.setattr("kvstore.watch.stream.HISTORY_TURN_S", 0)  # each slice uses up a turn
     hub = make_hub(store)
     for number in range(3000):
         store.put(b"k%d" % (number % 100))
