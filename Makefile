@@ -5,6 +5,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 PACKAGES := consensus statemachines kvstore chaos
 PYTEST_ARGS ?=
+INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 # The tests start hundreds of processes. Without bytecode files, each of them compiles every module.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -17,12 +18,12 @@ $(BIN)/python:
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "Raftyard needs Python 3.11 or later; $(PYTHON) is $$($(PYTHON) --version). Set PYTHON=... to another."; exit 1; }
 	$(PYTHON) -m venv $(VENV) || { echo "python3 -m venv failed: on Debian, apt-get install python3-venv"; exit 1; }
 
-$(VENV)/.product: $(BIN)/python setup.cfg pyproject.toml
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --editable .
+$(VENV)/.product: $(BIN)/python setup.cfg pyproject.toml constraints.txt
+	$(INSTALL) --constraint constraints.txt --editable .
 	@touch $@
 
 $(VENV)/.dev: $(VENV)/.product
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --editable '.[test,dev]'
+	$(INSTALL) --constraint constraints.txt --editable '.[test,dev]'
 	@touch $@
 
 install: $(VENV)/.product ## Make the virtual environment and install Raftyard into it
@@ -62,7 +63,12 @@ bench: setup ## Measure kvstore beside a real etcd in one run
 	$(BIN)/python -m benchmarks.sidebyside
 	$(BIN)/python -m benchmarks.bulk
 
+upgrade: $(BIN)/python ## Install the newest packages, and write their versions to constraints.txt
+	$(INSTALL) --upgrade --upgrade-strategy eager --editable '.[test,dev]'
+	{ grep '^#' constraints.txt; $(BIN)/python -m pip freeze --exclude-editable; } >$(VENV)/constraints.txt
+	mv $(VENV)/constraints.txt constraints.txt
+
 clean: ## Remove the virtual environment and caches
 	rm -rf $(VENV) .setup .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis *.egg-info build
 
-.PHONY: help install run test test-all coverage setup check fix proto docs bench clean
+.PHONY: help install run test test-all coverage setup check fix proto docs bench upgrade clean

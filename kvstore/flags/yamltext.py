@@ -165,7 +165,7 @@ class _Loader(Reader, Scanner, Parser, Composer, BaseResolver):
         settings: dict[str, Node] = found.value
         return settings
 
-    def compose_node(self, parent: Node | None, index: Any) -> Node | None:
+    def compose_node(self, parent: Node | None, index: Any) -> Node:
         """Compose a node with any depth, tag and alias that is allowed."""
         event = self.peek_event()  # type: ignore[no-untyped-call]
         line = line_of(event)
