@@ -4,63 +4,68 @@ Write a ``MethodMachine`` and run it in a ``Replica``; see ``examples/four_machi
 ``StateMachine`` and ``Engine`` are the layer below.
 """
 
-from consensus.engine import Capabilities, Engine, EngineHost, Fault
-from consensus.errors import (
-    AddressTaken,
-    BadTransferTarget,
-    ChangeRefused,
-    ChangeUnderWay,
-    CommandFailed,
-    CommandTooLarge,
-    ConfigError,
-    ConsensusError,
-    FeatureUnavailable,
-    GroupUnhealthy,
-    Halted,
-    InvalidCommand,
-    LearnerNotReady,
-    MemberExists,
-    MemberWasRemoved,
-    NotEnoughStarted,
-    NotLeader,
-    NotLearner,
-    OutcomeUnknown,
-    ProposalDropped,
-    QueueFull,
-    ReadFailed,
-    Removed,
-    Stopped,
-    StorageError,
-    TooManyLearners,
-    UnknownMember,
-    Unsupported,
-)
-from consensus.handle import Handle
-from consensus.machines.machine_set import MachineSet
-from consensus.methods import MethodMachine, Refused, command, query
-from consensus.node.node import Node
-from consensus.proxies import proxy, with_options
-from consensus.replica import Replica
-from consensus.statemachine import BytesSnapshot, StateMachine, StateSnapshot
-from consensus.types import (
-    AddMember,
-    Applied,
-    Committed,
-    Consistency,
-    EngineStatus,
-    Entry,
-    Member,
-    MemberChange,
-    NodeId,
-    NodeStatus,
-    Position,
-    PromoteMember,
-    Proposal,
-    ProposalId,
-    RemoveMember,
-    Role,
-    UpdateMember,
-)
+from typing import TYPE_CHECKING
+
+from consensus.runtime.exports import export_lazily
+
+if TYPE_CHECKING:
+    from consensus.engine import Capabilities, Engine, EngineHost, Fault
+    from consensus.errors import (
+        AddressTaken,
+        BadTransferTarget,
+        ChangeRefused,
+        ChangeUnderWay,
+        CommandFailed,
+        CommandTooLarge,
+        ConfigError,
+        ConsensusError,
+        FeatureUnavailable,
+        GroupUnhealthy,
+        Halted,
+        InvalidCommand,
+        LearnerNotReady,
+        MemberExists,
+        MemberWasRemoved,
+        NotEnoughStarted,
+        NotLeader,
+        NotLearner,
+        OutcomeUnknown,
+        ProposalDropped,
+        QueueFull,
+        ReadFailed,
+        Removed,
+        Stopped,
+        StorageError,
+        TooManyLearners,
+        UnknownMember,
+        Unsupported,
+    )
+    from consensus.handle import Handle
+    from consensus.machines.machine_set import MachineSet
+    from consensus.methods import MethodMachine, Refused, command, query
+    from consensus.node.node import Node
+    from consensus.proxies import proxy, with_options
+    from consensus.replica import Replica
+    from consensus.statemachine import BytesSnapshot, StateMachine, StateSnapshot
+    from consensus.types import (
+        AddMember,
+        Applied,
+        Committed,
+        Consistency,
+        EngineStatus,
+        Entry,
+        Member,
+        MemberChange,
+        NodeId,
+        NodeStatus,
+        Position,
+        PromoteMember,
+        Proposal,
+        ProposalId,
+        RemoveMember,
+        Role,
+        UpdateMember,
+    )
 
 __version__ = "0.1.0"
 
@@ -128,3 +133,17 @@ __all__ = [
     "query",
     "with_options",
 ]
+
+export_lazily(
+    __name__,
+    ".errors",
+    ".types",
+    ".statemachine",
+    ".engine",
+    ".methods",
+    ".machines.machine_set",
+    ".node.node",
+    ".handle",
+    ".proxies",
+    ".replica",
+)

@@ -2,39 +2,19 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
-import signal
 import sys
 from collections.abc import Sequence
-from functools import partial
-from typing import Any, Final
 
-import uvloop
-
-from consensus.errors import ConfigError, ConsensusError, StorageError
-from consensus.runtime import descriptors
-from consensus.runtime.logoutput import open_standard_streams, print_error
-from consensus.runtime.logs import get_logger, log_loop_error, log_unraisable
-from consensus.runtime.supervisor import TaskSupervisor
-from consensus.runtime.systemd import ServiceNotifier
+from consensus.errors import ConfigError, StorageError
+from consensus.runtime.imports import hidden_module, permanent_objects
+from consensus.runtime.logoutput import open_standard_streams
+from consensus.runtime.logs import log_unraisable
+from kvstore.cli.server_exit import EXIT_FAILED, EXIT_USAGE, print_failure
 from kvstore.cli.server_help import help_text
 from kvstore.flags.golang import UsageError
-from kvstore.flags.sources import Settings, read_settings
-from kvstore.server.config import ServerConfig, load_config, make_config
-from kvstore.server.conversion import conversion_advice, convert
-from kvstore.server.datadir import WrongEngine
-from kvstore.server.logs import configure_logs
-from kvstore.server.member import Server
-from kvstore.server.runner import ServerRunner
+from kvstore.flags.sources import read_settings
 from kvstore.version import version_text
-
-log = get_logger("kvstore")
-
-EXIT_FAILED: Final = 1
-EXIT_USAGE: Final = 2
-REBUILDS_MAX: Final = 3
-"""Times that one process rebuilds a damaged store: beyond it the disk is at fault."""
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
@@ -60,6 +40,11 @@ def run(arguments: Sequence[str]) -> int:
         if settings["help"] or settings["h"]:
             sys.stdout.write(help_text())
             return 0
+        # structlog imports rich for a format of tracebacks that the server does not use.
+        with permanent_objects(), hidden_module("rich"):
+            from kvstore.cli.serving import serve
+            from kvstore.server.config import make_config
+            from kvstore.server.logs import configure_logs
         config = make_config(settings)
         configure_logs(config.log_level, config.log_format, config.log_outputs, config.log_rotation)
     except UsageError as error:
@@ -73,6 +58,9 @@ def run(arguments: Sequence[str]) -> int:
 
 def run_convert(arguments: Sequence[str]) -> int:
     """``kvstore convert --to ENGINE`` with a member's flags; return the exit status."""
+    from kvstore.server.config import load_config
+    from kvstore.server.conversion import convert
+
     words = ["--engine" + word[len("--to") :] if _is_to(word) else word for word in arguments]
     if not any(map(_is_to, arguments)):
         print_failure("convert: name the engine: kvstore convert --to native")
@@ -90,113 +78,6 @@ def run_convert(arguments: Sequence[str]) -> int:
 
 def _is_to(word: str) -> bool:
     return word == "--to" or word.startswith("--to=")
-
-
-def print_failure(text: str) -> None:
-    """Print an error message."""
-    print_error(f"kvstore: {text}")
-
-
-def serve(config: ServerConfig, settings: Settings) -> int:
-    """Run a server with these settings until it stops; return the exit status."""
-    for warning in config.warnings:
-        log.warning(warning)
-    log.info(
-        "starting",
-        pid=os.getpid(),
-        name=config.name,
-        data_dir=str(config.data_dir),
-        engine=config.engine,
-        members=list(config.initial_cluster),
-        flags=sorted(settings.values),
-    )
-    descriptors.raise_fd_limit()
-    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        return runner.run(_serve(config))
-
-
-async def _serve(config: ServerConfig) -> int:
-    loop = asyncio.get_running_loop()
-    loop.set_exception_handler(log_loop_error)
-    stopping: asyncio.Future[str] = loop.create_future()
-
-    def stop(name: str) -> None:
-        if not stopping.done():
-            stopping.set_result(name)
-
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, stop, number.name)
-    systemd = ServiceNotifier()
-    stopping.add_done_callback(lambda _: systemd.stopping())
-    tasks = TaskSupervisor(lambda error: stop(str(error)))
-    tasks.start("systemd notification", systemd.run)
-    try:
-        for _ in range(1 + REBUILDS_MAX):
-            status = await _serve_once(config, stopping, systemd)
-            if status is not None:
-                return status
-            log.warning("starting again, to rebuild the store from the other members")
-        print_failure(f"the store was damaged again after {REBUILDS_MAX} rebuilds: check the disk")
-        return EXIT_FAILED
-    finally:
-        await tasks.stop()
-
-
-async def _serve_once(
-    config: ServerConfig, stopping: asyncio.Future[str], systemd: ServiceNotifier
-) -> int | None:
-    """Run one server until it stops; return the exit status, or None to start another."""
-    # As etcd does: members that are started one after the other must not wait for each other.
-    waiting = partial(systemd.ready, "Waiting for a majority of the members")
-    runner = ServerRunner(config, record_crashes=True, on_waiting=waiting)
-    starting = asyncio.create_task(runner.start(), name="start")
-    try:
-        await first_of(starting, stopping)
-        if starting.done():
-            server = await starting
-            systemd.ready("Serving clients")
-            return await _wait_for_exit(server, stopping)
-        log.info("stopping during startup", signal=stopping.result())
-        starting.cancel()
-        await asyncio.wait({starting})
-    except WrongEngine as error:
-        print_failure(f"{error}: {conversion_advice(error.path, error.found, error.wanted)}")
-        return EXIT_FAILED
-    except (ConfigError, StorageError) as error:
-        print_failure(str(error))
-        return EXIT_FAILED
-    except ConsensusError as error:
-        if runner.wants_restart:
-            log.error("this member has stopped to protect its data", reason=str(error))
-            return None
-        print_failure(f"cannot start: {error}")
-        return EXIT_FAILED
-    finally:
-        await runner.stop()
-        log.info("stopped")
-    return 0
-
-
-async def first_of(*awaited: asyncio.Future[Any]) -> None:
-    """Return once one of them is done."""
-    await asyncio.wait(awaited, return_when=asyncio.FIRST_COMPLETED)
-
-
-async def _wait_for_exit(server: Server, stopping: asyncio.Future[str]) -> int | None:
-    """Wait for a signal (0) or for the node to halt (1, or None if a restart repairs it)."""
-    halted = asyncio.create_task(server.wait_halted(), name="halted")
-    try:
-        await first_of(halted, stopping)
-        if stopping.done():
-            log.info("stopping", signal=stopping.result())
-            return 0
-        if server.node.status().removed:
-            log.warning("this member was removed from its cluster", reason=halted.result())
-            return 0
-        log.error("this member has stopped to protect its data", reason=halted.result())
-        return None if server.node.wants_restart else EXIT_FAILED
-    finally:
-        halted.cancel()
 
 
 if __name__ == "__main__":

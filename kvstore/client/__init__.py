@@ -10,55 +10,60 @@ sent before. Watches resume after a reconnect. Errors: ``kvstore.client.errors``
     ...     print(client.get("/config/title").value)
 """
 
-from kvstore.client.aio import AsyncClient
-from kvstore.client.connection import Connection
-from kvstore.client.endpoints import Tls
-from kvstore.client.errors import (
-    Compacted,
-    EndpointsUnavailable,
-    LeaseLost,
-    OutcomeUnknown,
-    SnapshotDamaged,
-    WatchCanceled,
-)
-from kvstore.client.kv import SortOrder, SortTarget
-from kvstore.client.lease import Lease
-from kvstore.client.recipes import Leadership, Lock
-from kvstore.client.records import (
-    Alarm,
-    AlarmType,
-    AuthStatus,
-    DeleteResult,
-    Event,
-    EventType,
-    HashKV,
-    Header,
-    KeyValue,
-    LeaseInfo,
-    Member,
-    MemberStatus,
-    Permission,
-    PermissionType,
-    PutResult,
-    RangeResult,
-    SavedSnapshot,
-    prefix_end,
-)
-from kvstore.client.sync import Client, SyncWatch
-from kvstore.client.txn import (
-    Delete,
-    Get,
-    Put,
-    Txn,
-    TxnResult,
-    create_revision,
-    lease,
-    mod_revision,
-    value,
-    version,
-)
-from kvstore.client.watch import Watch, WatchBatch
-from kvstore.errors import Code, EtcdError, Status
+from typing import TYPE_CHECKING
+
+from consensus.runtime.exports import export_lazily
+
+if TYPE_CHECKING:
+    from kvstore.client.aio import AsyncClient
+    from kvstore.client.connection import Connection
+    from kvstore.client.endpoints import Tls
+    from kvstore.client.errors import (
+        Compacted,
+        EndpointsUnavailable,
+        LeaseLost,
+        OutcomeUnknown,
+        SnapshotDamaged,
+        WatchCanceled,
+    )
+    from kvstore.client.kv import SortOrder, SortTarget
+    from kvstore.client.lease import Lease
+    from kvstore.client.recipes import Leadership, Lock
+    from kvstore.client.records import (
+        Alarm,
+        AlarmType,
+        AuthStatus,
+        DeleteResult,
+        Event,
+        EventType,
+        HashKV,
+        Header,
+        KeyValue,
+        LeaseInfo,
+        Member,
+        MemberStatus,
+        Permission,
+        PermissionType,
+        PutResult,
+        RangeResult,
+        SavedSnapshot,
+        prefix_end,
+    )
+    from kvstore.client.sync import Client, SyncWatch
+    from kvstore.client.txn import (
+        Delete,
+        Get,
+        Put,
+        Txn,
+        TxnResult,
+        create_revision,
+        lease,
+        mod_revision,
+        value,
+        version,
+    )
+    from kvstore.client.watch import Watch, WatchBatch
+    from kvstore.errors import Code, EtcdError, Status
 
 __all__ = [
     "Alarm",
@@ -111,3 +116,18 @@ __all__ = [
     "value",
     "version",
 ]
+
+export_lazily(
+    __name__,
+    ".errors",
+    ".addresses",
+    ".connection",
+    ".records",
+    ".txn",
+    ".kv",
+    ".lease",
+    ".watch",
+    ".recipes",
+    ".aio",
+    ".sync",
+)

@@ -11,7 +11,7 @@ from typing import Any, Final, cast
 
 from consensus.runtime import descriptors, forksafety
 from consensus.runtime.logs import get_logger
-from consensus.serve.http1 import Http1
+from consensus.serve.deferred_http1 import Http1
 from kvstore.http2.connection import STREAMS_NO_LIMIT, Http2Connection
 from kvstore.http2.frames import PREFACE
 from kvstore.http2.stream import App

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final
 
-from consensus.serve.http1 import App
+from kvstore.http2.stream import App
 from kvstore.rpc.gateway import Gateway
 from kvstore.rpc.grpc_asgi import GrpcApp
 from kvstore.rpc.http import NOSNIFF, TEXT, Header, HttpEndpoints, Receive, Send, respond

@@ -28,7 +28,6 @@ from prometheus_client.registry import Collector
 from consensus.runtime.logoutput import lost_log_lines
 from consensus.runtime.stats import Durations
 from consensus.runtime.supervisor import TaskSupervisor
-from consensus.types import EngineStatus, NodeId
 from kvstore.apply.quota import DEFAULT_QUOTA_BYTES
 from kvstore.errors import Code
 from kvstore.rpc.context import ServerContext
@@ -135,6 +134,7 @@ class ServerCollector(Collector):
         monitor: LoopMonitor,
         hub: WatchHub,
         tasks: TaskSupervisor,
+        leader_changes: Callable[[], int],
     ) -> None:
         self._context = context
         self._registry = registry
@@ -142,14 +142,7 @@ class ServerCollector(Collector):
         self._monitor = monitor
         self._hub = hub
         self._tasks = tasks
-        self._leader: NodeId | None = None
-        self._leader_changes = 0
-
-    def update_status(self, status: EngineStatus) -> None:
-        """Count changes of the leader."""
-        if status.leader not in (None, self._leader):
-            self._leader_changes += 1
-        self._leader = status.leader
+        self._leader_changes = leader_changes
 
     def collect(self) -> Iterable[Metric]:
         """Yield all metrics."""
@@ -170,7 +163,7 @@ class ServerCollector(Collector):
         yield gauge("etcd_server_is_leader", engine.leader == engine.node_id)
         yield gauge("etcd_server_is_learner", context.is_learner)
         yield gauge("etcd_server_learner_promote_successes", context.learners_promoted)
-        yield counter("etcd_server_leader_changes_seen", self._leader_changes)
+        yield counter("etcd_server_leader_changes_seen", self._leader_changes())
         # etcd has these five as gauges, or as counters without the suffix of OpenMetrics.
         yield gauge("etcd_server_proposals_committed_total", engine.commit_index)
         yield gauge("etcd_server_proposals_applied_total", status.applied_index)

@@ -10,9 +10,12 @@ import asyncio
 import gc
 from collections.abc import Callable
 from contextlib import AsyncExitStack
+from functools import partial
 from typing import Final
 
+from consensus.runtime.imports import preload
 from consensus.runtime.logs import get_logger
+from consensus.serve.deferred_http1 import HTTP1_MODULES
 from kvstore.auth.signed import SignedTokens
 from kvstore.auth.tokens import SimpleTokens
 from kvstore.server.bootstrap import complete_config
@@ -23,6 +26,7 @@ from kvstore.server.engines import build_engine
 from kvstore.server.joining import resolve_identity
 from kvstore.server.listeners import Listeners, bind_urls
 from kvstore.server.member import Server
+from kvstore.server.metrics_page import METRICS_MODULE
 from kvstore.server.opening import open_machine
 from kvstore.server.peers import PeerUrls
 from kvstore.server.previous_run import PreviousRun
@@ -58,6 +62,7 @@ class ServerRunner:
     async def start(self) -> Server:
         """Start the member; return when it serves clients."""
         config, cleanup = self._config, self._cleanup
+        gc.set_threshold(*GC_THRESHOLDS)
         tokens = (
             SimpleTokens(config.auth_token_ttl_s)
             if config.auth_token is None
@@ -115,8 +120,8 @@ class ServerRunner:
         # Objects from the start live until the end: the garbage collector need not visit them.
         gc.collect()
         gc.freeze()
-        gc.set_threshold(*GC_THRESHOLDS)
         server.monitor.start()
+        server.tasks.start("imports", partial(preload, *HTTP1_MODULES, METRICS_MODULE))
         log.info(
             "ready to serve client requests",
             name=config.name,

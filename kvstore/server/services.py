@@ -6,11 +6,11 @@ from functools import partial
 
 from consensus.errors import DataDamaged
 from consensus.runtime.supervisor import TaskSupervisor
-from consensus.serve.http1 import App
 from kvstore.auth.passwords import Passwords
 from kvstore.console.app import Console
 from kvstore.console.remote import RemoteMembers
 from kvstore.errors import Status
+from kvstore.http2.stream import App
 from kvstore.rpc.app import RequestRouter
 from kvstore.rpc.auth import AuthService
 from kvstore.rpc.cluster import ClusterService
@@ -33,7 +33,7 @@ from kvstore.rpc.wait_queue import WaitQueue
 from kvstore.rpc.watch import WatchService
 from kvstore.server.config import ServerConfig
 from kvstore.server.loopmonitor import LoopMonitor
-from kvstore.server.metrics import ServerCollector, metrics_page
+from kvstore.server.metrics_page import MetricsPage
 from kvstore.v2http.app import V2App
 from kvstore.watch import WatchHub
 
@@ -74,8 +74,8 @@ class Services:
             Gateway(registry, config.max_request_bytes, self._status_of) if config.gateway else None
         )
         self._v2 = V2App(context, registry, hub, self._status_of) if config.enable_v2 else None
-        self.metrics = ServerCollector(context, registry, self.grpc.traffic, monitor, hub, tasks)
-        http = HttpEndpoints(context, metrics_page(self.metrics), tasks)
+        self.metrics = MetricsPage(context, registry, self.grpc.traffic, monitor, hub, tasks)
+        http = HttpEndpoints(context, self.metrics.render, tasks)
         self.metrics_app = RequestRouter(None, None, http, cors=config.cors)
         mounts: dict[str, App] = {}
         self._console = Console(

@@ -7,9 +7,19 @@ commands for ``ETCDCTL_API=2``.
 
 from __future__ import annotations
 
+import gc
+from typing import Final
+
+GC_THRESHOLD: Final = 100_000
+"""More objects than the imports create: a short command ends before the first collection."""
+
 
 def main() -> None:
     """Run kvctl and exit the process."""
+    gc.set_threshold(GC_THRESHOLD)
     from kvstore.cli.kvctl.app import run
 
-    run()
+    try:
+        run()
+    finally:
+        gc.freeze()  # the interpreter then exits without collecting all modules and classes

@@ -8,7 +8,6 @@ commands may be abbreviated.
 from __future__ import annotations
 
 import copy
-import difflib
 import importlib
 import os
 import re
@@ -113,6 +112,8 @@ class LazyGroup(click.Group):
         return super().resolve_command(ctx, args)
 
     def _unknown(self, ctx: click.Context, name: str) -> str:
+        import difflib
+
         started = [each for each in self._entries if each.startswith(name)]
         close = started or difflib.get_close_matches(name, self._entries, n=3, cutoff=0.5)
         hint = f" Did you mean {' or '.join(close)}?" if close else ""

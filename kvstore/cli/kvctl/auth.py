@@ -317,7 +317,7 @@ _from_key = click.option("--from-key", is_flag=True, help="All keys from KEY on.
 
 def _range(keys: tuple[str, ...], prefix: bool, from_key: bool) -> tuple[bytes, bytes]:
     """Return the key range of a permission."""
-    from kvstore.client.records import key_range
+    from kvstore.client.keys import key_range
 
     if prefix and from_key:
         raise BadArguments("--from-key and --prefix flags are mutually exclusive")

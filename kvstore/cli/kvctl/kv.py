@@ -44,7 +44,7 @@ class Bytes(click.ParamType[bytes]):
 
 def bounds(key: bytes, end: bytes | None, prefix: bool, from_key: bool) -> tuple[bytes, bytes]:
     """Return the range for arguments and options. Fails if they contradict each other."""
-    from kvstore.client.records import key_range
+    from kvstore.client.keys import key_range
 
     if prefix and from_key:
         raise BadArguments("`--prefix` and `--from-key` cannot be set at the same time, choose one")

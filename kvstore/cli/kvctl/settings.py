@@ -56,11 +56,14 @@ class Settings:
         """Create a client. Fails if the options contradict each other."""
         from kvstore.client import AsyncClient
 
+        return self._create(AsyncClient)
+
+    def _create(self, client_type: Callable[..., R]) -> R:
         user, _, password = self.user.partition(":")
         if user and not password:
             password = self.password or _asked_password(user)
         try:
-            return AsyncClient(
+            return client_type(
                 self.endpoint_list,
                 timeout_s=self.command_timeout,
                 dial_timeout_s=self.dial_timeout,
@@ -92,9 +95,18 @@ class Settings:
 
     def call(self, rpc: str, request: Any) -> Any:
         """Make one call of etcd's API, by its name in ``kvstore.client.rpcs``."""
-        from kvstore.client import rpcs
+        import asyncio
 
-        return self.run(lambda client: client.connection.call(getattr(rpcs, rpc), request))
+        from kvstore.client import Connection, rpcs  # not the whole client, which loads longer
+
+        async def session() -> Any:
+            connection = self._create(Connection)
+            try:
+                return await connection.call(getattr(rpcs, rpc), request)
+            finally:
+                await connection.close()
+
+        return asyncio.run(session())
 
     def run(self, work: Callable[[AsyncClient], Awaitable[R]]) -> R:
         """Run a coroutine with a client; return its result."""

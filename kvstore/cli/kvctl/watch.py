@@ -64,7 +64,7 @@ def watch_line(
     args: tuple[bytes, ...], program: list[str], from_environment: bool, **options: Any
 ) -> WatchLine:
     """Return the watch for arguments and options. Fails if they are incomplete."""
-    from kvstore.client.records import key_range
+    from kvstore.client.keys import key_range
 
     key = os.environ.get(KEY_VARIABLE) if from_environment else None
     if key is not None:

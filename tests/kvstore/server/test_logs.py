@@ -56,7 +56,7 @@ def test_rotation_and_the_fields_of_a_line(tmp_path: Path) -> None:
     first = json.loads(log.read_text().splitlines()[0])
     assert list(first) == ["level", "ts", "caller", "msg"]
     assert first["level"] == "warn"
-    assert first["caller"].startswith("cli/server.py:")
+    assert first["caller"].startswith("cli/serving.py:")
 
 
 def test_a_full_pipe(tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 
 from kvstore.cli.kvctl.golang import duration, hexadecimal, quote, size
 from kvstore.cli.kvctl.printers import Health, Printer, SnapshotStatus
-from kvstore.client.records import FROM_KEY_END, prefix_end
+from kvstore.client.keys import FROM_KEY_END, prefix_end
 from kvstore.pb import authpb_pb2 as authpb
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb import mvccpb_pb2 as mvccpb

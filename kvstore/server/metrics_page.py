@@ -1,0 +1,51 @@
+"""The metrics page, for a member that starts without importing the Prometheus library."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from consensus.runtime.imports import import_in_thread
+from consensus.runtime.supervisor import TaskSupervisor
+from consensus.types import EngineStatus, NodeId
+from kvstore.rpc.context import ServerContext
+from kvstore.rpc.grpc_asgi import Traffic
+from kvstore.rpc.registry import Registry
+from kvstore.server.loopmonitor import LoopMonitor
+from kvstore.watch import WatchHub
+
+METRICS_MODULE: Final = "kvstore.server.metrics"
+
+
+class MetricsPage:
+    """Creates the ``ServerCollector`` when the page is first requested."""
+
+    def __init__(
+        self,
+        context: ServerContext,
+        registry: Registry,
+        traffic: Traffic,
+        monitor: LoopMonitor,
+        hub: WatchHub,
+        tasks: TaskSupervisor,
+    ) -> None:
+        self._sources = (context, registry, traffic, monitor, hub, tasks)
+        self._render: Callable[[], Awaitable[tuple[bytes, bytes]]] | None = None
+        self._leader: NodeId | None = None
+        self._leader_changes = 0
+
+    def update_status(self, status: EngineStatus) -> None:
+        """Count changes of the leader."""
+        if status.leader not in (None, self._leader):
+            self._leader_changes += 1
+        self._leader = status.leader
+
+    async def render(self) -> tuple[bytes, bytes]:
+        """Return the page and its content type."""
+        if self._render is None:
+            await import_in_thread(METRICS_MODULE)
+            from kvstore.server.metrics import ServerCollector, metrics_page
+
+            collector = ServerCollector(*self._sources, lambda: self._leader_changes)
+            self._render = metrics_page(collector)
+        return await self._render()
