@@ -50,6 +50,7 @@ def _rpc(
 
 
 RANGE: Final = _rpc(pb.RangeRequest, pb.RangeResponse, repeatable=True)
+RANGE_STREAM: Final = _rpc(pb.RangeRequest, pb.RangeStreamResponse, repeatable=True)
 PUT: Final = _rpc(pb.PutRequest, pb.PutResponse)
 DELETE_RANGE: Final = _rpc(pb.DeleteRangeRequest, pb.DeleteRangeResponse)
 TXN: Final = _rpc(pb.TxnRequest, pb.TxnResponse)
@@ -76,6 +77,7 @@ MOVE_LEADER: Final = _rpc(pb.MoveLeaderRequest, pb.MoveLeaderResponse)
 ALARM: Final = _rpc(pb.AlarmRequest, pb.AlarmResponse, repeatable=True)
 STATUS: Final = _rpc(pb.StatusRequest, pb.StatusResponse, repeatable=True)
 DEFRAGMENT: Final = _rpc(pb.DefragmentRequest, pb.DefragmentResponse)
+DOWNGRADE: Final = _rpc(pb.DowngradeRequest, pb.DowngradeResponse)
 HASH_KV: Final = _rpc(pb.HashKVRequest, pb.HashKVResponse, repeatable=True)
 SNAPSHOT: Final = _rpc(pb.SnapshotRequest, pb.SnapshotResponse, repeatable=True)
 

@@ -62,6 +62,7 @@ _FLAGS: Final = frozenset(
         "--mark-compacted",
         "--no-password",
         "--detail",
+        "--stream",
     }
 )
 
@@ -153,6 +154,7 @@ COMMANDS: Final = {
     "endpoint": ("cluster:endpoint", "Health, status and hashes of servers"),
     "alarm": ("cluster:alarm", "List and disarm alarms"),
     "defrag": ("cluster:defrag", "Return free space to the file system"),
+    "downgrade": ("downgrade:downgrade", "Validate, enable and cancel a downgrade"),
     "auth": ("auth:auth", "Enable and disable authentication"),
     "user": ("auth:user", "Manage users"),
     "role": ("auth:role", "Manage roles and their permissions"),

@@ -128,6 +128,10 @@ class Printer:
         """Print that leadership was transferred."""
         self._message(answer)
 
+    def downgrade(self, action: str, answer: pb.DowngradeResponse) -> None:
+        """Print that a downgrade was validated, enabled or canceled."""
+        self._message(answer)
+
     def endpoint_health(self, all_health: Sequence[Health]) -> None:
         """Print the health of each endpoint."""
         self._refuse()

@@ -173,6 +173,9 @@ class SimplePrinter(Printer):
     def move_leader(self, leader: int, target: int, answer: pb.MoveLeaderResponse) -> None:
         self.write(f"Leadership transferred from {leader:16x} to {target:16x}")
 
+    def downgrade(self, action: str, answer: pb.DowngradeResponse) -> None:
+        self.write(f"Downgrade {action} success, cluster version {answer.version}")
+
     def endpoint_health(self, all_health: Sequence[Health]) -> None:
         for health in all_health:
             if health.error:
