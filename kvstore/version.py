@@ -15,7 +15,7 @@ from kvstore import ETCD_VERSION as ETCD_VERSION
 CLUSTER_VERSION: Final = "3.7.0"
 STORAGE_VERSION: Final = "3.7.0"
 PREVIOUS_CLUSTER_VERSION: Final = "3.6.0"
-"""The only valid target of a downgrade."""
+"""The only valid target of a downgrade, and the version of members that publish none."""
 
 USERS_FEATURE_LEVEL: Final = 2
 """The first feature level with commands for users and roles."""

@@ -103,14 +103,16 @@ class LeaseExpire(_message.Message):
     def __init__(self, ids: _Optional[_Iterable[int]] = ..., term: _Optional[int] = ...) -> None: ...
 
 class MemberAttributes(_message.Message):
-    __slots__ = ("id", "name", "client_urls")
+    __slots__ = ("id", "name", "client_urls", "cluster_version")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     CLIENT_URLS_FIELD_NUMBER: _ClassVar[int]
+    CLUSTER_VERSION_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: str
     client_urls: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., client_urls: _Optional[_Iterable[str]] = ...) -> None: ...
+    cluster_version: str
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., client_urls: _Optional[_Iterable[str]] = ..., cluster_version: _Optional[str] = ...) -> None: ...
 
 class LeaderRequest(_message.Message):
     __slots__ = ("keep_alive", "lease_remaining", "more_keep_alives")

@@ -1,4 +1,4 @@
-"""The Downgrade call: lowers the cluster version to the previous minor version of etcd's API.
+"""The cluster version, and the Downgrade call, which lowers it to the previous minor version.
 
 The target version is replicated as the attributes of the member ID 0, which no member has. A new
 kind of command would stop the older release to which the cluster is about to return.
@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from consensus.runtime.logs import get_logger
 from consensus.types import Consistency
 from kvstore import errors
 from kvstore.errors import Code, EtcdError, Status
@@ -17,8 +18,10 @@ from kvstore.pb.command_pb2 import Command, MemberAttributes
 from kvstore.rpc.context import ServerContext
 from kvstore.version import CLUSTER_VERSION, PREVIOUS_CLUSTER_VERSION
 
+log = get_logger(__name__)
+
 TARGET_ID: Final = 0
-VERSION: Final = re.compile(r"(\d+\.\d+)(\.\d+([-+].+)?)?")
+VERSION: Final = re.compile(r"(\d{1,18})\.(\d{1,18})(\.\d+([-+][-+.0-9A-Za-z]*)?)?", re.ASCII)
 UNKNOWN_ACTION: Final = Status(Code.UNKNOWN, "etcdserver: unknown method")
 
 
@@ -30,8 +33,22 @@ def downgrade_info(context: ServerContext) -> pb.DowngradeInfo:
 
 
 def cluster_version(context: ServerContext) -> str:
-    """Return the version of the cluster, which is also the version of its storage."""
-    return downgrade_info(context).targetVersion or CLUSTER_VERSION
+    """Return the target of the downgrade, or else the lowest version of a member."""
+    if target := downgrade_info(context).targetVersion:
+        return target
+    return min({CLUSTER_VERSION, *_member_versions(context)}, key=_parse)
+
+
+async def end_completed_downgrade(context: ServerContext, timeout_s: float) -> None:
+    """End the downgrade if all members have reached its target.
+
+    Release 0.1.0 ignores downgrades, so the first member that is upgraded again does this. Its
+    store must be up to date, and it must not have published its own version yet.
+    """
+    info = downgrade_info(context)
+    if info.enabled and _member_versions(context) <= {info.targetVersion}:
+        await context.node.propose(_set_target("").SerializeToString(), timeout_s)
+        log.info("ended a completed downgrade", target_version=info.targetVersion)
 
 
 async def downgrade(context: ServerContext, request: pb.DowngradeRequest) -> pb.DowngradeResponse:
@@ -43,17 +60,32 @@ async def downgrade(context: ServerContext, request: pb.DowngradeRequest) -> pb.
     cancel = request.action == pb.DowngradeRequest.CANCEL
     target = "" if cancel else _checked_target(context, request.version)
     if request.action != pb.DowngradeRequest.VALIDATE:
-        row = MemberAttributes(id=TARGET_ID, name=target)
-        await context.replicate(Command(member_attributes=row), None)
+        await context.replicate(_set_target(target), None)
     return pb.DowngradeResponse(header=context.header(), version=version)
 
 
+def _set_target(version: str) -> Command:
+    return Command(member_attributes=MemberAttributes(id=TARGET_ID, name=version))
+
+
+def _member_versions(context: ServerContext) -> set[str]:
+    """Return the versions with which the current members were last started."""
+    members, rows = context.members(), context.machine.store.members()
+    return {row.cluster_version or PREVIOUS_CLUSTER_VERSION for row in rows if row.id in members}
+
+
 def _checked_target(context: ServerContext, version: str) -> str:
+    target = _parse(version)
+    if downgrade_info(context).enabled:
+        raise EtcdError(errors.DOWNGRADE_IN_PROCESS)
+    if target != _parse(PREVIOUS_CLUSTER_VERSION):
+        raise EtcdError(errors.INVALID_DOWNGRADE_TARGET_VERSION)
+    return PREVIOUS_CLUSTER_VERSION
+
+
+def _parse(version: str) -> tuple[int, int]:
+    """Return the major and the minor version."""
     match = VERSION.fullmatch(version)
     if match is None:
         raise EtcdError(errors.WRONG_DOWNGRADE_VERSION_FORMAT)
-    if downgrade_info(context).enabled:
-        raise EtcdError(errors.DOWNGRADE_IN_PROCESS)
-    if f"{match[1]}.0" != PREVIOUS_CLUSTER_VERSION:
-        raise EtcdError(errors.INVALID_DOWNGRADE_TARGET_VERSION)
-    return PREVIOUS_CLUSTER_VERSION
+    return int(match[1]), int(match[2])

@@ -27,7 +27,7 @@ from kvstore.pb.command_pb2 import Command
 from kvstore.rpc.context import ServerContext, run_steps
 from kvstore.rpc.downgrade import cluster_version, downgrade, downgrade_info
 from kvstore.rpc.registry import Call, Service, Stream
-from kvstore.version import ETCD_VERSION, STORAGE_VERSION
+from kvstore.version import ETCD_VERSION
 
 BLOB_BYTES: Final = 32 * 1024
 """Size of the parts of a snapshot (etcd's value)."""
@@ -159,12 +159,12 @@ class MaintenanceService(Service):
             is_old = stream.metadata.get(b"user-agent", b"").startswith(OLD_CLIENT_USER_AGENT)
             write = write_stream_snapshot if is_old else write_etcd_snapshot
             await write(self._context.machine.store, file)
-            await _send_file(stream, file)
+            await _send_file(stream, file, cluster_version(self._context))
         finally:
             await asyncio.shield(asyncio.to_thread(file.close))  # frees all blocks of the file
 
 
-async def _send_file(stream: Stream[pb.SnapshotRequest], file: IO[bytes]) -> None:
+async def _send_file(stream: Stream[pb.SnapshotRequest], file: IO[bytes], version: str) -> None:
     """Send a file in parts, and then its SHA-256."""
     remaining = file.seek(0, os.SEEK_END)
     file.seek(0)
@@ -172,7 +172,7 @@ async def _send_file(stream: Stream[pb.SnapshotRequest], file: IO[bytes]) -> Non
 
     async def send(blob: bytes) -> None:
         await stream.send(
-            pb.SnapshotResponse(remaining_bytes=remaining, blob=blob, version=STORAGE_VERSION)
+            pb.SnapshotResponse(remaining_bytes=remaining, blob=blob, version=version)
         )
 
     while piece := await asyncio.to_thread(file.read, READ_BYTES):

@@ -25,12 +25,14 @@ from kvstore.lease.expiry import LeaseExpiry
 from kvstore.pb.command_pb2 import Command, MemberAttributes
 from kvstore.pb.etcdserverpb_pb2 import CompactionRequest
 from kvstore.rpc.context import ServerContext
+from kvstore.rpc.downgrade import end_completed_downgrade
 from kvstore.rpc.leader import LeaderMonitor
 from kvstore.server.compactor import AutoCompactor
 from kvstore.server.config import ServerConfig
 from kvstore.server.loopmonitor import LoopMonitor
 from kvstore.server.scrubber import scrub_forever
 from kvstore.server.services import Services
+from kvstore.version import CLUSTER_VERSION
 
 log = get_logger(__name__)
 
@@ -177,7 +179,7 @@ class Server:
     async def _publish(
         self, on_waiting: Callable[[], None], unreachable: Callable[[], list[str]]
     ) -> None:
-        """Replicate this member's name and client URLs, and return when they are applied here.
+        """Replicate this member's attributes, and return when they are applied here.
 
         The store then contains all commands that were acknowledged before the start.
         """
@@ -185,16 +187,17 @@ class Server:
             id=self.identity.member_id,
             name=self.config.name,
             client_urls=self.config.advertise_client_urls,
+            cluster_version=CLUSTER_VERSION,
         )
         loop = asyncio.get_running_loop()
         notice_at = loop.time() + WAITING_NOTICE_S
         reported: list[str] | None = None
         while True:
             try:
+                await self.node.read_index(PUBLISH_TIMEOUT_S)
                 if attributes in self.machine.store.members():
-                    await self.node.read_index(PUBLISH_TIMEOUT_S)
-                    if attributes in self.machine.store.members():
-                        return
+                    return
+                await end_completed_downgrade(self.context, PUBLISH_TIMEOUT_S)
                 command = Command(member_attributes=attributes)
                 await self.node.propose(command.SerializeToString(), PUBLISH_TIMEOUT_S)
                 return
