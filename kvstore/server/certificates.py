@@ -18,6 +18,7 @@ log = get_logger(__name__)
 def load_certificates(config: ServerConfig) -> Certificates:
     """Create self-signed certificates, load all, and warn of those that others will refuse."""
     clients = [parse_url(text, "advertise-client-urls") for text in config.advertise_client_urls]
+    domain = (config.peer_client_tls or config.peer_tls).server_name
     problems = []
     for port, files, listen, advertised in (
         ("client", config.client_tls, (*config.client_urls, *config.http_urls), clients),
@@ -30,6 +31,10 @@ def load_certificates(config: ServerConfig) -> Certificates:
         if port in config.self_signed:
             hosts = _hosts([*advertised, *listen]) or ["localhost"]
             ensure_self_signed(files.cert, files.key, hosts, config.self_signed_years)
+        elif port == "peer" and domain:
+            reason = "without --peer-trusted-ca-file, peers expect the --discovery-srv domain"
+            if problem := certificate_problem(files.cert, [domain], reason):
+                problems.append(f"{files.flags[0]}: {problem}")
         elif problem := certificate_problem(files.cert, _hosts(advertised)):
             problems.append(f"{files.flags[0]}: {problem}")
     certificates = Certificates(

@@ -6,6 +6,7 @@ import json
 import re
 from typing import Any, Final
 
+from consensus.errors import MemberWasRemoved
 from kvstore.cluster.identity import to_member_id
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.v2http.request import HttpError, Request
@@ -30,11 +31,15 @@ async def serve_members(request: Request, name: str) -> None:
         await request.respond(200, _encode(leaders[0]))
     elif MEMBER_ID.fullmatch(name):
         request.allow("PUT", "DELETE")
-        await request.invoke(
-            pb.MemberUpdateRequest(ID=int(name, 16), peerURLs=await _peer_urls(request))
-            if request.method == "PUT"
-            else pb.MemberRemoveRequest(ID=int(name, 16))
-        )
+        try:
+            await request.invoke(
+                pb.MemberUpdateRequest(ID=int(name, 16), peerURLs=await _peer_urls(request))
+                if request.method == "PUT"
+                else pb.MemberRemoveRequest(ID=int(name, 16))
+            )
+        except MemberWasRemoved:
+            # etcd's v2 client takes this status as the success of a repeated removal.
+            raise HttpError(410, f"Member permanently removed: {name}") from None
         await request.respond(204, b"")
     else:
         raise HttpError(404, f"No such member: {name}")

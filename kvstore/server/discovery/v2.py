@@ -25,9 +25,13 @@ class V2Service:
         proxy = discovery.proxy
         if proxy and "://" not in proxy:
             proxy = f"http://{proxy}"
+        _check_url("discovery", self._url)
+        if proxy:
+            _check_url("discovery-proxy", proxy)
+        self._via = " through --discovery-proxy" if proxy else ""
         try:
             transport = httpx.AsyncHTTPTransport(proxy=proxy or None)
-        except (ValueError, ImportError, httpx.InvalidURL) as error:
+        except (ValueError, ImportError) as error:
             raise ConfigError(f"--discovery-proxy: {error}") from None
         self._client = httpx.AsyncClient(
             transport=transport, timeout=discovery.request_timeout_s, follow_redirects=True
@@ -60,7 +64,9 @@ class V2Service:
         except (httpx.InvalidURL, httpx.UnsupportedProtocol) as error:
             raise ConfigError(f"--discovery: {shorten(self._url)!r} is no URL: {error}") from None
         except httpx.HTTPError as error:
-            raise ConnectionError(f"{url}: {str(error) or type(error).__name__}") from None
+            raise ConnectionError(
+                f"{url}{self._via}: {str(error) or type(error).__name__}"
+            ) from None
         status = response.status_code
         if status == httpx.codes.NOT_FOUND:
             return None
@@ -68,14 +74,25 @@ class V2Service:
             httpx.codes.PRECONDITION_FAILED,
             httpx.codes.TOO_MANY_REQUESTS,
         ):
-            raise ConnectionError(f"{url}: status {status}")
+            raise ConnectionError(f"{url}{self._via}: status {status}")
         try:
             return read(response.json()["node"])
         except (ValueError, KeyError, TypeError, AttributeError):
             raise ConfigError(
-                f"--discovery: unexpected response from {url}: status {status}, "
+                f"--discovery: unexpected response from {url}{self._via}: status {status}, "
                 f"{shorten(response.text)!r}"
             ) from None
+
+
+def _check_url(flag: str, text: str) -> None:
+    """Refuse a URL to which no attempt could connect. It is not shown: it may have a password."""
+    try:
+        url = httpx.URL(text)
+        is_valid = bool(url.host) and 0 <= (url.port or 0) < 2**16
+    except (httpx.InvalidURL, ValueError):
+        is_valid = False
+    if not is_valid:
+        raise ConfigError(f"--{flag}: invalid host or port; expected a URL like http://HOST:PORT")
 
 
 def _entries(directory: Any) -> dict[str, str]:

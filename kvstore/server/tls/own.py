@@ -22,8 +22,13 @@ YEARS_MAX: Final = 1000
 CLOCK_SKEW: Final = timedelta(hours=1)
 
 
-def certificate_problem(path: Path, hosts: Sequence[str]) -> str:
-    """Return why clients that connect to these hosts would refuse a certificate, or ""."""
+def certificate_problem(
+    path: Path, hosts: Sequence[str], reason: str = "this member advertises"
+) -> str:
+    """Return why clients that connect to these hosts would refuse a certificate, or "".
+
+    ``reason`` precedes the missing hosts in the text.
+    """
     try:
         certificate = x509.load_pem_x509_certificate(path.read_bytes())
         names = alternative_names(certificate)
@@ -34,7 +39,7 @@ def certificate_problem(path: Path, hosts: Sequence[str]) -> str:
         return f"{path} is valid only from {start:%Y-%m-%d %H:%M} to {end:%Y-%m-%d %H:%M} UTC"
     if missing := [host for host in hosts if not is_valid_for(certificate, host)]:
         return (
-            f"{path} is valid for {', '.join(names) or 'no host'}, but this member advertises "
+            f"{path} is valid for {', '.join(names) or 'no host'}, but {reason} "
             f"{', '.join(missing)}"
         )
     return ""

@@ -305,6 +305,7 @@ async def test_snapshot_stream(member: Member) -> None:
     size = sum(len(base64.b64decode(result["blob"])) for result in results)
     assert size % 512 == 32
     assert "remaining_bytes" not in results[-1]
+    assert "header" not in results[0]
 
 
 async def test_unknown_paths_and_methods(member: Member) -> None:

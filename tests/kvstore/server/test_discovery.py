@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import http.server
 import socketserver
 import sys
 import threading
@@ -24,7 +25,7 @@ from tests.certificates import Authority
 from tests.clusters import Cluster, Program
 from tests.interop import require_etcd, require_program
 from tests.kvstore.rpc.member import running_member
-from tests.kvstore.server.processes import Processes, assert_one_cluster, https
+from tests.kvstore.server.processes import READY, Process, Processes, assert_one_cluster, https
 
 PLAIN, SECURE = "_etcd-server._tcp.cluster.test.", "_etcd-server-ssl._tcp.cluster.test."
 SIZE = "/_etcd/registry/token/_config/size"
@@ -44,6 +45,7 @@ class NameServer(socketserver.UDPServer):
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), socketserver.BaseRequestHandler)
         self.ports: dict[str, list[str] | None] = {}
+        self.command = (sys.executable, "-c", WITH_NAME_SERVER.format(port=self.server_address[1]))
 
     def finish_request(self, request: Any, client_address: Any) -> None:
         response = dns.message.make_response(dns.message.from_wire(request[0]))
@@ -67,6 +69,42 @@ def names(monkeypatch: pytest.MonkeyPatch) -> Iterator[NameServer]:
         server.shutdown()
 
 
+class Proxy(http.server.ThreadingHTTPServer):
+    """An HTTP proxy that passes all requests to ``service``, and records their URLs."""
+
+    def __init__(self) -> None:
+        super().__init__(("127.0.0.1", 0), ProxyHandler)
+        self.service = httpx.Client(timeout=60, trust_env=False)
+        self.urls: list[str] = []
+
+
+class ProxyHandler(http.server.BaseHTTPRequestHandler):
+    server: Proxy
+
+    def do_GET(self) -> None:
+        self.server.urls.append(self.path)
+        response = self.server.service.request(
+            self.command,
+            httpx.URL(self.path).raw_path.decode(),
+            headers=self.headers.items(),
+            content=self.rfile.read(int(self.headers.get("content-length", 0))),
+        )
+        self.send_response(response.status_code)
+        self.end_headers()
+        self.wfile.write(response.content)
+
+    def do_PUT(self) -> None:
+        self.do_GET()
+
+
+@pytest.fixture
+def proxy() -> Iterator[Proxy]:
+    with Proxy() as server, server.service:
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        yield server
+        server.shutdown()
+
+
 async def discover(tmp_path: Path, *flags: str) -> list[str]:
     config = load_config([f"--data-dir={tmp_path / 'new'}", *flags], {})
     return list((await complete_config(config, None, lambda: None)).initial_cluster)
@@ -83,16 +121,65 @@ def test_srv_records_are_needed_only_for_the_first_start(
         names.ports[f"_etcd-{service}._tcp.cluster.test."] = ports
     flags = ("--discovery-srv=cluster.test", "--discovery-srv-name=blue", "--peer-auto-tls")
     for member in cluster:
-        member.command = (
-            sys.executable,
-            "-c",
-            WITH_NAME_SERVER.format(port=names.server_address[1]),
-        )
+        member.command = names.command
         member.start(*flags)
     assert_one_cluster(cluster)
     names.ports.clear()
     a.start(*flags)
     assert_one_cluster(cluster)
+
+
+@pytest.mark.slow
+def test_without_an_own_authority_peers_need_a_certificate_for_the_domain(
+    members: Processes, names: NameServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    authority = Authority(tmp_path)
+    monkeypatch.setenv("SSL_CERT_FILE", str(authority.file))  # the system's authorities
+    a, b = cluster = members("a", "b")
+    names.ports[SECURE] = [member.peer.rpartition(":")[2] for member in cluster]
+
+    def start(member: Process, host: str, *flags: str) -> None:
+        member.stop()
+        member.command, member.peer = names.command, https(member.peer)
+        cert, key = authority.sign(member.name, hosts=(host,))
+        files = (f"--peer-cert-file={cert}", f"--peer-key-file={key}")
+        member.start("--discovery-srv=cluster.test", *files, *flags)
+
+    start(a, "cluster.test")
+    start(b, "localhost")  # the target of its record
+    a.wait_for("no TLS connection to a peer", "cluster.test")
+    b.wait_for("is valid for localhost", "--discovery-srv domain cluster.test")
+    assert READY not in a.log and "--peer-cert-file:" not in a.log
+    start(b, "cluster.test")
+    assert_one_cluster(cluster)
+    for member in cluster:
+        start(member, "localhost", f"--peer-trusted-ca-file={authority.file}")
+    assert_one_cluster(cluster)
+
+
+@pytest.mark.slow
+def test_kvstore_as_the_service_behind_a_proxy(members: Processes, proxy: Proxy) -> None:
+    service, a, b = members("service", "a", "b")
+    service.start()
+    service.wait_for(READY)
+    proxy.service.base_url = httpx.URL(service.client)
+    proxy.service.put("/v2/keys/token/_config/size", data={"value": "2"}).raise_for_status()
+    url = f"{service.spare}/v2/keys/token"  # nothing listens there
+    a.start(f"--discovery={url}", f"--discovery-proxy={a.spare}")
+    a.wait_for("the discovery service cannot be reached", "--discovery-proxy")
+    a.start(f"--discovery={url}", f"--discovery-proxy=http://127.0.0.1:{proxy.server_port}")
+    b.start(f"--discovery={url}", f"--discovery-proxy=127.0.0.1:{proxy.server_port}")
+    assert_one_cluster([a, b])
+    assert f"{url}/_config/size" in proxy.urls
+
+
+@pytest.mark.parametrize(
+    "url", ["ftp://127.0.0.1:1", "http://127.0.0.1:port", "127.0.0.1:99999", "http://"]
+)
+@pytest.mark.parametrize("flag", ["--discovery", "--discovery-proxy"])
+async def test_wrong_urls(tmp_path: Path, flag: str, url: str) -> None:
+    with pytest.raises(ConfigError, match=f"^{flag}: "):
+        await discover(tmp_path, "--discovery=http://127.0.0.1:1/token", f"{flag}={url}")
 
 
 @pytest.mark.parametrize(
