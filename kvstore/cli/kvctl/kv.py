@@ -6,7 +6,7 @@ One function per command builds the request; ``txn`` uses the same functions.
 from __future__ import annotations
 
 import sys
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -14,6 +14,9 @@ from kvstore.cli.kvctl.failures import EXIT_BAD_FEATURE, BadArguments, Failure
 from kvstore.cli.kvctl.golang import parse_id
 from kvstore.cli.kvctl.settings import settings_of
 from kvstore.pb import etcdserverpb_pb2 as pb
+
+if TYPE_CHECKING:
+    from kvstore.client import AsyncClient
 
 _TARGETS: Final = {
     "": pb.RangeRequest.KEY,
@@ -118,6 +121,7 @@ def range_request(args: tuple[bytes, ...], **options: Any) -> pb.RangeRequest:
 @click.option("--max-mod-rev", default=0, help="Only keys changed at this revision or before.")
 @click.option("--min-create-rev", default=0, help="Only keys created at this revision or later.")
 @click.option("--max-create-rev", default=0, help="Only keys created at this revision or before.")
+@click.option("--stream", is_flag=True, help="Receive the keys in chunks (etcd 3.7 or later).")
 @click.pass_context
 def get(
     ctx: click.Context, /, args: tuple[bytes, ...], print_value_only: bool, **options: Any
@@ -138,11 +142,32 @@ def get(
     printer = settings.printer()
     if print_value_only and settings.write_out != "simple":
         raise BadArguments("print-value-only is only for `--write-out=simple`")
-    answer = settings.call("RANGE", request)
+    if options["stream"]:
+        answer = settings.run(lambda client: _read_chunks(client, request))
+    else:
+        answer = settings.call("RANGE", request)
     if options["count_only"] and settings.write_out == "simple":
         printer.write(str(answer.count))
     else:
         printer.get(answer, print_value_only)
+
+
+async def _read_chunks(client: AsyncClient, request: pb.RangeRequest) -> pb.RangeResponse:
+    """Merge the chunks of a RangeStream, so that a call that fails prints no partial result."""
+    import asyncio
+
+    from kvstore.client.rpcs import RANGE_STREAM
+
+    answer, connection = pb.RangeResponse(), client.connection
+    try:
+        async with asyncio.timeout(connection.timeout_s):
+            async for chunk in connection.download(RANGE_STREAM, request):
+                answer.MergeFrom(chunk.range_response)
+    except TimeoutError:
+        raise Failure(
+            f"no complete answer within {connection.timeout_s:.3g} s; see --command-timeout"
+        ) from None
+    return answer
 
 
 def put_request(args: tuple[bytes, ...], stdin: bool = True, **options: Any) -> pb.PutRequest:
