@@ -3,6 +3,9 @@
 The leader records the read index and sends a round of heartbeats. Once a majority has answered,
 this member was the only leader when it recorded the index. Reads during a round share the next one.
 
+A follower's request shows what its answer to a heartbeat would: it was still in the leader's term
+after the read began. If these two members are a majority, the read needs no round.
+
 A lease read needs no round: after a majority has answered a heartbeat of tick ``t``, no other
 member can become leader before ``t + election_timeout_ticks``, if clocks run at about one speed.
 """
@@ -15,6 +18,7 @@ from consensus.raft.messages import Heartbeat, ReadIndex, ReadIndexResponse
 from consensus.raft.quorum import committed_index
 from consensus.raft.ready import ReadState
 from consensus.raft.state import RaftState, ReadRound
+from consensus.types import NodeId
 
 READS_PENDING_MAX: Final = 100_000
 """Reads that may wait on a leader. Further ones fail at once."""
@@ -36,11 +40,23 @@ def handle_read_index(state: RaftState, message: ReadIndex) -> None:
     """Queue a read at the leader. Followers repeat a read that is not answered."""
     if not state.is_leader:
         return
+    if _is_confirmed_by(state, message.sender):
+        _answer(state, message, state.commit_index)
+        return
     unconfirmed = sum(len(each.reads) for each in state.read_rounds)
     if len(state.waiting_reads) + unconfirmed < READS_PENDING_MAX:
         state.waiting_reads.append(message)
     else:
         _answer(state, message, None)
+
+
+def _is_confirmed_by(state: RaftState, sender: NodeId) -> bool:
+    """Whether the request of ``sender`` alone confirms the commit index as its read index."""
+    return (
+        state.early_commit_index <= state.commit_index
+        and committed_index(state.configuration, {state.node_id: 1, sender: 1}) == 1
+        and _own_term_committed(state)
+    )
 
 
 def _answer(state: RaftState, read: ReadIndex, index: int | None) -> None:

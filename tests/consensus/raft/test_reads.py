@@ -136,6 +136,39 @@ def test_a_follower_gets_the_read_index_from_the_leader() -> None:
     assert group.members["c"].reads == [ReadState(5, 2)]
 
 
+@pytest.mark.parametrize(
+    ("voters", "sender", "confirmed"),
+    [("abc", "c", True), ("abcd", "c", False), ("abc", "l", False)],
+)
+def test_a_request_needs_no_round_if_its_sender_completes_a_majority(voters, sender, confirmed):
+    group = group_with_leader(voters, "l")
+    ask(group, sender)
+    group.deliver(between(sender, "a"))
+    assert any(isinstance(m, Heartbeat) for m in group.wire) != confirmed
+    group.deliver(between("a", sender))
+    assert bool(group.members[sender].reads) == confirmed
+
+
+def test_a_followers_request_waits_for_the_terms_first_commit() -> None:
+    group = with_command()
+    group.cut = {"a"}
+    group.win("b")
+    group.step(ReadIndex("c", "b", group["b"].term, 1))
+    assert len(group["b"].waiting_reads) == 1
+
+
+def test_a_followers_request_includes_an_early_commit() -> None:
+    group = with_command()
+    group.propose("b", "y")
+    group.deliver(between("b", "a"))
+    group.deliver(between("a", "b"))
+    assert group["a"].commit_index < group["b"].commit_index
+    ask(group, "c")
+    group.deliver(between("c", "a"))
+    group.stabilize()
+    assert group.members["c"].reads == [ReadState(1, group["b"].commit_index)]
+
+
 def test_no_read_without_a_known_leader() -> None:
     group = Group("abc")
     assert not ask(group, "a")
