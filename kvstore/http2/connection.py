@@ -1,4 +1,6 @@
-"""One HTTP/2 connection of a client: reads frames and runs one task for each stream (RFC 9113).
+"""One HTTP/2 connection of a client: reads frames and serves their streams (RFC 9113).
+
+Each stream has a task, unless it is served as described in ``kvstore.http2.unary``.
 
 Bounds on memory and time:
 
@@ -18,6 +20,7 @@ import ssl
 import struct
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from itertools import islice
 from typing import Any, Final
 
 from consensus.runtime.logs import get_logger, without_message
@@ -38,13 +41,16 @@ from kvstore.http2.frames import (
     protocol_error,
 )
 from kvstore.http2.headers import (
+    TIMEOUT,
     HeaderDecoder,
     HeadersTooLarge,
+    Request,
     check_trailers,
     encode_response,
 )
 from kvstore.http2.keepalive import Keepalive
 from kvstore.http2.stream import STREAM_WINDOW, App, Stream
+from kvstore.http2.unary import UnaryApp, UnaryHandler
 from kvstore.http2.writer import FrameWriter
 
 log = get_logger(__name__)
@@ -53,7 +59,7 @@ CONNECTION_WINDOW: Final = 16 * 1024 * 1024
 """Flow control window of all requests of one connection, in bytes."""
 FRAMES_PER_ITERATION: Final = 256
 CLOSED_STREAMS_MAX: Final = 512
-"""Closed streams that are remembered, because the peer may have sent frames before it knew."""
+"""Closed streams that are remembered at least: the peer may have sent frames before it knew."""
 HEADER_FRAMES_MAX: Final = 80
 """Frames of one header block: enough for one of ``HEADER_LIST_BYTES_MAX``."""
 LONG_BLOCK_BYTES: Final = 32 * 1024
@@ -103,6 +109,7 @@ class Http2Connection(asyncio.Protocol):
             keepalive_interval_s, keepalive_timeout_s, ping, self._close_unanswered
         )
         self._app = app
+        self._unary_app = app if isinstance(app, UnaryApp) else None
         self._streams_max = max_concurrent_streams
         self._on_closed = on_closed
         self._loop = asyncio.get_running_loop()
@@ -113,7 +120,7 @@ class Http2Connection(asyncio.Protocol):
         self._processing_paused = False
         self._preface_received = False
         self._settings_received = False
-        self._decoder = HeaderDecoder()
+        self._decoder = HeaderDecoder(self._find_unary)
         self._header_block: tuple[int, bool, list[bytes]] | None = None
         """Stream, END_STREAM flag and fragments of a header block that is still incomplete."""
         self._streams: dict[int, Stream] = {}
@@ -165,6 +172,7 @@ class Http2Connection(asyncio.Protocol):
     def _process_frames(self) -> None:
         data, frames_left = self._unprocessed, FRAMES_PER_ITERATION
         position, size = 0, len(data)
+        self._writer.flush_due = True
         try:
             if not self._preface_received:
                 if not data.startswith(frames.PREFACE[:size]):
@@ -194,6 +202,8 @@ class Http2Connection(asyncio.Protocol):
         except Http2ConnectionError as error:
             self._close_on_error(error)
             return
+        finally:
+            self._writer.flush()
         self._unprocessed = data[position:] if position < size else b""
         if not frames_left and not self._processing_paused:
             self._pause_processing()
@@ -236,21 +246,36 @@ class Http2Connection(asyncio.Protocol):
 
     # -- streams ---------------------------------------------------------------------------------
 
+    def _scope_of(self, request: Request, timeout: bytes | None) -> dict[str, Any]:
+        scope = {
+            **self._scope,
+            "method": request.method,
+            "path": request.path,
+            "raw_path": request.raw_path,
+            "query_string": request.query,
+            "headers": request.headers,
+        }
+        if timeout is not None:
+            scope["headers"] = [*request.headers, (TIMEOUT, timeout)]
+        if not request.trailers:
+            scope["extensions"] = {}
+        return scope
+
+    def _find_unary(self, request: Request) -> UnaryHandler | None:
+        if self._unary_app is None or request.content_length is not None:
+            return None
+        return self._unary_app.unary_handler(self._scope_of(request, None))
+
+    def _start_task(self, stream: Stream) -> None:
+        stream.unary = None
+        self._tasks[stream] = None
+        self._loop.create_task(self._serve(stream))
+
     async def _serve(self, stream: Stream) -> None:
         """Run the application for one request; reset the stream if it does not respond."""
         if not stream.aborted:
             self._tasks[stream] = asyncio.current_task()
-            request = stream.request
-            scope = {
-                **self._scope,
-                "method": request.method,
-                "path": request.path,
-                "raw_path": request.raw_path,
-                "query_string": request.query,
-                "headers": request.headers,
-            }
-            if not request.trailers:
-                scope["extensions"] = {}
+            scope = self._scope_of(stream.request, stream.timeout)
             code = ErrorCode.INTERNAL_ERROR
             try:
                 await self._app(scope, stream.receive, stream.send)
@@ -262,11 +287,8 @@ class Http2Connection(asyncio.Protocol):
             if stream.local_open and not stream.aborted:
                 self._close_stream(stream, code)
         del self._tasks[stream]
-        if self._lost:
-            if not self._tasks:
-                self._on_closed(self)
-        elif self._draining and not self._streams:
-            self._close()
+        if self._lost and not self._tasks:
+            self._on_closed(self)
 
     def _close_stream(self, stream: Stream, code: ErrorCode) -> None:
         """Close a stream; RST_STREAM with ``code`` tells the peer if one side was still open."""
@@ -276,15 +298,17 @@ class Http2Connection(asyncio.Protocol):
         self._remove_stream(stream.id, reset_here=incomplete)
         if stream.local_open:
             self._abort_stream(stream)
-        if not self._streams:
+        if not self._streams and not self._unprocessed:
             self._writer.flush()  # No other stream can add frames to this batch.
 
     def _remove_stream(self, stream_id: int, reset_here: bool) -> None:
         self._streams.pop(stream_id, None)
         closed = self._closed_streams
         closed[stream_id] = reset_here
-        if len(closed) > CLOSED_STREAMS_MAX:
-            del closed[next(iter(closed))]
+        if len(closed) >= 2 * CLOSED_STREAMS_MAX:
+            self._closed_streams = dict(islice(closed.items(), CLOSED_STREAMS_MAX, None))
+        if self._draining and not self._streams:
+            self._loop.call_soon(self._close)
 
     def _abort_stream(self, stream: Stream) -> None:
         """Cancel a stream's task, unless it has not started: ``_serve`` would not clean up."""
@@ -378,6 +402,12 @@ class Http2Connection(asyncio.Protocol):
         body = frames.without_padding(flags, payload)
         stream = self._streams.get(stream_id)
         if stream is not None:
+            if (handler := stream.unary) is not None:
+                if flags & END_STREAM:
+                    stream.unary, stream.remote_open = None, False
+                    handler(stream, body, stream.timeout)
+                    return
+                self._start_task(stream)
             stream.receive_data(body, size, bool(flags & END_STREAM))
         elif not self._was_reset_here(stream_id, "DATA"):
             raise Http2StreamError(ErrorCode.STREAM_CLOSED, "DATA on a closed stream")
@@ -455,6 +485,8 @@ class Http2Connection(asyncio.Protocol):
             if not end_stream:
                 raise Http2StreamError(ErrorCode.PROTOCOL_ERROR, "trailers without END_STREAM")
             stream.end_request()
+            if stream.unary is not None:
+                self._start_task(stream)
             return
         if stream_id <= self._last_stream_id:
             reset_here = self._closed_streams.get(stream_id)
@@ -463,19 +495,26 @@ class Http2Connection(asyncio.Protocol):
             code = ErrorCode.PROTOCOL_ERROR if reset_here is None else ErrorCode.STREAM_CLOSED
             raise Http2ConnectionError(code, f"HEADERS on the closed stream {stream_id}")
         self._last_stream_id = stream_id
-        request = self._decoder.request(fields)
+        request, timeout = self._decoder.request(fields)
         if self._draining or len(self._streams) >= self._streams_max:
             raise Http2StreamError(ErrorCode.REFUSED_STREAM, "no new streams are accepted")
         # ``_update_stream_windows`` will add the change to this stream, too.
         window = self._stream_window - self._window_change
         stream = Stream(
-            self._writer, self._close_stream, stream_id, request, window, request.content_length
+            self._writer,
+            self._close_stream,
+            stream_id,
+            request,
+            window,
+            request.content_length,
+            timeout,
+            request.unary,
         )
         if end_stream:
             stream.end_request()
         self._streams[stream_id] = stream
-        self._tasks[stream] = None
-        self._loop.create_task(self._serve(stream))
+        if end_stream or stream.unary is None:
+            self._start_task(stream)
 
     def _refuse_headers(self, stream_id: int, error: HeadersTooLarge) -> HeadersTooLarge:
         """Respond with 431 if the headers would open a stream; return ``error``."""

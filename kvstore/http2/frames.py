@@ -10,6 +10,7 @@ PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 FRAME_HEADER: Final = struct.Struct(">HBBBI")
 """Length as 16 and 8 bits, type, flags, stream."""
 FRAME_HEADER_BYTES: Final = FRAME_HEADER.size
+_SHORT_HEADER: Final = struct.Struct(">xHBBI").pack
 STREAM_MASK: Final = 0x7FFF_FFFF
 WINDOW_MAX: Final = 2**31 - 1
 WINDOW_INITIAL: Final = 65_535
@@ -130,6 +131,20 @@ def header_frames(stream_id: int, block: bytes, end_stream: bool, frame_bytes: i
         last = start + frame_bytes >= len(block)
         parts.append(frame(CONTINUATION, END_HEADERS if last else 0, stream_id, piece))
     return b"".join(parts)
+
+
+def response_frames(stream_id: int, head: bytes, body: bytes, trailers: bytes) -> bytes:
+    """Return the three frames of a response whose parts fit into one frame each."""
+    return b"".join(
+        (
+            _SHORT_HEADER(len(head), HEADERS, END_HEADERS, stream_id),
+            head,
+            _SHORT_HEADER(len(body), DATA, 0, stream_id),
+            body,
+            _SHORT_HEADER(len(trailers), HEADERS, END_HEADERS | END_STREAM, stream_id),
+            trailers,
+        )
+    )
 
 
 def without_padding(flags: int, payload: bytes) -> bytes:

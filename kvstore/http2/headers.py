@@ -1,14 +1,14 @@
 """Header blocks of requests and responses (RFC 9113, section 8).
 
 Clients send the same headers with every call, except for ``grpc-timeout``. So the ``Request`` that
-a list of fields stands for is cached, and its timeout is added afterwards.
+a list of fields stands for is cached, without its timeout.
 """
 
 from __future__ import annotations
 
 import functools
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 from urllib.parse import unquote
 
@@ -17,6 +17,7 @@ from hpack.exceptions import HPACKError, OversizedHeaderListError
 
 from kvstore.http2.fields import FIELDS_MAX, HEADER_LIST_BYTES_MAX, Field, FieldDecoder, list_bytes
 from kvstore.http2.frames import ErrorCode, Http2ConnectionError, Http2StreamError
+from kvstore.http2.unary import UnaryHandler
 
 HeaderList = list[Field]
 
@@ -25,8 +26,7 @@ CACHED_MAX: Final = 256
 CACHED_REQUEST_BYTES_MAX: Final = 2_048
 """Larger requests are not cached, so that a connection cannot claim much memory."""
 TIMEOUT: Final = b"grpc-timeout"
-TIMEOUT_BYTES_MAX: Final = 9
-"""Eight digits and a unit; checks of longer values are not cached."""
+ANY_TIMEOUT: Final = (TIMEOUT, b"")
 LENGTH_DIGITS_MAX: Final = 18
 """Digits of a content-length: longer numbers exceed every size in use and are slow to parse."""
 
@@ -36,8 +36,6 @@ CONNECTION_HEADERS: Final = frozenset(
 )
 NAME: Final = re.compile(rb"[!#$%&'*+\-.^_`|~0-9a-z]+").fullmatch
 VALUE_FORBIDDEN: Final = re.compile(rb"[\0\r\n]").search
-_new: Final = tuple.__new__
-"""Creates a named tuple from its fields four times as fast as a call of its class."""
 
 
 class Request(NamedTuple):
@@ -46,8 +44,9 @@ class Request(NamedTuple):
     Args:
         raw_path: as received, without the query.
         headers: in their order, except that ``host`` is first if there is an ``:authority``, and
-            the first ``grpc-timeout`` is last.
+            without the first ``grpc-timeout``.
         trailers: whether the client accepts trailers.
+        unary: the handler that can serve the request without a task.
     """
 
     method: str
@@ -58,14 +57,18 @@ class Request(NamedTuple):
     headers: HeaderList
     content_length: int | None
     trailers: bool
+    unary: UnaryHandler | None = None
 
 
 class HeaderDecoder:
     """Decodes the header blocks of one connection, in their order."""
 
-    def __init__(self) -> None:
+    def __init__(
+        self, find_unary: Callable[[Request], UnaryHandler | None] = lambda _: None
+    ) -> None:
+        self._find_unary = find_unary
         self._decoder = FieldDecoder()
-        self._requests: dict[tuple[int | Field, ...], Request] = {}
+        self._requests: dict[tuple[Field, ...], Request] = {}
 
     def decode(self, block: bytes) -> Sequence[Field]:
         """Return the fields of the next header block.
@@ -83,33 +86,28 @@ class HeaderDecoder:
             text = f"a header block cannot be decoded ({type(error).__name__})"
             raise Http2ConnectionError(ErrorCode.COMPRESSION_ERROR, text) from None
 
-    def request(self, fields: Sequence[Field]) -> Request:
-        """Return the request that ``fields`` stand for."""
-        names = [field[0] for field in fields]
-        if TIMEOUT not in names:
-            return self._cached_request(fields, -1)
-        position = names.index(TIMEOUT)
-        timeout = fields[position]
-        if len(timeout[1]) <= TIMEOUT_BYTES_MAX:
-            check_timeout(*timeout)
-        else:
-            check_field(*timeout)
-        request = self._cached_request(fields, position)
-        return _new(Request, (*request[:5], [*request.headers, timeout], *request[6:]))
+    def request(self, fields: Sequence[Field]) -> tuple[Request, bytes | None]:
+        """Return the request that ``fields`` stand for, and its ``grpc-timeout``."""
+        position, timeout = -1, None
+        for field in fields:
+            if field[0] == TIMEOUT:
+                position, timeout = fields.index(field), field[1]
+                if not timeout.isalnum():
+                    check_field(TIMEOUT, timeout)
+                fields = [*fields]
+                fields[position] = ANY_TIMEOUT
+                break
+        key = tuple(fields)
+        return self._requests.get(key) or self._parse(key, position), timeout
 
-    def _cached_request(self, fields: Sequence[Field], omitted: int) -> Request:
-        """Return the request without the field at index ``omitted`` (-1: with all fields)."""
-        others = fields if omitted < 0 else (*fields[:omitted], *fields[omitted + 1 :])
-        # The index is part of the key, because no pseudo-header may follow the omitted field.
-        key: tuple[int | Field, ...] = (omitted, *others)
-        request = self._requests.get(key)
-        if request is None:
-            request = parse_request(fields, omitted)
-            if list_bytes(fields) > CACHED_REQUEST_BYTES_MAX:
-                return request
+    def _parse(self, fields: tuple[Field, ...], omitted: int) -> Request:
+        """Return and cache the request without the field at index ``omitted`` (-1: none)."""
+        request = parse_request(fields, omitted)
+        request = request._replace(unary=self._find_unary(request))
+        if list_bytes(fields) <= CACHED_REQUEST_BYTES_MAX:
             if len(self._requests) >= CACHED_MAX:
                 self._requests.clear()
-            self._requests[key] = request
+            self._requests[fields] = request
         return request
 
 
@@ -139,9 +137,6 @@ def check_field(name: bytes, value: bytes) -> None:
         raise malformed("te must be trailers")
     if VALUE_FORBIDDEN(value):
         raise malformed(f"the value of {name.decode()} has forbidden characters")
-
-
-check_timeout = functools.lru_cache(maxsize=1024)(check_field)
 
 
 def check_trailers(fields: Sequence[Field]) -> None:

@@ -8,6 +8,7 @@ parts otherwise. One task may receive while another one sends.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
@@ -15,6 +16,7 @@ import attrs
 
 from kvstore.http2.frames import END_STREAM, ErrorCode, Http2StreamError, window_update
 from kvstore.http2.headers import Request, encode_fields, encode_response, malformed
+from kvstore.http2.unary import UnaryHandler
 from kvstore.http2.writer import FrameWriter
 
 Message = dict[str, Any]
@@ -24,6 +26,7 @@ App = Callable[[dict[str, Any], Receive, Send], Awaitable[None]]
 
 STREAM_WINDOW: Final = 1024 * 1024
 """Flow control window of requests: bytes of one body that the application has not received yet."""
+NO_ERROR: Final = ErrorCode.NO_ERROR
 DISCONNECT: Final[Message] = {"type": "http.disconnect"}
 
 
@@ -35,6 +38,8 @@ class Stream:
         close: closes the stream when its response is complete or must be canceled.
         send_window: the peer's flow control window for this stream, in bytes.
         missing_bytes: the request's content-length, if it has one.
+        timeout: its ``grpc-timeout``.
+        unary: its handler, until the first DATA frame shows whether that can serve it.
     """
 
     _writer: FrameWriter
@@ -43,6 +48,9 @@ class Stream:
     request: Request
     send_window: int
     _missing_bytes: int | None
+    timeout: bytes | None
+    unary: UnaryHandler | None
+    on_abort: Callable[[], object] | None = None
     receive_window: int = STREAM_WINDOW
     remote_open: bool = True
     local_open: bool = True
@@ -63,6 +71,9 @@ class Stream:
         self.aborted = True
         self._wake_reader()
         self.wake_sender()
+        on_abort, self.on_abort = self.on_abort, None
+        if on_abort is not None:
+            on_abort()
 
     # -- request ---------------------------------------------------------------------------------
 
@@ -123,6 +134,26 @@ class Stream:
                 self._reader = None
 
     # -- response --------------------------------------------------------------------------------
+
+    def respond(self, head: bytes, body: bytes, trailers: bytes) -> None:
+        """Send the whole response; see ``kvstore.http2.unary.Responder``."""
+        writer = self._writer
+        if not trailers:
+            writer.write_headers(self.id, head, end_stream=True)
+        elif len(body) <= self.send_window and writer.can_send(len(body)):
+            writer.write_response(self.id, head, body, trailers)
+        else:
+            writer.write_headers(self.id, head, end_stream=False)
+            self.on_abort = asyncio.create_task(self._respond_in_parts(body, trailers)).cancel
+            return
+        self.local_open = False
+        self._close(self, NO_ERROR)
+
+    async def _respond_in_parts(self, body: bytes, trailers: bytes) -> None:
+        with contextlib.suppress(ConnectionResetError):
+            await self._send_in_parts(body, end_stream=False)
+            self._writer.write_headers(self.id, trailers, end_stream=True)
+            self._finish()
 
     async def send(self, message: Message) -> None:
         """Send the next part of the response (ASGI); waits for the peer's flow control windows."""
@@ -195,7 +226,7 @@ class Stream:
                 while True:
                     await self._wait_for_window(len(rest))
                     size = min(len(rest), self.send_window, writer.send_quota())
-                    part, rest = bytes(rest[:size]), rest[size:]
+                    part, rest = rest[:size], rest[size:]
                     self.send_window -= size
                     flags = END_STREAM if end_stream and not rest else 0
                     writer.write_data(self.id, part, flags)
@@ -233,4 +264,4 @@ class Stream:
     def _finish(self) -> None:
         self.local_open = False
         self._wake_reader()
-        self._close(self, ErrorCode.NO_ERROR)
+        self._close(self, NO_ERROR)

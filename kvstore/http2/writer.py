@@ -17,7 +17,7 @@ from kvstore.http2.frames import (
 
 WRITE_BUFFER_MAX: Final = 256 * 1024
 """Bytes in the transport's write buffer above which streams wait."""
-BATCH_BYTES_MAX: Final = 128 * 1024
+BATCH_BYTES_MAX: Final = 256 * 1024
 """Bytes written in one event loop iteration above which streams wait for the next one."""
 HEADER_TABLE_BYTES: Final = 4096
 """Initial size of the dynamic table of HPACK (RFC 7541)."""
@@ -35,20 +35,23 @@ class FrameWriter:
         """SETTINGS_MAX_FRAME_SIZE of the peer."""
         self.paused = False
         """Whether the transport's write buffer is full."""
+        self.flush_due = False
+        """Whether ``flush`` is scheduled, or the connection will call it."""
         self._transport = transport
         self._loop = asyncio.get_running_loop()
         self._closed = False
-        self._frames: list[bytes] = []
+        self._frames: list[bytes | memoryview] = []
         self._batch_bytes = 0
         self._window = WINDOW_INITIAL
         self._table_update: bytes | None = None
         self._waiting: deque[asyncio.Future[None]] = deque()
 
-    def write(self, data: bytes) -> None:
-        """Send whole frames at the end of this event loop iteration."""
+    def write(self, data: bytes | memoryview) -> None:
+        """Send frames at the end of this event loop iteration."""
         if self._closed:
             return
-        if not self._frames:
+        if not self.flush_due:
+            self.flush_due = True
             self._loop.call_soon(self.flush)
         self._frames.append(data)
         self._batch_bytes += len(data)
@@ -59,17 +62,36 @@ class FrameWriter:
             block, self._table_update = self._table_update + block, b""
         self.write(frames.header_frames(stream_id, block, end_stream, self.max_frame_bytes))
 
-    def write_data(self, stream_id: int, body: bytes, flags: int) -> None:
-        """Send one DATA frame, whose size ``can_send`` or ``send_quota`` has allowed."""
+    def write_data(self, stream_id: int, body: bytes | memoryview, flags: int) -> None:
+        """Send a body that ``can_send`` or ``send_quota`` allows; its last frame has ``flags``."""
         self._window -= len(body)
-        self.write(frames.frame(frames.DATA, flags, stream_id, body))
+        limit = self.max_frame_bytes
+        if len(body) > limit:
+            header = frames.FRAME_HEADER.pack(limit >> 8, limit & 0xFF, frames.DATA, 0, stream_id)
+            body = memoryview(body)
+            while len(body) > limit:
+                self.write(header)
+                self.write(body[:limit])
+                body = body[limit:]
+        self.write(frames.frame(frames.DATA, flags, stream_id, bytes(body)))
+
+    def write_response(self, stream_id: int, head: bytes, body: bytes, trailers: bytes) -> None:
+        """Send a whole response, whose body ``can_send`` allows."""
+        if self._table_update or len(head) + len(body) + len(trailers) > FRAME_BYTES_MIN:
+            self.write_headers(stream_id, head, end_stream=False)
+            self.write_data(stream_id, body, 0)
+            self.write_headers(stream_id, trailers, end_stream=True)
+        else:
+            self._window -= len(body)
+            self.write(frames.response_frames(stream_id, head, body, trailers))
 
     def flush(self) -> None:
         """Pass the buffered frames to the transport."""
+        self.flush_due = False
         batch = self._frames
         if not batch:
             return
-        data = batch[0] if len(batch) == 1 else b"".join(batch)
+        data = b"".join(batch)
         batch.clear()
         self._batch_bytes = 0
         if not self._transport.is_closing():
@@ -78,20 +100,20 @@ class FrameWriter:
                 self.wake_next_writer()
 
     def can_send(self, size: int) -> bool:
-        """Return whether a DATA frame of ``size`` bytes may be sent now; waiting ones go first."""
+        """Return whether a body of ``size`` bytes may be sent now; waiting ones go first."""
         return (
             size <= self._window
-            and size <= self.max_frame_bytes
+            and size <= BATCH_BYTES_MAX
             and not self.paused
             and self._batch_bytes < BATCH_BYTES_MAX
             and not self._waiting
         )
 
     def send_quota(self) -> int:
-        """Return how many bytes the next DATA frame may have."""
+        """Return how many bytes of a body may be sent now."""
         if self.paused or self._batch_bytes >= BATCH_BYTES_MAX:
             return 0
-        return min(self._window, self.max_frame_bytes)
+        return min(self._window, BATCH_BYTES_MAX)
 
     async def wait_for_quota(self) -> None:
         """Wait for ``send_quota`` to grow; streams are woken one by one, in order."""

@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final
 
 from kvstore.http2.stream import App
+from kvstore.http2.unary import UnaryHandler
 from kvstore.rpc.gateway import Gateway
 from kvstore.rpc.grpc_asgi import GrpcApp
 from kvstore.rpc.http import NOSNIFF, TEXT, Header, HttpEndpoints, Receive, Send, respond
@@ -61,6 +62,10 @@ class RequestRouter:
         self._v2 = v2
         self._cors = cors
         self._hosts = frozenset(host_name(host) for host in hosts)
+
+    def unary_handler(self, scope: Mapping[str, Any]) -> UnaryHandler | None:
+        """See ``kvstore.http2.unary``."""
+        return None if self._grpc is None else self._grpc.unary_handler(scope)
 
     async def __call__(self, scope: dict[str, Any], receive: Receive, send: Send) -> None:
         """Serve one request (an ASGI application)."""

@@ -6,16 +6,19 @@ Source: PROTOCOL-HTTP2.md of the gRPC project. The error messages are those of g
 from __future__ import annotations
 
 import functools
+import struct
 import zlib
-from typing import Final
+from collections.abc import Mapping
+from typing import Any, Final
 from urllib.parse import quote_from_bytes
 
 import attrs
 
 from kvstore.errors import Code, EtcdError, Status
 
-PREFIX_BYTES: Final = 5
+PREFIX: Final = struct.Struct(">BI")
 """A flag (1 = compressed) and the length as a big-endian number of four bytes."""
+PREFIX_BYTES: Final = PREFIX.size
 GZIP_WBITS: Final = 31
 GZIP_LEVEL: Final = 1
 SAFE: Final = bytes(c for c in range(0x20, 0x7F) if c != 0x25).decode()
@@ -35,8 +38,29 @@ TIMEOUT_DIGITS_MAX: Final = 8
 IDENTITY: Final = (b"", b"identity")
 ACCEPT_ENCODING: Final = (b"grpc-accept-encoding", b"gzip")
 CONTENT_TYPE: Final = (b"content-type", b"application/grpc")
+DEADLINE_EXCEEDED: Final = Status(Code.DEADLINE_EXCEEDED, "context deadline exceeded")
+NO_MESSAGE: Final = "the call ended without a request message"
 
 HeaderList = list[tuple[bytes, bytes]]
+
+
+@attrs.define(slots=True)
+class Traffic:
+    """Bytes of gRPC bodies, for the metrics."""
+
+    received_bytes: int = 0
+    sent_bytes: int = 0
+
+
+def is_plain_call(scope: Mapping[str, Any]) -> bool:
+    """Return whether the scope of a request is that of a valid gRPC call without compression."""
+    headers = dict(scope["headers"])
+    return (
+        scope["method"] == "POST"
+        and "http.response.trailers" in scope["extensions"]
+        and headers.get(b"content-type", b"").startswith(CONTENT_TYPE[1])
+        and headers.get(b"grpc-encoding", b"") in IDENTITY
+    )
 
 
 def internal_error(message: str) -> EtcdError:
@@ -108,6 +132,19 @@ def status_headers(status: Status) -> HeaderList:
     if status.code is Code.UNIMPLEMENTED:
         headers.append(ACCEPT_ENCODING)
     return headers
+
+
+def only_message(body: bytes, limit: int) -> bytes:
+    """Return the message in the complete body of a unary call without compression."""
+    size = len(body) - PREFIX_BYTES
+    if 0 <= size <= limit and PREFIX.unpack_from(body) == (0, size):
+        return body[PREFIX_BYTES:]
+    reader = MessageReader(limit, b"", bytearray(body))
+    payload = reader.next()
+    if payload is None:
+        reader.finish()
+        raise internal_error(NO_MESSAGE)
+    return payload
 
 
 @attrs.define(slots=True, eq=False)

@@ -15,8 +15,8 @@ from typing import Any, Final
 from google.protobuf.message import Message
 
 from kvstore.errors import SERVER_STOPPED, Code, EtcdError, Status
-from kvstore.rpc.framing import timeout_s
-from kvstore.rpc.grpc_asgi import DEADLINE_EXCEEDED, OVERHEAD_BYTES
+from kvstore.rpc.framing import DEADLINE_EXCEEDED, timeout_s
+from kvstore.rpc.grpc_asgi import OVERHEAD_BYTES
 from kvstore.rpc.http import (
     JSON,
     NOSNIFF,

@@ -13,20 +13,24 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
-import attrs
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import Message
 
 from consensus.runtime.deadlines import Deadline, Deadlines
 from kvstore.errors import SERVER_STOPPED, Code, Status
+from kvstore.http2.unary import UnaryHandler
 from kvstore.rpc.framing import (
     ACCEPT_ENCODING,
     CONTENT_TYPE,
+    DEADLINE_EXCEEDED,
+    NO_MESSAGE,
     PREFIX_BYTES,
     HeaderList,
     MessageReader,
+    Traffic,
     check_encoding,
     frame,
     internal_error,
+    is_plain_call,
     status_headers,
     timeout_s,
     too_large,
@@ -34,11 +38,11 @@ from kvstore.rpc.framing import (
 from kvstore.rpc.http import Receive, Send, client_host, respond
 from kvstore.rpc.registry import Kind, Metadata, Method, Registry
 from kvstore.rpc.status import StatusOf, handler_status
+from kvstore.rpc.unary import UnaryCalls
 
 OVERHEAD_BYTES: Final = 512 * 1024
 """Size of a gRPC message beyond ``--max-request-bytes`` (etcd's value)."""
 
-DEADLINE_EXCEEDED: Final = Status(Code.DEADLINE_EXCEEDED, "context deadline exceeded")
 CANCELED: Final = Status(Code.CANCELED, "context canceled")
 
 START: Final[dict[str, Any]] = {
@@ -56,14 +60,6 @@ TRAILERS_OK: Final[dict[str, Any]] = {
     "headers": ((b"grpc-status", b"0"),),
 }
 BODY_END: Final[dict[str, Any]] = {"type": "http.response.body", "body": b"", "more_body": False}
-
-
-@attrs.define(slots=True)
-class Traffic:
-    """Bytes of gRPC bodies, for the metrics."""
-
-    received_bytes: int = 0
-    sent_bytes: int = 0
 
 
 class Disconnected(Exception):
@@ -169,7 +165,7 @@ class GrpcStream(GrpcCall):
                     self._reader.feed(body)
                 self._half_closed = not event.get("more_body", False)
             self._method.stats.received += 1
-            yield decode_request(self._method, payload)
+            yield self._method.decode(payload)
 
     def _disconnected(self) -> Disconnected:
         """Cancel the handler if another task is reading the requests."""
@@ -199,14 +195,6 @@ class GrpcStream(GrpcCall):
         await self._send(START_GZIP if self.encoding == b"gzip" else START)
 
 
-def decode_request(method: Method, payload: bytes) -> Message:
-    """Return a request message; raise ``EtcdError`` (INTERNAL) if it is malformed."""
-    try:
-        return method.request.FromString(payload)
-    except DecodeError as error:
-        raise internal_error(f"grpc: error unmarshalling request: {error}") from None
-
-
 class GrpcApp:
     """Serves the methods of a registry as gRPC.
 
@@ -229,15 +217,27 @@ class GrpcApp:
         self._deadlines = Deadlines()
         self._closing = False
         self.traffic = Traffic()
+        self._unary = UnaryCalls(self._limit, status_of, self.traffic)
+        self.unary_paths = frozenset(
+            path for path, method in self._methods.items() if not method.needs_task
+        )
+        """The methods that ``unary_handler`` serves."""
 
     @property
     def open_calls(self) -> int:
         """Number of calls in progress."""
-        return len(self._calls)
+        return len(self._calls) + len(self._unary.waiting)
+
+    def unary_handler(self, scope: Mapping[str, Any]) -> UnaryHandler | None:
+        """Return a handler that serves calls with this scope without a task, if there is one."""
+        if scope["path"] in self.unary_paths and is_plain_call(scope):
+            return self._unary.handler(self._methods[scope["path"]], scope)
+        return None
 
     def close(self) -> None:
         """End all calls with SERVER_STOPPED, and refuse new ones."""
         self._closing = True
+        self._unary.close()
         for call in tuple(self._calls):
             call.abort(SERVER_STOPPED)
 
@@ -270,7 +270,7 @@ class GrpcApp:
             call.begin(self._deadlines)
             payload = await self._receive_message(call, receive)
             method.stats.received += 1
-            response = await method.handler(decode_request(method, payload), call)
+            response = await method.handler(method.decode(payload), call)
             body = response.SerializeToString()
         except BaseException as error:
             call.stop_deadline()
@@ -313,7 +313,7 @@ class GrpcApp:
                 return payload
             if not event.get("more_body", False):
                 reader.finish()
-                raise internal_error("the call ended without a request message")
+                raise internal_error(NO_MESSAGE)
             event = await receive()
             self.traffic.received_bytes += len(event.get("body", b""))
 

@@ -14,7 +14,7 @@ import attrs
 from kvstore.errors import RPC_NOT_SUPPORTED_FOR_LEARNER, EtcdError
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.rpc.context import ServerContext
-from kvstore.rpc.registry import Handler, Kind, Method
+from kvstore.rpc.registry import Call, Handler, Kind, Method
 
 MAINTENANCE: Final = "/etcdserverpb.Maintenance/"
 CLUSTER: Final = "/etcdserverpb.Cluster/"
@@ -67,18 +67,21 @@ def intercept(methods: Iterable[Method], context: ServerContext) -> Iterator[Met
 
 def _with_member_checks(method: Method, handler: Handler, context: ServerContext) -> Handler:
     """Refuse calls that a learner cannot serve, or that require a leader while there is none."""
-    is_stream = method.kind is not Kind.UNARY
 
-    # Without ``async``, so that it adds no coroutine to every call.
-    def call(first: Any, *rest: Any) -> Any:
-        if context.is_learner:
-            served = method.path == SNAPSHOT if is_stream else _is_served_by_learners(first)
-            if not served:
-                raise EtcdError(RPC_NOT_SUPPORTED_FOR_LEARNER)
-        context.leader.check((first if is_stream else rest[0]).metadata)
-        return handler(first, *rest)
+    # Without ``async``, so that they add no coroutine to every call.
+    def call_unary(request: Any, call: Call) -> Any:
+        if context.is_learner and not _is_served_by_learners(request):
+            raise EtcdError(RPC_NOT_SUPPORTED_FOR_LEARNER)
+        context.leader.check(call.metadata)
+        return handler(request, call)
 
-    return call
+    def call_stream(stream: Call) -> Any:
+        if context.is_learner and method.path != SNAPSHOT:
+            raise EtcdError(RPC_NOT_SUPPORTED_FOR_LEARNER)
+        context.leader.check(stream.metadata)
+        return handler(stream)
+
+    return call_unary if method.kind is Kind.UNARY else call_stream
 
 
 def _is_served_by_learners(request: Any) -> bool:

@@ -27,6 +27,7 @@ class KVService(Service):
     """KV on one member."""
 
     descriptor = pb.DESCRIPTOR.services_by_name["KV"]
+    needs_tasks = False
 
     def __init__(self, context: ServerContext) -> None:
         self._context = context

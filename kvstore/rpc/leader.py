@@ -45,7 +45,7 @@ class LeaderMonitor:
 
     def check(self, metadata: Metadata) -> None:
         """Raise ``EtcdError`` (NO_LEADER) if a call requires a leader and there is none."""
-        if requires_leader(metadata) and not self._has_leader:
+        if not self._has_leader and requires_leader(metadata):
             raise EtcdError(NO_LEADER)
 
     @contextmanager

@@ -21,12 +21,13 @@ from typing import Any, ClassVar, Protocol, TypeVar
 
 import attrs
 from google.protobuf.descriptor import ServiceDescriptor
-from google.protobuf.message import Message
+from google.protobuf.message import DecodeError, Message
 from google.protobuf.message_factory import GetMessageClass
 
 from consensus.runtime.stats import Durations
 from kvstore.auth import authenticator
 from kvstore.errors import Code, Status
+from kvstore.rpc.framing import internal_error
 
 RequestT_co = TypeVar("RequestT_co", bound=Message, covariant=True)
 
@@ -92,6 +93,8 @@ class Method:
     response: type[Message]
     kind: Kind
     handler: Handler
+    needs_task: bool = True
+    """False if ``kvstore.rpc.unary`` may run the handler."""
     stats: MethodStats = attrs.field(factory=MethodStats, init=False)
 
     @property
@@ -99,11 +102,20 @@ class Method:
         """The path of requests."""
         return f"/{self.service}/{self.name}"
 
+    def decode(self, payload: bytes) -> Message:
+        """Return a request message; raise ``EtcdError`` (INTERNAL) if it is malformed."""
+        try:
+            return self.request.FromString(payload)
+        except DecodeError as error:
+            raise internal_error(f"grpc: error unmarshalling request: {error}") from None
+
 
 class Service:
     """A gRPC service. Subclasses have a handler for each method, named in snake_case."""
 
     descriptor: ClassVar[ServiceDescriptor]
+    needs_tasks: ClassVar[bool] = True
+    """False if no unary handler uses its task."""
 
     def methods(self, **handlers: Handler) -> Iterator[Method]:
         """Yield the methods of the service; ``handlers`` are those that other modules have."""
@@ -120,6 +132,7 @@ class Service:
                 GetMessageClass(method.output_type),
                 kind,
                 handlers.get(name) or getattr(self, name),
+                needs_task=self.needs_tasks or kind is not Kind.UNARY,
             )
 
 

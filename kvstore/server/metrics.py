@@ -32,7 +32,7 @@ from kvstore.apply.quota import DEFAULT_QUOTA_BYTES
 from kvstore.errors import Code
 from kvstore.rpc.context import ServerContext
 from kvstore.rpc.downgrade import cluster_version
-from kvstore.rpc.grpc_asgi import Traffic
+from kvstore.rpc.framing import Traffic
 from kvstore.rpc.registry import Registry
 from kvstore.server.loopmonitor import LoopMonitor
 from kvstore.version import ETCD_VERSION

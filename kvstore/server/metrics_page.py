@@ -9,7 +9,7 @@ from consensus.runtime.imports import import_in_thread
 from consensus.runtime.supervisor import TaskSupervisor
 from consensus.types import EngineStatus, NodeId
 from kvstore.rpc.context import ServerContext
-from kvstore.rpc.grpc_asgi import Traffic
+from kvstore.rpc.framing import Traffic
 from kvstore.rpc.registry import Registry
 from kvstore.server.loopmonitor import LoopMonitor
 from kvstore.watch import WatchHub

@@ -38,7 +38,9 @@ class Requests:
         self.decoder = HeaderDecoder()
 
     def request(self, fields: list[Field]) -> Request:
-        return self.decoder.request(self.decoder.decode(self._encoder.encode(fields)))
+        decoded = self.decoder.decode(self._encoder.encode(fields))
+        request, self.timeout = self.decoder.request(decoded)
+        return request
 
 
 def outcome(decoder: FieldDecoder | hpack.Decoder, block: bytes) -> object:
@@ -104,12 +106,12 @@ def test_table_size_update_only_at_the_beginning_of_a_block() -> None:
 def test_cached_request_gets_the_timeout_of_each_call() -> None:
     decoder = Requests()
     first = decoder.request(call_of(b"5S"))
-    second = decoder.request(call_of(b"7S"))
-    assert first.headers[-1] == (b"grpc-timeout", b"5S")
-    assert second.headers[-1] == (b"grpc-timeout", b"7S")
-    assert first.headers[:-1] == second.headers[:-1]
+    assert decoder.timeout == b"5S"
+    assert decoder.request(call_of(b"7S")) is first
+    assert decoder.timeout == b"7S"
     assert first.headers[0] == (b"host", b"127.0.0.1:2379")
-    assert decoder.request([*call_of(b"")[:-2]]).headers == first.headers[:-2]
+    assert decoder.request([*call_of(b"")[:-2]]).headers == first.headers[:-1]
+    assert decoder.timeout is None
 
 
 def test_cached_request_is_checked_with_its_timeout() -> None:

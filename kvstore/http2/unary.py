@@ -1,0 +1,32 @@
+"""The interface for requests that are served without a task and without ASGI messages.
+
+An application may offer it besides ASGI. The server uses it for a request whose body arrives in one
+DATA frame, and serves the same request through ASGI otherwise.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, Protocol, runtime_checkable
+
+
+class Responder(Protocol):
+    """The receiver of one response."""
+
+    on_abort: Callable[[], object] | None
+    """Set by a handler that responds later; called if the client no longer waits."""
+
+    def respond(self, head: bytes, body: bytes, trailers: bytes) -> None:
+        """Send encoded header blocks and a body; without trailers, only ``head`` is sent."""
+
+
+UnaryHandler = Callable[[Responder, bytes, bytes | None], None]
+"""Takes the request's body and its ``grpc-timeout``, and responds now or later."""
+
+
+@runtime_checkable
+class UnaryApp(Protocol):
+    """An application that serves some requests with a ``UnaryHandler``."""
+
+    def unary_handler(self, scope: Mapping[str, Any]) -> UnaryHandler | None:
+        """Return the handler for all requests with this scope, which has no ``grpc-timeout``."""

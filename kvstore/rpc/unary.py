@@ -1,0 +1,178 @@
+"""Serves the most frequent unary gRPC calls without a task.
+
+``UnaryCall`` runs the coroutine of a handler itself: at once, and again when the future that it
+awaits is done. Such a handler must not use its task, as ``asyncio.timeout`` does.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Coroutine, Mapping
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from consensus.runtime.deadlines import Deadline, Deadlines
+from kvstore.errors import SERVER_STOPPED, Code, Status
+from kvstore.http2.headers import encode_fields, encode_response
+from kvstore.http2.unary import Responder, UnaryHandler
+from kvstore.rpc.framing import (
+    CONTENT_TYPE,
+    DEADLINE_EXCEEDED,
+    PREFIX,
+    Traffic,
+    only_message,
+    status_headers,
+    timeout_s,
+)
+from kvstore.rpc.http import client_host
+from kvstore.rpc.registry import Metadata, Method
+from kvstore.rpc.status import StatusOf, handler_status
+
+HEAD: Final = encode_response(200, (CONTENT_TYPE,))
+TRAILERS_OK: Final = encode_fields(((b"grpc-status", b"0"),))
+OK: Final = Code.OK
+
+
+class CallInfo(NamedTuple):
+    """The ``Call`` that all requests of a connection with the same headers share."""
+
+    metadata: Metadata
+    certificate_name: str
+    client_host: str
+
+
+class UnaryCalls:
+    """The calls of one server; ``limit`` is the size limit of a request."""
+
+    def __init__(self, limit: int, status_of: StatusOf, traffic: Traffic) -> None:
+        self.status_of = status_of
+        self.traffic = traffic
+        self.waiting: dict[UnaryCall, Deadline | None] = {}
+        self._limit = limit
+        self._deadlines = Deadlines()
+        self._closed = False
+
+    def handler(self, method: Method, scope: Mapping[str, Any]) -> UnaryHandler:
+        """Return the handler for the calls of a method with one scope."""
+        name = scope["extensions"].get("certificate_name", "")
+        info = CallInfo(dict(scope["headers"]), name, client_host(scope))
+        return partial(self._start, method, info)
+
+    def close(self) -> None:
+        """End all calls with SERVER_STOPPED, and refuse new ones."""
+        self._closed = True
+        for call in tuple(self.waiting):
+            call.abort(SERVER_STOPPED)
+
+    def _start(
+        self,
+        method: Method,
+        info: CallInfo,
+        responder: Responder,
+        body: bytes,
+        timeout: bytes | None,
+    ) -> None:
+        stats = method.stats
+        stats.started += 1
+        self.traffic.received_bytes += len(body)
+        if self._closed:
+            _refuse(method, responder, SERVER_STOPPED)
+            return
+        try:
+            delay_s = None if timeout is None else timeout_s(timeout)
+            payload = only_message(body, self._limit)
+            stats.received += 1
+            coroutine: Any = method.handler(method.decode(payload), info)
+        except Exception as error:
+            _refuse(method, responder, handler_status(error, method.path, self.status_of))
+            return
+        call = UnaryCall(self, method, responder, coroutine)
+        if call.resume():
+            responder.on_abort = call.abort
+            self.waiting[call] = (
+                None if delay_s is None else self._deadlines.add(delay_s, call.expire)
+            )
+
+
+class UnaryCall:
+    """One call whose handler has started."""
+
+    __slots__ = ("_awaited", "_calls", "_coroutine", "_method", "_responder")
+
+    def __init__(
+        self,
+        calls: UnaryCalls,
+        method: Method,
+        responder: Responder,
+        coroutine: Coroutine[Any, None, Any],
+    ) -> None:
+        self._calls = calls
+        self._method = method
+        self._responder = responder
+        self._coroutine: Coroutine[Any, None, Any] | None = coroutine
+        self._awaited: asyncio.Future[Any] | None = None
+
+    def resume(self, _: object = None) -> bool:
+        """Run the handler until it waits or ends; return whether it waits."""
+        if self._coroutine is None:
+            return False
+        try:
+            self._awaited = awaited = self._coroutine.send(None)
+        except StopIteration as done:
+            self._succeed(done.value)
+        except Exception as error:
+            self._fail(error)
+        else:
+            if awaited is None:  # asyncio.sleep(0)
+                asyncio.get_running_loop().call_soon(self.resume)
+            else:
+                awaited.add_done_callback(self.resume)
+            return True
+        return False
+
+    def expire(self) -> None:
+        """End the call at its deadline."""
+        self.abort(DEADLINE_EXCEEDED)
+
+    def abort(self, status: Status | None = None) -> None:
+        """Stop the handler, and respond with ``status`` unless the client has canceled."""
+        if self._coroutine is None:
+            return
+        if self._awaited is not None:
+            self._awaited.cancel()
+        self._coroutine.close()
+        self._end()
+        if status is None:
+            self._method.stats.finish(Code.CANCELED)
+        else:
+            _refuse(self._method, self._responder, status)
+
+    def _succeed(self, response: Any) -> None:
+        try:
+            payload = response.SerializeToString()
+            body = PREFIX.pack(0, len(payload)) + payload
+        except Exception as error:
+            self._fail(error)
+            return
+        self._end()
+        stats = self._method.stats
+        stats.sent += 1
+        stats.finish(OK)
+        self._calls.traffic.sent_bytes += len(body)
+        self._responder.respond(HEAD, body, TRAILERS_OK)
+
+    def _fail(self, error: Exception) -> None:
+        self._end()
+        status = handler_status(error, self._method.path, self._calls.status_of)
+        _refuse(self._method, self._responder, status)
+
+    def _end(self) -> None:
+        self._coroutine = self._awaited = self._responder.on_abort = None
+        deadline = self._calls.waiting.pop(self, None)
+        if deadline is not None:
+            deadline.cancel()
+
+
+def _refuse(method: Method, responder: Responder, status: Status) -> None:
+    method.stats.finish(status.code)
+    responder.respond(encode_response(200, (CONTENT_TYPE, *status_headers(status))), b"", b"")
