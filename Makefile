@@ -18,7 +18,7 @@ $(BIN)/python:
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "Raftyard needs Python 3.11 or later; $(PYTHON) is $$($(PYTHON) --version). Set PYTHON=... to another."; exit 1; }
 	$(PYTHON) -m venv $(VENV) || { echo "python3 -m venv failed: on Debian, apt-get install python3-venv"; exit 1; }
 
-$(VENV)/.product: $(BIN)/python setup.cfg pyproject.toml constraints.txt
+$(VENV)/.product: $(BIN)/python setup.cfg setup.py pyproject.toml constraints.txt kvstore/mvcc/_speedups.c
 	$(INSTALL) --constraint constraints.txt --editable .
 	@touch $@
 
@@ -69,6 +69,6 @@ upgrade: $(BIN)/python ## Install the newest packages, and write their versions 
 	mv $(VENV)/constraints.txt constraints.txt
 
 clean: ## Remove the virtual environment and caches
-	rm -rf $(VENV) .setup .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis *.egg-info build
+	rm -rf $(VENV) .setup .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis *.egg-info build kvstore/mvcc/*.so
 
 .PHONY: help install run test test-all coverage setup check fix proto docs bench upgrade clean

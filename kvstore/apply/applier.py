@@ -19,7 +19,8 @@ from kvstore.auth.authorizer import Authorizer
 from kvstore.auth.store import AuthStore
 from kvstore.errors import CORRUPT, LEADER_CHANGED, LEASE_NOT_FOUND, NO_SPACE, Status
 from kvstore.lease.lessor import Lessor
-from kvstore.mvcc.store import Store, run_to_end
+from kvstore.mvcc.reader import run_to_end
+from kvstore.mvcc.store import Store
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Authenticate, Command, LeaseExpire, MemberAttributes
 

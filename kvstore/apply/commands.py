@@ -11,15 +11,17 @@ nothing yet. The caller runs it in ``Store.write_in_slices``, and gets the respo
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator, Sequence
-from itertools import chain
+from itertools import chain, compress
 from operator import eq, gt, lt, ne
 from typing import Any, Final, cast
 
 from kvstore.errors import COMPACTED, KEY_NOT_FOUND, LEASE_NOT_FOUND, Status
 from kvstore.lease.lessor import Lessor
+from kvstore.mvcc.putbatch import PutBatch, as_put_batch
 from kvstore.mvcc.ranges import check_revision, range_now
-from kvstore.mvcc.records import TOMBSTONE, decode_head, lease_of, newest_names
-from kvstore.mvcc.store import Store, run_to_end, scan_end
+from kvstore.mvcc.reader import run_to_end, scan_end
+from kvstore.mvcc.records import FLAGS, LINK, TOMBSTONE, decode_head, lease_of, newest_names
+from kvstore.mvcc.store import Store
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.fields import BytesField
 from kvstore.pb.mvccpb_pb2 import KeyValue
@@ -41,14 +43,15 @@ class Commands:
 
     def put(self, request: pb.PutRequest) -> pb.PutResponse | Status:
         """Set one key."""
-        if request.lease and not self._lessor.exists(request.lease):
+        store, lease = self._store, request.lease
+        if lease and not self._lessor.exists(lease):
             return LEASE_NOT_FOUND
         if (request.ignore_value or request.ignore_lease) and not self._exists(request.key):
             return KEY_NOT_FOUND
-        self._store.begin_write()
+        store.begin_write()
         response = pb.PutResponse()
         self._put(request, response)
-        self._store.end_write()
+        store.end_write()
         return response
 
     def _put(self, request: pb.PutRequest, response: pb.PutResponse) -> None:
@@ -56,17 +59,16 @@ class Commands:
         store = self._store
         store.operations.puts += 1
         key, value, lease = request.key, request.value, request.lease
-        head = store.head(key)
+        head = store.encoded_head(key)
         old_lease = 0
-        if head is not None:
-            old_lease = head.lease
-            if not head.flags & TOMBSTONE:
-                if request.prev_kv:
-                    response.prev_kv.MergeFromString(store.payload(head.main, head.sub))
-                if request.ignore_value:
-                    value = KeyValue.FromString(store.payload(head.main, head.sub)).value
-                if request.ignore_lease:
-                    lease = old_lease
+        if head is not None and not head[FLAGS] & TOMBSTONE:
+            old_lease = lease_of(head)
+            if request.prev_kv:
+                response.prev_kv.MergeFromString(store.named_payload(head[LINK]))
+            if request.ignore_value:
+                value = KeyValue.FromString(store.named_payload(head[LINK])).value
+            if request.ignore_lease:
+                lease = old_lease
         store.put(key, value, lease, head)
         if lease != old_lease:
             if old_lease:
@@ -160,6 +162,8 @@ class Commands:
         self, request: pb.TxnRequest
     ) -> pb.TxnResponse | Status | Generator[None, None, pb.TxnResponse]:
         """Apply the branch that the compares select, as one revision."""
+        if (batch := as_put_batch(request)) is not None:
+            return self._put_batch(batch)
         response = pb.TxnResponse()
         plan: list[Operation] = []
         self._plan(request, response, plan)
@@ -169,6 +173,25 @@ class Commands:
         steps = self._txn_steps(plan, response)
         deletes = [operation for kind, operation, _ in plan if kind == "request_delete_range"]
         return steps if self._deletes_many(deletes) else run_to_end(steps)
+
+    def _put_batch(self, batch: PutBatch) -> pb.TxnResponse | Status:
+        store, lessor = self._store, self._lessor
+        if not all(map(lessor.exists, {*batch.leases} - {0})):
+            return LEASE_NOT_FOUND
+        store.begin_write()
+        for key, head in store.put_batch(*batch).items():
+            if old_lease := lease_of(head):
+                lessor.detach(old_lease, key)
+        for key, lease in compress(zip(batch.keys, batch.leases, strict=True), batch.leases):
+            lessor.attach(lease, key)
+        store.operations.puts += len(batch.keys)
+        store.operations.txns += 1
+        one = pb.TxnResponse()
+        revision = one.responses.add().response_put.header.revision = store.end_write()
+        response = pb.TxnResponse.FromString(one.SerializeToString() * len(batch.keys))
+        response.succeeded = True
+        response.header.revision = revision
+        return response
 
     def _plan(
         self, request: pb.TxnRequest, response: pb.TxnResponse, plan: list[Operation]

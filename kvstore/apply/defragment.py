@@ -17,8 +17,9 @@ from typing import Final
 from consensus.errors import StorageError
 from consensus.types import Entry
 from kvstore.apply.applier import Applier
+from kvstore.mvcc.reader import SLICE_S
 from kvstore.mvcc.snapshot import StoreSnapshot, load_steps, remove_database
-from kvstore.mvcc.store import SLICE_S, Store
+from kvstore.mvcc.store import Store
 
 BACKLOG_BYTES_MAX: Final = 64 * 2**20
 """Bytes of commands that may wait for the copy; beyond it the defragmentation is cancelled."""

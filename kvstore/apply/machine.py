@@ -29,9 +29,10 @@ from kvstore.mvcc.backend import lmdb_errors, storage_error
 from kvstore.mvcc.compaction import compact_slice
 from kvstore.mvcc.hashing import hash_kv_steps, state_hash
 from kvstore.mvcc.ranges import range_now, range_steps
+from kvstore.mvcc.reader import run_to_end
 from kvstore.mvcc.scrub import scrub_steps
 from kvstore.mvcc.snapshot import StoreSnapshot, load_steps, remove_database
-from kvstore.mvcc.store import Store, run_to_end
+from kvstore.mvcc.store import Store
 from kvstore.pb import etcdserverpb_pb2 as pb
 
 DATABASE_NAME: Final = "state.mdb"

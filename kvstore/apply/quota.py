@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from kvstore.mvcc.putbatch import PutBatch
 from kvstore.pb.etcdserverpb_pb2 import PutRequest, RequestOp, TxnRequest
 
 DEFAULT_QUOTA_BYTES: Final = 2 * 2**30
@@ -22,6 +23,11 @@ LEASE_BYTES: Final = 64
 def put_cost(request: PutRequest) -> int:
     """Return the cost of a Put in bytes."""
     return PUT_OVERHEAD_BYTES + len(request.key) + len(request.value)
+
+
+def batch_cost(batch: PutBatch) -> int:
+    """Return the cost of several puts in bytes."""
+    return PUT_OVERHEAD_BYTES * len(batch.keys) + sum(map(len, (*batch.keys, *batch.values)))
 
 
 def txn_cost(request: TxnRequest, *, nested: bool = True) -> int:

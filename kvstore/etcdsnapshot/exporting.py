@@ -12,7 +12,7 @@ from kvstore.etcdsnapshot import schema
 from kvstore.etcdsnapshot.bbolt_writer import Item, Writer
 from kvstore.mvcc.backend import AUTH_KEY
 from kvstore.mvcc.missing import FIRST_REVISION
-from kvstore.mvcc.records import TOMBSTONE, decode_record, revision_of, verify_checksum
+from kvstore.mvcc.records import FLAGS, TOMBSTONE, payload_of, revision_of, verify_checksum
 from kvstore.mvcc.snapshot import StoreSnapshot
 from kvstore.mvcc.state import STATE_KEY, StoreState
 from kvstore.pb.authpb_pb2 import Role
@@ -51,8 +51,7 @@ def _records(snapshot: StoreSnapshot, revision: int) -> Iterator[Item]:
     main = FIRST_REVISION
     for _, name, stored in snapshot.rows([b"revisions"]):
         main, sub = revision_of(name)
-        record = decode_record(name, stored)
-        yield schema.encode_revision(main, sub, bool(record.flags & TOMBSTONE)), record.payload
+        yield schema.encode_revision(main, sub, bool(stored[FLAGS] & TOMBSTONE)), payload_of(stored)
     if main < revision:
         # etcdutl takes the revision from the last record; its --bump-revision adds such a one too.
         yield schema.encode_revision(revision), b""

@@ -14,9 +14,10 @@ from consensus.errors import StorageError
 from kvstore.etcdsnapshot.bbolt_writer import DATA_OFFSET, Writer
 from kvstore.etcdsnapshot.exporting import export_pages
 from kvstore.mvcc.backend import lmdb_errors
+from kvstore.mvcc.reader import SLICE_S
 from kvstore.mvcc.snapshot import SNAPSHOT_AGE_MAX_S, StoreSnapshot
 from kvstore.mvcc.snapshot_file import padding
-from kvstore.mvcc.store import SLICE_S, Store
+from kvstore.mvcc.store import Store
 
 WRITE_BYTES: Final = 2**20
 

@@ -16,8 +16,9 @@ from typing import Final, Protocol
 from kvstore.errors import LEASE_EXISTS, LEASE_NOT_FOUND, LEASE_TTL_TOO_LARGE, Status
 from kvstore.mvcc.backend import lmdb_errors
 from kvstore.mvcc.missing import verify_missing
+from kvstore.mvcc.reader import run_to_end
 from kvstore.mvcc.records import Damaged, add_checksum, lease_key_name, verify_checksum
-from kvstore.mvcc.store import Store, run_to_end
+from kvstore.mvcc.store import Store
 
 LEASE_TTL_MAX_S: Final = 9_000_000_000
 """etcd's limit."""

@@ -133,16 +133,17 @@ class Blocks:
         self._changed.add(self._starts[at])
         if self._group_sums:
             self._group_sums.pop(at // GROUP_BLOCKS, None)
-        if heads and self._heads[at] >= 2 * BLOCK_HEADS:
+        while heads and self._heads[at] >= 2 * BLOCK_HEADS:
             self._split(at)
+            at += 1
 
-    def deleted(self, keys: Sequence[bytes]) -> None:
-        """Subtract keys, in ascending order, whose heads have become tombstones."""
+    def add_all(self, keys: Sequence[bytes], heads: int, live: int) -> None:
+        """Do ``add`` for each of some ascending keys."""
         starts, done = self._starts, 0
         while done < len(keys):
             at = self._find(keys[done])
             end = bisect_left(keys, starts[at + 1], done) if at + 1 < len(starts) else len(keys)
-            self.add(keys[done], 0, done - end)
+            self.add(keys[done], heads * (end - done), live * (end - done))
             done = end
 
     def compacted(self, key: bytes) -> None:

@@ -12,22 +12,27 @@ state: members give the same answers wherever they are in it.
 from __future__ import annotations
 
 import time
-from itertools import islice
 from typing import Final
 
+from kvstore.mvcc.batches import read_rows
+from kvstore.mvcc.reader import BATCH_RECORD_BYTES, SLICE_S
 from kvstore.mvcc.records import (
+    FLAGS,
+    LINK,
     PREVIOUS_TOMBSTONE,
     REVISION,
     TOMBSTONE,
     Damaged,
-    decode_record,
+    payload_of,
     revision_of,
 )
-from kvstore.mvcc.store import SLICE_S, Store
+from kvstore.mvcc.store import Store
 from kvstore.pb.mvccpb_pb2 import KeyValue
 
 BATCH_RECORDS: Final = 64
 """Records read before the ones that they replace are removed."""
+
+_NO_RECORD: Final = REVISION.pack(0, 0)
 
 
 def compact_slice(store: Store) -> None:
@@ -42,30 +47,32 @@ def _compact_batch(store: Store) -> None:
     state = store.state
     backend = store.backend
     start = REVISION.pack(state.compaction_main, state.compaction_sub)
+    end = REVISION.pack(state.compact_revision + 1, 0)
     with backend.txn.cursor(db=backend.revisions) as cursor:
-        found = list(islice(cursor.iternext(), BATCH_RECORDS)) if cursor.set_range(start) else []
-    for name, stored in found:
-        main, sub = revision_of(name)
-        if main > state.compact_revision:
-            state.compaction_pending = False
-            break
-        record = decode_record(name, stored)
-        if record.previous_main and not record.flags & PREVIOUS_TOMBSTONE:
-            store.remove_record(REVISION.pack(record.previous_main, record.previous_sub))
-        if record.flags & TOMBSTONE and main < state.compact_revision:
-            _remove_tombstone(store, name, KeyValue.FromString(record.payload).key)
+        names, records, more = read_rows(
+            cursor, "revision", start, end, BATCH_RECORDS, BATCH_RECORD_BYTES
+        )
+    for name, record in zip(names, records, strict=True):
+        flags, previous = record[FLAGS], record[LINK]
+        if previous != _NO_RECORD and not flags & PREVIOUS_TOMBSTONE:
+            store.remove_record(previous)
+        if flags & TOMBSTONE:
+            main, _ = revision_of(name)
+            if main < state.compact_revision:
+                _remove_tombstone(store, name, KeyValue.FromString(payload_of(record)).key)
+    if names:
+        main, sub = revision_of(names[-1])
         state.compaction_main, state.compaction_sub = main, sub + 1
-    if len(found) < BATCH_RECORDS:
-        state.compaction_pending = False
+    state.compaction_pending = more
     store.mark_dirty()
 
 
 def _remove_tombstone(store: Store, name: bytes, key: bytes) -> None:
     """Remove a tombstone, and its key from the index unless the key was written again."""
     store.remove_record(name)
-    head = store.head(key)
+    head = store.encoded_head(key)
     if head is None:
         raise Damaged("index", key, "missing")
-    if REVISION.pack(head.main, head.sub) == name:
+    if head[LINK] == name:
         store.keyspace.delete(store.backend.txn, key)
         store.blocks.compacted(key)

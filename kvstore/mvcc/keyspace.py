@@ -17,17 +17,17 @@ damaged page. All methods raise ``Damaged``.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from functools import partial
 from hashlib import blake2b
-from itertools import islice, takewhile
-from operator import gt, lt
 from typing import Final
 
 import lmdb
 
+from kvstore.mvcc.batches import read_rows
 from kvstore.mvcc.missing import OUT_OF_ORDER, verify_missing, verify_scan_start
-from kvstore.mvcc.records import Damaged, add_checksum, verify_checksum, verify_checksums
+from kvstore.mvcc.records import Damaged, add_checksum, verify_checksum
 
 SEGMENT_BYTES: Final = 480
 """With the node's name and a marker's byte, a segment fits into an LMDB key of 511 bytes."""
@@ -74,6 +74,22 @@ class Keyspace:
             checksum_name = partial(self._checksum_name, node, prefix)
             verify_missing(txn, self._long, "index", name, checksum_name)
         return value
+
+    def get_all(self, txn: lmdb.Transaction[bytes], keys: Sequence[bytes]) -> dict[bytes, bytes]:
+        """Return the verified values of those of some ascending keys that the index has."""
+        found, at = {}, 0
+        short = max(map(len, keys)) <= self._segment
+        while at < len(keys):
+            key = keys[at]
+            at += 1
+            value = txn.get(key, None, self._root) if short else self.get(txn, key)
+            if value is not None:
+                verify_checksum("index", key, value)
+                found[key] = value
+            elif short:  # All keys before the next row are missing, too.
+                following = verify_missing(txn, self._root, "index", key)
+                at = len(keys) if following is None else bisect_left(keys, following, at)
+        return found
 
     def _checksum_name(self, node: bytes, prefix: bytes, name: bytes) -> bytes | None:
         """Return the name that a row's checksum covers: the whole key, known in this node only."""
@@ -153,11 +169,8 @@ class Keyspace:
     def batch(
         self, txn: lmdb.Transaction[bytes], start: bytes, end: bytes | None, limit: int
     ) -> Batch:
-        """Return the first rows of ``scan``, at most ``limit``, with verified checksums.
-
-        No Python code runs for each row, unless there are long keys among them.
-        """
-        if len(start) > self._segment:
+        """Return the first rows of ``scan``, at most ``limit``, with verified checksums."""
+        if len(start) > self._segment or len(end or b"") > self._segment:
             return self._long_batch(txn, start, end, limit)
         start = start or b"\0"
         if end is not None and end <= start:
@@ -166,24 +179,10 @@ class Keyspace:
             found = cursor.set_range(start)
             if (cursor.prev() if found else cursor.last()) and cursor.key() >= start:
                 raise Damaged("index", start, OUT_OF_ORDER)
-            if not found:
-                return (), (), None
-            cursor.set_range(start)
-            names: Iterator[bytes] = islice(cursor.iternext(values=False), limit)
-            keys = list(names if end is None else takewhile(partial(gt, end), names))
-            last, value = cursor.item()  # The row after the range proves that it ends there.
-            cursor.set_range(start)
-            values = list(islice(cursor.iternext(keys=False), len(keys)))
-        if len(last) > self._segment or max(map(len, keys), default=0) > self._segment:
+            keys, values, full = read_rows(cursor, "index", start, end, limit, BATCH_KEY_BYTES)
+        if max(map(len, keys), default=0) > self._segment:
             return self._long_batch(txn, start, end, limit)
-        if last:
-            verify_checksum("index", last, value)
-        if not keys:
-            return (), (), None
-        if keys[0] < start or len(values) != len(keys) or not all(map(lt, keys, keys[1:])):
-            raise Damaged("index", keys[0], OUT_OF_ORDER)
-        verify_checksums("index", keys, values)
-        return keys, values, keys[-1] + b"\0" if len(keys) == limit else None
+        return keys, values, keys[-1] + b"\0" if full else None
 
     def _long_batch(
         self, txn: lmdb.Transaction[bytes], start: bytes, end: bytes | None, limit: int

@@ -28,14 +28,15 @@ def verify_missing(
     label: str,
     name: bytes,
     checksum_name: Callable[[bytes], bytes | None] | None = None,
-) -> None:
-    """Check the neighbours of a name that was not found in a table.
+) -> bytes | None:
+    """Check the neighbours of a name that was not found in a table; return the next name.
 
     ``checksum_name`` returns the name that a row's checksum covers, or None if it is unknown.
     By default it is the row's own name.
     """
     verify = verify_checksum if checksum_name is None else partial(_verify, checksum_name)
     cursor = txn.cursor(table)
+    following = None
     if cursor.set_range(name):
         following, value = cursor.item()
         if following <= name:
@@ -49,6 +50,7 @@ def verify_missing(
         if before >= name:
             raise Damaged(label, name, OUT_OF_ORDER)
         verify(label, before, value)
+    return following
 
 
 def _verify(

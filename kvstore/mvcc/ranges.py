@@ -12,18 +12,12 @@ from operator import attrgetter
 from typing import Any, Final
 
 from kvstore.errors import COMPACTED, FUTURE_REVISION, Status
+from kvstore.mvcc.batches import KVS
 from kvstore.mvcc.counting import count_after_page_steps, count_steps
-from kvstore.mvcc.records import HEAD_SUMMARY, TOMBSTONE, Head, decode_head
-from kvstore.mvcc.store import (
-    BATCH_HEADS_MAX,
-    BATCH_RECORD_BYTES,
-    HeadBatch,
-    Store,
-    run_to_end,
-    scan_end,
-)
+from kvstore.mvcc.reader import BATCH_HEADS_MAX, BATCH_RECORD_BYTES, HeadBatch, run_to_end, scan_end
+from kvstore.mvcc.records import HEAD_SUMMARY, LINK, TOMBSTONE, Head, decode_head
+from kvstore.mvcc.store import Store
 from kvstore.pb.etcdserverpb_pb2 import RangeRequest, RangeResponse
-from kvstore.pb.fields import BytesField
 from kvstore.pb.mvccpb_pb2 import KeyValue
 
 Found = Head | KeyValue
@@ -32,7 +26,6 @@ Found = Head | KeyValue
 SLICE_RECORDS: Final = 256
 """Records read in one slice after a sort."""
 
-_KVS: Final = BytesField(RangeResponse.KVS_FIELD_NUMBER)
 _COUNT_ONE: Final = RangeResponse(count=1).SerializeToString()
 
 _SORT_KEYS: Final[dict[int, Callable[[Any], Any]]] = {
@@ -56,24 +49,23 @@ def check_revision(store: Store, revision: int) -> Status | None:
 
 def range_now(store: Store, request: RangeRequest) -> RangeResponse | Status:
     """Answer a Range without pauses; in an open write it sees the changes made so far."""
-    if request.range_end or _has_filters(request):
+    if request.range_end or request.count_only or request.keys_only or _has_filters(request):
         return run_to_end(range_steps(store, request))
-    key, revision = request.key, request.revision
-    if revision > 0 and (error := check_revision(store, revision)):
+    revision = request.revision
+    if revision <= 0:
+        head = store.live_head(request.key)
+        payload = None if head is None else store.named_payload(head[LINK])
+    elif error := check_revision(store, revision):
         return error
-    store.operations.ranges += 1
-    newest = store.write_revision
-    head = store.head(key)
-    found = None if head is None else _find(store, head, revision if revision > 0 else newest)
-    if found is None or request.count_only:
-        response = RangeResponse(count=int(found is not None))
-    elif isinstance(found, Head) and not request.keys_only:
-        payload = store.payload(found.main, found.sub)
-        response = RangeResponse.FromString(_COUNT_ONE + _KVS[len(payload)] + payload)
     else:
-        response = RangeResponse(count=1)
-        _fill_pair(store, response.kvs.add(), key, found, request.keys_only)
-    response.header.revision = newest
+        old = store.head(request.key)
+        payload = None if old is None else store.payload_at(old, revision)
+    store.operations.ranges += 1
+    if payload is None:
+        response = RangeResponse()
+    else:
+        response = RangeResponse.FromString(_COUNT_ONE + KVS[len(payload)] + payload)
+    response.header.revision = store.write_revision
     return response
 
 
@@ -142,9 +134,9 @@ def _add_pairs(
 ) -> Generator[None, None, None]:
     """Add the pairs in some records; Protocol Buffers parse many of them in one call."""
     while names:
-        payloads = store.payloads(names)
-        response.MergeFromString(_KVS.encode(payloads))
-        del names[: len(payloads)]
+        encoded, count = store.pairs(names)
+        response.MergeFromString(encoded)
+        del names[:count]
         if names:
             yield
 

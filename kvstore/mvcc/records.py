@@ -21,6 +21,8 @@ from typing import Final, NamedTuple
 import google_crc32c
 
 from consensus.errors import DataDamaged
+from kvstore.mvcc.speedups import accelerated
+from kvstore.pb.mvccpb_pb2 import KeyValue
 
 TOMBSTONE: Final = 1
 """Flag: this record, or the newest record of this head, is a deletion."""
@@ -47,6 +49,12 @@ _HEAD: Final = struct.Struct(">4xBQIQQqQ")
 _HEAD_BYTES: Final = _HEAD.size
 _HEAD_BODY: Final = struct.Struct(">B12sQQqQ")
 _CRC_BYTES: Final = 4
+_NO_HEAD: Final = bytes(_HEAD_BYTES)
+
+FLAGS: Final = 4
+"""The offset of the flags in an encoded head or record."""
+LINK: Final = slice(5, 17)
+"""The name of the newest record in an encoded head, and of the previous one in a record."""
 
 _checksum_of: Final = itemgetter(slice(_CRC_BYTES))
 _body_of: Final = itemgetter(slice(_CRC_BYTES, None))
@@ -114,7 +122,8 @@ def add_checksum(name: bytes, body: bytes) -> bytes:
     return crc32c(name + body).to_bytes(_CRC_BYTES, "big") + body
 
 
-def verify_checksum(table: str, name: bytes, stored: bytes) -> bytes:
+@accelerated
+def verify_checksum(table: str, name: bytes, stored: bytes, /) -> bytes:
     """Return the body of a value that ``add_checksum`` made."""
     body = stored[_CRC_BYTES:]
     if crc32c(name + body).to_bytes(_CRC_BYTES) != stored[:_CRC_BYTES]:
@@ -168,7 +177,16 @@ def count_live(heads: Sequence[bytes]) -> int:
 
 def newest_names(heads: Sequence[bytes]) -> list[bytes]:
     """Return the name of the newest record of each verified head."""
-    return [stored[5:17] for stored in heads]
+    return [stored[LINK] for stored in heads]
+
+
+@accelerated
+def live_names(heads: Sequence[bytes], before: bytes, /) -> list[bytes | None]:
+    """Return ``newest_names``, with None for those from ``before`` on and b"" for tombstones."""
+    return [
+        None if (name := head[LINK]) >= before else b"" if head[FLAGS] & TOMBSTONE else name
+        for head in heads
+    ]
 
 
 def lease_of(head: bytes) -> int:
@@ -192,16 +210,36 @@ def encode_record(
     return crc32c(name + body).to_bytes(4) + body
 
 
-def encode_tombstone(key: bytes, head: bytes, name: bytes, payload: bytes) -> tuple[bytes, bytes]:
-    """Return the record ``name`` that deletes a key with a verified head, and its new head."""
-    _, main, sub, _, _, _, depth = _HEAD.unpack_from(head)
+@accelerated
+def encode_change(
+    key: bytes, value: bytes | None, lease: int, name: bytes, head: bytes | None, /
+) -> tuple[bytes, bytes]:
+    """Return the record ``name`` that changes a key with a verified head, and its new head.
+
+    A value of None, with lease 0, deletes the key.
+    """
+    head = head or _NO_HEAD
+    old_flags, main, sub, create, version, _, depth = _HEAD.unpack_from(head)
+    pair = KeyValue()
+    pair.key = key
+    pair.mod_revision = revision = REVISION.unpack(name)[0]
+    if value is None:
+        kind, create, version = TOMBSTONE, 0, 0
+    else:
+        kind = 0
+        pair.create_revision = create = create if version else revision
+        pair.version = version = version + 1
+        pair.value = value
+    if lease:
+        pair.lease = lease
     own, links = b"", head[_HEAD_BYTES:]
     depth += 1
     if not depth % SKIP_INTERVAL:
         own, links = advance_skip_links(links, depth, name)
+    flags = kind | PREVIOUS_TOMBSTONE if old_flags & TOMBSTONE else kind
     return (
-        encode_record(name, TOMBSTONE, main, sub, own, payload),
-        encode_head(key, TOMBSTONE, name, 0, 0, 0, depth, links),
+        encode_record(name, flags, main, sub, own, pair.SerializeToString()),
+        encode_head(key, kind, name, create, version, lease, depth, links),
     )
 
 
@@ -217,14 +255,19 @@ def decode_record(name: bytes, stored: bytes) -> Record:
     return Record(flags, main, sub, stored[_RECORD.size : start], stored[start:])
 
 
-def decode_live_payload(name: bytes, stored: bytes) -> bytes:
+def payload_of(record: bytes) -> bytes:
+    """Return the payload of a verified record."""
+    return record[_RECORD.size + (record[4] >> LEVELS_SHIFT) * REVISION.size :]
+
+
+@accelerated
+def decode_live_payload(name: bytes, stored: bytes, /) -> bytes:
     """Return only the payload of a record that must not be a tombstone."""
     if crc32c(name + stored[4:]).to_bytes(4) != stored[:4]:
         raise Damaged("revision", name, "checksum mismatch")
-    flags = stored[4]
-    if flags & TOMBSTONE:
+    if stored[4] & TOMBSTONE:
         raise Damaged("revision", name, "a live key points to a tombstone")
-    return stored[_RECORD.size + (flags >> LEVELS_SHIFT) * REVISION.size :]
+    return payload_of(stored)
 
 
 def live_payloads(names: Sequence[bytes], records: Sequence[bytes]) -> list[bytes]:

@@ -21,6 +21,9 @@ class StagedEvents(Protocol):
 class WatchSink(Protocol):
     """Receives changes. ``apply`` calls the methods, so they must return quickly."""
 
+    def has_watchers(self) -> bool:
+        """Whether the next write needs events; if not, its revision may come without them."""
+
     def notify(self, revision: int, events: Sequence[Event]) -> None:
         """A revision was applied; ``events`` are in order, without ``prev_kv``."""
 

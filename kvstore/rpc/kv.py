@@ -7,8 +7,9 @@ from typing import Final
 
 from consensus.types import Consistency
 from kvstore.apply.commands import is_read_only
-from kvstore.apply.quota import put_cost, txn_cost
+from kvstore.apply.quota import batch_cost, put_cost, txn_cost
 from kvstore.errors import NO_SPACE, EtcdError, Status
+from kvstore.mvcc.putbatch import as_put_batch
 from kvstore.mvcc.validate import (
     validate_delete_range,
     validate_put,
@@ -64,7 +65,10 @@ class KVService(Service):
 
     async def txn(self, request: pb.TxnRequest, call: Call) -> pb.TxnResponse:
         """Run a transaction; one without writes is a read."""
-        _raise_if_invalid(validate_txn(request, self._context.max_txn_ops))
+        max_txn_ops = self._context.max_txn_ops
+        batch = as_put_batch(request) if len(request.success) <= max_txn_ops else None
+        if batch is None:
+            _raise_if_invalid(validate_txn(request, max_txn_ops))
         if is_read_only(request):
             serializable = all(
                 operation.WhichOneof("request") == "request_range"
@@ -74,7 +78,9 @@ class KVService(Service):
             consistency = Consistency.SERIALIZABLE if serializable else Consistency.LINEARIZABLE
             result: pb.TxnResponse = await self._context.read(request, consistency, call)
             return result
-        cost, command = txn_cost(request), Command(txn=request)
+        cost = txn_cost(request) if batch is None else batch_cost(batch)
+        command = Command()
+        command.txn.CopyFrom(request)
         if cost:
             await ensure_space(self._context, cost, command, call)
         response: pb.TxnResponse = await self._context.replicate(command, call)

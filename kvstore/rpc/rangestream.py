@@ -13,7 +13,8 @@ from consensus.types import Consistency
 from kvstore.errors import Code, EtcdError, Status
 from kvstore.mvcc.backend import lmdb_errors
 from kvstore.mvcc.ranges import check_revision
-from kvstore.mvcc.store import Store, scan_end
+from kvstore.mvcc.reader import scan_end
+from kvstore.mvcc.store import Store
 from kvstore.mvcc.validate import validate_range
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.fields import BytesField

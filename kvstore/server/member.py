@@ -36,7 +36,7 @@ from kvstore.version import CLUSTER_VERSION
 
 log = get_logger(__name__)
 
-COMPACTION_TICK_S: Final = 0.01
+COMPACTION_TICK_S: Final = 0.003
 """Pause between two slices of compaction."""
 
 IDLE_TICK_S: Final = 0.05

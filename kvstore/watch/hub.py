@@ -72,6 +72,10 @@ class WatchHub:
 
     # -- called by the state machine ----------------------------------------------------------
 
+    def has_watchers(self) -> bool:
+        """Whether there are synced watchers; the others read events from the history."""
+        return len(self._index) > 0
+
     def notify(self, revision: int, events: Sequence[Event]) -> None:
         """Deliver a revision that was just applied; its events are neither kept nor changed."""
         self._notified_revision = revision
@@ -81,7 +85,7 @@ class WatchHub:
             if groups:
                 matched = _match_event(revision, events[0], groups)
                 self._deliver(revision, self._encode(events, matched))
-        elif len(self._index):
+        elif events and len(self._index):
             self._deliver(revision, self._encode(events, self._match_events(revision, events)))
         if self._progress_waiters:
             self._try_progress()

@@ -28,6 +28,9 @@ class DiesAt(WatchSink):
     def __init__(self, revision: int) -> None:
         self._revision = revision
 
+    def has_watchers(self) -> bool:
+        return True
+
     def notify(self, revision: int, events: Sequence[Event]) -> None:
         """Crash if the revision is reached."""
         if revision == self._revision:

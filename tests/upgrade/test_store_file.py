@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kvstore.mvcc.store import run_to_end
+from kvstore.mvcc.reader import run_to_end
 from tests.kvstore.apply.driver import Driver
 from tests.upgrade.releases import first_release
 

@@ -9,6 +9,7 @@ from consensus.raft.messages import (
     AppendEntriesResponse,
     Heartbeat,
     HeartbeatResponse,
+    Propose,
     ReadIndex,
     TimeoutNow,
 )
@@ -159,8 +160,7 @@ def test_a_followers_request_waits_for_the_terms_first_commit() -> None:
 
 def test_a_followers_request_includes_an_early_commit() -> None:
     group = with_command()
-    group.propose("b", "y")
-    group.deliver(between("b", "a"))
+    group.step(Propose("b", "a", 1, 1, (b"y",)))
     group.deliver(between("a", "b"))
     assert group["a"].commit_index < group["b"].commit_index
     ask(group, "c")

@@ -124,6 +124,9 @@ class WatchRecorder:
         self.events: list[tuple[int, list[Event]]] = []
         """(revision, its events)."""
 
+    def has_watchers(self) -> bool:
+        return True
+
     def notify(self, revision: int, events: Sequence[Event]) -> None:
         self.calls.append(("notify", revision))
         self.events.append((revision, list(events)))

@@ -10,8 +10,8 @@ import pytest
 
 from consensus.types import Entry
 from kvstore.apply import applier, commands
-from kvstore.mvcc import blocks, store
-from kvstore.mvcc.store import run_to_end
+from kvstore.mvcc import blocks, reader, store
+from kvstore.mvcc.reader import run_to_end
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command, LeaseExpire
 from kvstore.watch import WatchHub
@@ -102,7 +102,7 @@ def scenario(
     monkeypatch.setattr(commands, "SLICED_WRITE_KEYS", 10)
     monkeypatch.setattr(applier, "SLICED_WRITE_KEYS", 10)
     monkeypatch.setattr(applier, "REVOKE_BATCH_KEYS", 5)
-    monkeypatch.setattr(store, "BATCH_HEADS_MAX", 12)
+    monkeypatch.setattr(reader, "BATCH_HEADS_MAX", 12)
     monkeypatch.setattr(store, "WRITE_SLICE_S", 0)
     return scenario
 

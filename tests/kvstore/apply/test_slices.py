@@ -10,7 +10,7 @@ import pytest
 
 from consensus.errors import StorageError
 from consensus.types import Position
-from kvstore.mvcc.store import run_to_end
+from kvstore.mvcc.reader import run_to_end
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.mvccpb_pb2 import Event
 from tests.kvstore.apply.driver import Driver, WatchRecorder, keys_of

@@ -20,8 +20,8 @@ from kvstore.errors import (
     TOO_MANY_USERS,
     Status,
 )
+from kvstore.mvcc.reader import run_to_end
 from kvstore.mvcc.records import Damaged
-from kvstore.mvcc.store import run_to_end
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Authenticate
 from tests.kvstore.apply.driver import Driver

@@ -19,7 +19,7 @@ from kvstore.etcdsnapshot import bbolt_writer, saving
 from kvstore.etcdsnapshot.bbolt import Reader
 from kvstore.etcdsnapshot.database import open_database
 from kvstore.etcdsnapshot.importing import import_database
-from kvstore.mvcc.store import run_to_end
+from kvstore.mvcc.reader import run_to_end
 from kvstore.pb.command_pb2 import Command
 
 _INDEXES = itertools.count(1)

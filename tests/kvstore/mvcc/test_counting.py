@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from kvstore.errors import COMPACTED
-from kvstore.mvcc import blocks, counting, store
+from kvstore.mvcc import blocks, counting, reader
 from kvstore.mvcc.blocks import Blocks
 from kvstore.mvcc.keyspace import Keyspace
+from kvstore.mvcc.reader import run_to_end
 from kvstore.mvcc.records import Damaged
-from kvstore.mvcc.store import run_to_end
 from kvstore.pb import etcdserverpb_pb2 as pb
 from tests.kvstore.apply.driver import Driver, keys_of
 
@@ -27,9 +27,9 @@ def small_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(blocks, "BLOCK_HEADS", 4)
     monkeypatch.setattr(blocks, "GROUP_BLOCKS", 3)
     monkeypatch.setattr(counting, "RECORD_COST", 1)
-    monkeypatch.setattr(store, "BATCH_HEADS_MAX", 7)
-    monkeypatch.setattr(store, "BATCH_RECORD_BYTES", 200)
-    monkeypatch.setattr(store, "SLICE_S", 0)
+    monkeypatch.setattr(reader, "BATCH_HEADS_MAX", 7)
+    monkeypatch.setattr(reader, "BATCH_RECORD_BYTES", 200)
+    monkeypatch.setattr(reader, "SLICE_S", 0)
 
 
 @pytest.fixture
@@ -224,7 +224,7 @@ def test_blocks_are_built_again_after_a_release_that_ignores_them(
 
 def test_the_scrub_finds_a_wrong_count(driver: Driver) -> None:
     driver.fill(60)
-    driver.machine.store.blocks.deleted([b"key-000040"])
+    driver.machine.store.blocks.add_all([b"key-000040"], 0, -1)
     with pytest.raises(Damaged, match="number of keys"):
         run_to_end(driver.machine.scrub_steps())
 

@@ -15,9 +15,9 @@ from consensus.errors import StorageError
 from consensus.types import Position
 from kvstore.apply.machine import KVStateMachine
 from kvstore.mvcc.backend import FORMAT_KEY, Backend
+from kvstore.mvcc.reader import run_to_end
 from kvstore.mvcc.records import Damaged
 from kvstore.mvcc.scrub import scrub_steps
-from kvstore.mvcc.store import run_to_end
 from kvstore.pb import etcdserverpb_pb2 as pb
 from tests.kvstore.apply.driver import Driver
 

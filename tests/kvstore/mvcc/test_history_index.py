@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from kvstore.mvcc import history_index, store
+from kvstore.mvcc import history_index, reader, store
 from kvstore.mvcc.records import REVISION, Damaged, decode_record
 from kvstore.watch import WatchHub, history
 from tests.kvstore.apply.driver import Driver, WatchRecorder
@@ -77,7 +77,7 @@ def test_a_missing_record_is_damage(driver: Driver, missing: int, indexed: bool)
 async def test_watchers_share_the_steps_of_a_revision_that_exceeds_the_cache(
     driver: Driver, decoded: list[bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(store, "SLICE_S", 0)
+    monkeypatch.setattr(reader, "SLICE_S", 0)
     monkeypatch.setattr(history, "CACHED_BYTES_MAX", 10)
     driver.fill(100)
     revision = driver.delete(b"\0", b"\0").header.revision

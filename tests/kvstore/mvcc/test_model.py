@@ -17,8 +17,8 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 from consensus.types import Position
 from kvstore.errors import COMPACTED, FUTURE_REVISION, LEASE_NOT_FOUND, EtcdError
 from kvstore.mvcc.hashing import hash_kv_steps
+from kvstore.mvcc.reader import run_to_end
 from kvstore.mvcc.scrub import scrub_steps
-from kvstore.mvcc.store import run_to_end
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.mvccpb_pb2 import Event, KeyValue
 from tests.kvstore.apply.driver import Driver, WatchRecorder

@@ -42,6 +42,9 @@ class Log:
     newest: dict[bytes, mvccpb_pb2.KeyValue] = attrs.field(factory=dict)
     previous: dict[tuple[bytes, int], mvccpb_pb2.KeyValue | None] = attrs.field(factory=dict)
 
+    def has_watchers(self) -> bool:
+        return True
+
     def notify(self, revision: int, events: Sequence[mvccpb_pb2.Event]) -> None:
         for event in events:
             self.events.append(mvccpb_pb2.Event())

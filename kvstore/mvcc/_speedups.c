@@ -1,0 +1,332 @@
+/* C versions of the functions that records.py and batches.py mark with @accelerated.
+ *
+ * Each gets its Python function as `fallback`, and calls it for damaged or unusual input. So all
+ * errors are raised by Python code. records.py describes the formats.
+ */
+
+#define PY_SSIZE_T_CLEAN
+#include <Python.h>
+#include <stdint.h>
+#include <string.h>
+
+enum { TOMBSTONE = 1, PREVIOUS_TOMBSTONE = 2, LEVELS_SHIFT = 4, SKIP_INTERVAL = 16 };
+enum { CRC_BYTES = 4, NAME_BYTES = 12, FIELD_BYTES_MAX = 11 };
+/* Offsets. Both heads and records begin with the checksum, the flags and the name of a record. */
+enum { FLAGS = 4, NAME = 5, RECORD_LINKS = 17 };
+enum { HEAD_CREATE = 17, HEAD_VERSION = 25, HEAD_LEASE = 33, HEAD_DEPTH = 41, HEAD_LINKS = 49 };
+/* Tags of the fields of KeyValue, and of RangeResponse.kvs. */
+enum { KEY = 0x0A, CREATE = 0x10, MOD = 0x18, VERSION = 0x20, VALUE = 0x2A, LEASE = 0x30 };
+enum { KVS = 0x12 };
+
+#define DATA(bytes) ((uint8_t *)PyBytes_AS_STRING(bytes))
+#define SIZE(bytes) PyBytes_GET_SIZE(bytes)
+#define FUNCTION(name) \
+    static PyObject *name(PyObject *fallback, PyObject *const *args, Py_ssize_t count)
+/* Passes on an exception that is set, or else the result of the Python function. */
+#define FALLBACK() (PyErr_Occurred() ? NULL : PyObject_Vectorcall(fallback, args, count, NULL))
+
+static PyObject *crc32c; /* google_crc32c.value */
+
+/* -- bytes and checksums ----------------------------------------------------------------------- */
+
+static int is_bytes(PyObject *object, Py_ssize_t size_min)
+{
+    return object != NULL && PyBytes_CheckExact(object) && SIZE(object) >= size_min;
+}
+
+static int is_name(PyObject *object)
+{
+    return is_bytes(object, 0) && SIZE(object) == NAME_BYTES;
+}
+
+static int is_less(PyObject *left, PyObject *right)
+{
+    int order = memcmp(DATA(left), DATA(right), Py_MIN(SIZE(left), SIZE(right)));
+    return order ? order < 0 : SIZE(left) < SIZE(right);
+}
+
+static PyObject *tail(PyObject *bytes, Py_ssize_t start)
+{
+    return PyBytes_FromStringAndSize((char *)DATA(bytes) + start, SIZE(bytes) - start);
+}
+
+static uint64_t read_number(const uint8_t *at, int size)
+{
+    uint64_t number = 0;
+    while (size--)
+        number = number << 8 | *at++;
+    return number;
+}
+
+static void write_number(uint8_t *at, int size, uint64_t number)
+{
+    for (; size--; number >>= 8)
+        at[size] = (uint8_t)number;
+}
+
+/* Writes a tag and a varint; returns the position after them. */
+static uint8_t *write_varint(uint8_t *at, uint8_t tag, uint64_t number)
+{
+    *at++ = tag;
+    for (; number > 127; number >>= 7)
+        *at++ = (uint8_t)(number | 128);
+    *at++ = (uint8_t)number;
+    return at;
+}
+
+static uint8_t *write_bytes(uint8_t *at, uint8_t tag, const uint8_t *data, Py_ssize_t size)
+{
+    at = write_varint(at, tag, size);
+    memcpy(at, data, size);
+    return at + size;
+}
+
+/* Returns the checksum that `stored` must begin with; -1 with an exception. */
+static int64_t checksum(PyObject *name, PyObject *stored)
+{
+    PyObject *covered = PyBytes_FromStringAndSize(NULL, SIZE(name) + SIZE(stored) - CRC_BYTES);
+    if (covered == NULL)
+        return -1;
+    memcpy(DATA(covered), DATA(name), SIZE(name));
+    memcpy(DATA(covered) + SIZE(name), DATA(stored) + CRC_BYTES, SIZE(stored) - CRC_BYTES);
+    PyObject *number = PyObject_CallOneArg(crc32c, covered);
+    Py_DECREF(covered);
+    int64_t result = number == NULL ? -1 : PyLong_AsLongLong(number);
+    Py_XDECREF(number);
+    return result;
+}
+
+static int is_intact(PyObject *name, PyObject *stored)
+{
+    return is_bytes(name, 0) && is_bytes(stored, CRC_BYTES) &&
+           checksum(name, stored) == (int64_t)read_number(DATA(stored), CRC_BYTES);
+}
+
+static int set_checksum(PyObject *name, PyObject *stored)
+{
+    int64_t sum = checksum(name, stored);
+    write_number(DATA(stored), CRC_BYTES, sum);
+    return sum >= 0;
+}
+
+/* Returns the offset of the payload in an intact record that is no tombstone, or 0. */
+static Py_ssize_t live_payload_start(PyObject *name, PyObject *record)
+{
+    if (!is_bytes(record, RECORD_LINKS) || !is_intact(name, record))
+        return 0;
+    uint8_t flags = DATA(record)[FLAGS];
+    Py_ssize_t start = RECORD_LINKS + (flags >> LEVELS_SHIFT) * NAME_BYTES;
+    return flags & TOMBSTONE || start > SIZE(record) ? 0 : start;
+}
+
+/* -- records.py -------------------------------------------------------------------------------- */
+
+FUNCTION(verify_checksum) /* table, name, stored */
+{
+    return count == 3 && is_intact(args[1], args[2]) ? tail(args[2], CRC_BYTES) : FALLBACK();
+}
+
+FUNCTION(decode_live_payload) /* name, stored */
+{
+    Py_ssize_t start = count == 2 ? live_payload_start(args[0], args[1]) : 0;
+    return start ? tail(args[1], start) : FALLBACK();
+}
+
+FUNCTION(encode_change) /* key, value or None, lease, name, head or None */
+{
+    static const uint8_t no_head[HEAD_LINKS];
+    if (count != 5 || !is_bytes(args[0], 1) || !(args[1] == Py_None || is_bytes(args[1], 0)) ||
+        !is_name(args[3]) || !(args[4] == Py_None || is_bytes(args[4], HEAD_LINKS)))
+        return FALLBACK();
+    PyObject *key = args[0], *value = args[1], *name = args[3];
+    int deletes = value == Py_None, is_new = args[4] == Py_None;
+    const uint8_t *old = is_new ? no_head : DATA(args[4]);
+    Py_ssize_t head_size = is_new ? HEAD_LINKS : SIZE(args[4]);
+    Py_ssize_t value_size = deletes ? 0 : SIZE(value);
+    uint64_t revision = read_number(DATA(name), 8), depth = read_number(old + HEAD_DEPTH, 8) + 1;
+    uint64_t lease = PyLong_AsLongLong(args[2]), create = 0, version = 0;
+    if (PyErr_Occurred() || !revision || depth % SKIP_INTERVAL == 0)
+        return FALLBACK();
+    if (!deletes) {
+        version = read_number(old + HEAD_VERSION, 8) + 1;
+        create = version == 1 ? revision : read_number(old + HEAD_CREATE, 8);
+    }
+
+    PyObject *result = NULL, *head = NULL;
+    PyObject *record = PyBytes_FromStringAndSize(
+        NULL, RECORD_LINKS + 6 * FIELD_BYTES_MAX + SIZE(key) + value_size);
+    if (record == NULL || (head = PyBytes_FromStringAndSize(NULL, head_size)) == NULL)
+        goto done;
+    uint8_t *at = DATA(head);
+    memcpy(at, old, head_size);
+    at[FLAGS] = deletes ? TOMBSTONE : 0;
+    memcpy(at + NAME, DATA(name), NAME_BYTES);
+    write_number(at + HEAD_CREATE, 8, create);
+    write_number(at + HEAD_VERSION, 8, version);
+    write_number(at + HEAD_LEASE, 8, lease);
+    write_number(at + HEAD_DEPTH, 8, depth);
+
+    at = DATA(record);
+    at[FLAGS] = (deletes ? TOMBSTONE : 0) | (old[FLAGS] & TOMBSTONE ? PREVIOUS_TOMBSTONE : 0);
+    memcpy(at + NAME, old + NAME, NAME_BYTES);
+    at = write_bytes(at + RECORD_LINKS, KEY, DATA(key), SIZE(key));
+    if (create)
+        at = write_varint(at, CREATE, create);
+    at = write_varint(at, MOD, revision);
+    if (version)
+        at = write_varint(at, VERSION, version);
+    if (value_size)
+        at = write_bytes(at, VALUE, DATA(value), value_size);
+    if (lease)
+        at = write_varint(at, LEASE, lease);
+    if (_PyBytes_Resize(&record, at - DATA(record)) == 0 && set_checksum(name, record) &&
+        set_checksum(key, head))
+        result = PyTuple_Pack(2, record, head);
+done:
+    Py_XDECREF(record);
+    Py_XDECREF(head);
+    return result;
+}
+
+FUNCTION(live_names) /* heads, before */
+{
+    if (count != 2 || !PyList_CheckExact(args[0]) || !is_name(args[1]))
+        return FALLBACK();
+    PyObject *names = PyList_New(PyList_GET_SIZE(args[0]));
+    for (Py_ssize_t at = 0; names != NULL && at < PyList_GET_SIZE(names); at++) {
+        PyObject *head = PyList_GetItem(args[0], at), *name;
+        if (!is_bytes(head, HEAD_LINKS))
+            name = NULL;
+        else if (memcmp(DATA(head) + NAME, DATA(args[1]), NAME_BYTES) >= 0)
+            name = Py_NewRef(Py_None);
+        else
+            name = PyBytes_FromStringAndSize(
+                (char *)DATA(head) + NAME, DATA(head)[FLAGS] & TOMBSTONE ? 0 : NAME_BYTES);
+        PyList_SET_ITEM(names, at, name);
+        if (name == NULL)
+            Py_CLEAR(names);
+    }
+    return names != NULL ? names : FALLBACK();
+}
+
+/* -- batches.py -------------------------------------------------------------------------------- */
+
+/* Returns an iterator over the rows from `start` on; NULL if there are none, or after an error. */
+static PyObject *rows_from(PyObject *cursor, PyObject *start)
+{
+    PyObject *found = PyObject_CallMethod(cursor, "set_range", "O", start);
+    PyObject *rows = found == Py_True ? PyObject_GetIter(cursor) : NULL;
+    Py_XDECREF(found);
+    return rows;
+}
+
+FUNCTION(read_rows) /* cursor, table, start, end or None, rows_max, bytes_max */
+{
+    if (count != 6 || !is_bytes(args[2], 1) || !(args[3] == Py_None || is_bytes(args[3], 0)))
+        return FALLBACK();
+    PyObject *start = args[2], *end = args[3], *last = NULL;
+    PyObject *result = NULL, *names = NULL, *values = NULL, *rows = NULL, *row = NULL;
+    Py_ssize_t rows_left = PyLong_AsSsize_t(args[4]), bytes_left = PyLong_AsSsize_t(args[5]);
+    int full = 0;
+    if (PyErr_Occurred() || !(names = PyList_New(0)) || !(values = PyList_New(0)) ||
+        !(rows = rows_from(args[0], start)))
+        goto done;
+    while (!full && (row = PyIter_Next(rows)) != NULL) {
+        if (!PyTuple_CheckExact(row) || PyTuple_GET_SIZE(row) != 2)
+            goto done;
+        PyObject *name = PyTuple_GET_ITEM(row, 0), *value = PyTuple_GET_ITEM(row, 1);
+        if (!is_intact(name, value) || (last ? !is_less(last, name) : is_less(name, start)))
+            goto done;
+        if (end != Py_None && !is_less(name, end))
+            break;
+        if (PyList_Append(names, name) < 0 || PyList_Append(values, value) < 0)
+            goto done;
+        last = name;
+        bytes_left -= SIZE(value);
+        full = --rows_left <= 0 || bytes_left < 0;
+        Py_CLEAR(row);
+    }
+    if (!PyErr_Occurred())
+        result = PyTuple_Pack(3, names, values, full ? Py_True : Py_False);
+done:
+    Py_XDECREF(row);
+    Py_XDECREF(rows);
+    Py_XDECREF(names);
+    Py_XDECREF(values);
+    return result != NULL ? result : FALLBACK();
+}
+
+FUNCTION(read_pairs) /* cursor, names, bytes_max */
+{
+    if (count != 3 || !PyList_CheckExact(args[1]))
+        return FALLBACK();
+    PyObject *names = args[1], *result = NULL, *get = NULL, *pairs = NULL, *record = NULL;
+    Py_ssize_t bytes_left = PyLong_AsSsize_t(args[2]), size = 0, at = 0;
+    if (PyErr_Occurred() || !(get = PyObject_GetAttrString(args[0], "get")) ||
+        !(pairs = PyBytes_FromStringAndSize(NULL, 0)))
+        goto done;
+    for (; at < PyList_GET_SIZE(names) && bytes_left >= 0; at++) {
+        PyObject *name = Py_NewRef(PyList_GET_ITEM(names, at));
+        Py_XSETREF(record, PyObject_CallOneArg(get, name));
+        Py_ssize_t start = live_payload_start(name, record);
+        Py_DECREF(name);
+        if (!start)
+            goto done;
+        bytes_left -= SIZE(record);
+        /* A field is shorter than its record. The other records probably have a similar size. */
+        Py_ssize_t needed = size + SIZE(record);
+        if (needed > SIZE(pairs)) {
+            int64_t others = (int64_t)SIZE(record) * (PyList_GET_SIZE(names) - at);
+            if (_PyBytes_Resize(&pairs, needed + Py_MAX(0, Py_MIN(others, bytes_left))) < 0)
+                goto done;
+        }
+        uint8_t *next = write_bytes(DATA(pairs) + size, KVS, DATA(record) + start,
+                                    SIZE(record) - start);
+        size = next - DATA(pairs);
+    }
+    if (_PyBytes_Resize(&pairs, size) == 0)
+        result = Py_BuildValue("On", pairs, at);
+done:
+    Py_XDECREF(get);
+    Py_XDECREF(pairs);
+    Py_XDECREF(record);
+    return result != NULL ? result : FALLBACK();
+}
+
+/* -- module ------------------------------------------------------------------------------------ */
+
+#define ENTRY(name) {#name, (PyCFunction)(void (*)(void))name, METH_FASTCALL, NULL}
+
+static PyMethodDef functions[] = {
+    ENTRY(verify_checksum), ENTRY(decode_live_payload), ENTRY(encode_change),
+    ENTRY(live_names),      ENTRY(read_rows),           ENTRY(read_pairs),
+};
+
+static PyObject *bind_function(PyObject *Py_UNUSED(module), PyObject *args)
+{
+    const char *name;
+    PyObject *fallback;
+    if (!PyArg_ParseTuple(args, "sO", &name, &fallback))
+        return NULL;
+    for (size_t at = 0; at < Py_ARRAY_LENGTH(functions); at++)
+        if (strcmp(functions[at].ml_name, name) == 0)
+            return PyCFunction_New(&functions[at], fallback);
+    return Py_NewRef(fallback);
+}
+
+static PyMethodDef methods[] = {
+    {"bind", bind_function, METH_VARARGS, "Return the C function of a name, with its fallback."},
+    {NULL, NULL, 0, NULL},
+};
+
+static PyModuleDef definition = {
+    PyModuleDef_HEAD_INIT, .m_name = "kvstore.mvcc._speedups", .m_size = -1, .m_methods = methods,
+};
+
+PyMODINIT_FUNC PyInit__speedups(void)
+{
+    PyObject *library = PyImport_ImportModule("google_crc32c");
+    crc32c = library == NULL ? NULL : PyObject_GetAttrString(library, "value");
+    Py_XDECREF(library);
+    return crc32c == NULL ? NULL : PyModule_Create(&definition);
+}

@@ -1,0 +1,69 @@
+"""Reads and verifies many rows of a table in one call. All functions raise ``Damaged``."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from operator import lt
+from typing import Final
+
+import lmdb
+
+from kvstore.mvcc.missing import OUT_OF_ORDER
+from kvstore.mvcc.records import Damaged, live_payloads, verify_checksum, verify_checksums
+from kvstore.mvcc.speedups import accelerated
+from kvstore.pb.etcdserverpb_pb2 import RangeResponse
+from kvstore.pb.fields import BytesField
+
+KVS: Final = BytesField(RangeResponse.KVS_FIELD_NUMBER)
+
+
+@accelerated
+def read_rows(
+    cursor: lmdb.Cursor[bytes],
+    table: str,
+    start: bytes,
+    end: bytes | None,
+    rows_max: int,
+    bytes_max: int,
+    /,
+) -> tuple[list[bytes], list[bytes], bool]:
+    """Return the first names in [start, end), their values, and whether a limit was reached."""
+    names, values, full = [], [], False
+    for name, value in cursor if cursor.set_range(start) else ():
+        if end is not None and name >= end:
+            verify_checksum(table, name, value)  # This row proves that the range ends here.
+            break
+        names.append(name)
+        values.append(value)
+        bytes_max -= len(value)
+        if len(names) >= rows_max or bytes_max < 0:
+            full = True
+            break
+    if names and (names[0] < start or not all(map(lt, names, names[1:]))):
+        raise Damaged(table, names[0], OUT_OF_ORDER)
+    verify_checksums(table, names, values)
+    return names, values, full
+
+
+def read_payloads(
+    cursor: lmdb.Cursor[bytes], names: Sequence[bytes], bytes_max: int
+) -> list[bytes]:
+    """Return the payloads of live records, up to the first one that exceeds ``bytes_max``."""
+    records: list[bytes] = []
+    for stored in map(cursor.get, names):
+        if stored is None:
+            raise Damaged("revision", names[len(records)], "missing")
+        records.append(stored)
+        bytes_max -= len(stored)
+        if bytes_max < 0:
+            break
+    return live_payloads(names[: len(records)], records)
+
+
+@accelerated
+def read_pairs(
+    cursor: lmdb.Cursor[bytes], names: Sequence[bytes], bytes_max: int, /
+) -> tuple[bytes, int]:
+    """Return ``read_payloads`` as the encoded ``kvs`` of a RangeResponse, and their number."""
+    payloads = read_payloads(cursor, names, bytes_max)
+    return KVS.encode(payloads), len(payloads)
