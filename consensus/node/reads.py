@@ -4,11 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from functools import cached_property, partial
+from typing import Final
 
 from consensus.engine import Engine
 from consensus.errors import ConsensusError, ReadFailed, Stopped
 from consensus.node.applier import Applier
-from consensus.runtime.deadlines import Deadlines
+from consensus.runtime.deadlines import Deadline, Deadlines
+
+DEADLINE_STEP_S: Final = 0.01
+"""Timeouts are rounded up to such steps, so that reads share their deadlines."""
+
+Waiting = dict[float, tuple[Deadline, list[asyncio.Future[None]]]]
+"""Reads by the step in which they time out."""
 
 
 class LinearizableReads:
@@ -31,8 +38,8 @@ class LinearizableReads:
         self._applier = applier
         self._deadlines = deadlines
         self._timeout_s = timeout_s
-        self._current: list[asyncio.Future[None]] = []
-        self._next: list[asyncio.Future[None]] = []
+        self._current: Waiting = {}
+        self._next: Waiting = {}
         self._task: asyncio.Task[None] | None = None
 
     @cached_property
@@ -40,28 +47,30 @@ class LinearizableReads:
         """The running event loop; ``asyncio.get_running_loop`` makes a system call."""
         return asyncio.get_running_loop()
 
-    async def wait(self, timeout_s: float) -> None:
-        """Return when a read is linearizable.
+    def wait(self, timeout_s: float) -> asyncio.Future[None]:
+        """Return a future that is done when a read is linearizable.
 
-        Raises:
-            ReadFailed: not confirmed within ``timeout_s`` seconds.
+        It raises ``ReadFailed`` if the read is not confirmed within ``timeout_s`` seconds.
         """
         if timeout_s > self._timeout_s:
             self._timeout_s = timeout_s  # no read fails before its own timeout
-        future: asyncio.Future[None] = self._loop.create_future()
-        self._next.append(future)
+        loop = self._loop
+        future: asyncio.Future[None] = loop.create_future()
+        step = (loop.time() + timeout_s) // DEADLINE_STEP_S
+        if step in self._next:
+            self._next[step][1].append(future)
+            return future
+        futures = [future]
+        expire = partial(_expire, futures, timeout_s)
+        self._next[step] = self._deadlines.add(timeout_s + DEADLINE_STEP_S, expire), futures
         if self._task is None:
-            self._task = self._loop.create_task(self._run())
-        deadline = self._deadlines.add(timeout_s, partial(_expire, future, timeout_s))
-        try:
-            await future
-        finally:
-            deadline.cancel()
+            self._task = loop.create_task(self._run())
+        return future
 
     def fail(self, error: ConsensusError) -> None:
         """Raise ``error`` in all waiting reads."""
         self._finish(error)
-        self._current, self._next = self._next, []
+        self._current, self._next = self._next, {}
         self._finish(error)
 
     def close(self) -> None:
@@ -73,7 +82,7 @@ class LinearizableReads:
         """Run one ReadIndex after the other until no read waits."""
         try:
             while self._next:
-                self._current, self._next = self._next, []
+                self._current, self._next = self._next, {}
                 try:
                     index = await self._engine.read_index(self._timeout_s)
                     await self._applier.wait_applied(index)
@@ -83,18 +92,25 @@ class LinearizableReads:
                     self._finish()
         finally:
             self._task = None
-            self.fail(Stopped("the node was stopped"))
+            if self._current or self._next:
+                self.fail(Stopped("the node was stopped"))
 
     def _finish(self, error: ConsensusError | None = None) -> None:
-        for future in self._current:
-            if future.done():
-                continue
-            if error is None:
-                future.set_result(None)
-            else:
-                future.set_exception(error)
+        for deadline, futures in self._current.values():
+            deadline.cancel()
+            _resolve(futures, error)
+        self._current = {}
 
 
-def _expire(future: asyncio.Future[None], timeout_s: float) -> None:
-    if not future.done():
-        future.set_exception(ReadFailed(f"no quorum confirmed the read within {timeout_s:g} s"))
+def _resolve(futures: list[asyncio.Future[None]], error: ConsensusError | None) -> None:
+    for future in futures:
+        if future.done():
+            continue
+        if error is None:
+            future.set_result(None)
+        else:
+            future.set_exception(error)
+
+
+def _expire(futures: list[asyncio.Future[None]], timeout_s: float) -> None:
+    _resolve(futures, ReadFailed(f"no quorum confirmed the read within {timeout_s:g} s"))

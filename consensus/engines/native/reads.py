@@ -6,6 +6,7 @@ Both need a round of heartbeats after the call, which confirms that the leader s
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import Final
 
 import attrs
@@ -15,6 +16,7 @@ from consensus.engines.native.config import EngineConfig, Services
 from consensus.engines.native.driver import Driver
 from consensus.errors import CommandTooLarge, ConsensusError, NotLeader, ReadFailed, Stopped
 from consensus.raft.core import Core
+from consensus.runtime.deadlines import Deadlines
 from consensus.runtime.logs import get_logger, without_message
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.tcp import TcpTransport
@@ -38,6 +40,7 @@ class Reads:
     _config: EngineConfig
     _driver: Driver
     _services: Services
+    _deadlines: Deadlines = attrs.field(factory=Deadlines, init=False)
 
     async def read_index(self, timeout_s: float) -> int:
         """Return an applied command index that is safe to read at; see ``Engine.read_index``."""
@@ -61,13 +64,15 @@ class Reads:
 
         self._driver.read_index(done)
         self._services.wake()
+        deadline = self._deadlines.add(timeout_s, partial(done, None))
         try:
-            async with asyncio.timeout(timeout_s):
-                command_index = await future
-        except TimeoutError:
+            command_index = await future
+            expired = not deadline.pending
+        finally:
+            deadline.cancel()
+        if expired:
             self._driver.cancel_read(done)
-            return None
-        if command_index is None:
+        elif command_index is None:
             await asyncio.sleep(min(timeout_s, RETRY_TICKS * self._config.tick_s))
         return command_index
 
