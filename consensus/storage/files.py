@@ -9,14 +9,18 @@ from __future__ import annotations
 
 import abc
 import os
+import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
 from consensus.runtime import forksafety
 from consensus.runtime.stats import Durations
 from consensus.storage.durable import preallocate, sync_data, sync_directory, sync_file
+
+LARGE_FILE_BYTES: Final = 16 * 1024 * 1024
 
 WRITE_AHEAD_BYTES: Final = 1024 * 1024
 """Number of zeros written after new data, into blocks that are only reserved."""
@@ -87,6 +91,20 @@ def rename_damaged(files: FileSystem, name: str) -> str:
         kept = f"{name}.damaged.{number}"
     files.rename(name, kept)
     return kept
+
+
+@contextmanager
+def freed_in_thread(path: Path) -> Iterator[None]:
+    """Keep a large file open while the block removes it: the last close frees all its pages."""
+    descriptor = None
+    with suppress(OSError):
+        if path.stat().st_size >= LARGE_FILE_BYTES:
+            descriptor = os.open(path, os.O_RDONLY)
+    try:
+        yield
+    finally:
+        if descriptor is not None:
+            threading.Thread(target=os.close, args=(descriptor,), name="free-file").start()
 
 
 class RealFile(File):
@@ -172,7 +190,8 @@ class RealFileSystem(FileSystem):
 
     def remove(self, name: str) -> None:
         forksafety.check_process(self._process)
-        os.unlink(self.directory / name)
+        with freed_in_thread(self.directory / name):
+            os.unlink(self.directory / name)
 
     def sync_names(self) -> None:
         sync_directory(self.directory)

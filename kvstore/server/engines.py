@@ -22,6 +22,9 @@ from kvstore.version import FEATURE_LEVEL, OLDEST_FEATURE_LEVEL
 CHANGES_MEMBERS: Final = frozenset({"native"})
 """Engines whose members can change at run time."""
 
+LOG_BYTES_MAX: Final = 192 * 2**20
+"""Limits the memory of the log, and the time that a start needs to read it."""
+
 
 def build_engine(
     config: ServerConfig,
@@ -60,6 +63,7 @@ def build_engine(
             election_timeout_ms=config.election_timeout_ms,
             heartbeat_interval_ms=config.heartbeat_interval_ms,
             snapshot_entries=max(2, config.snapshot_count),
+            log_bytes_max=LOG_BYTES_MAX,
             dial=dial,
             join=identity.joined,
             contexts=identity.contexts,

@@ -41,6 +41,7 @@ class EngineConfig:
     oldest_feature_level: int
     force_new_cluster: bool
     fixed_members: bool = False
+    log_bytes_max: int = 0
 
     @property
     def node_id(self) -> NodeId:

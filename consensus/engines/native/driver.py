@@ -64,6 +64,7 @@ class Driver:
         flush: sends the queued messages; called before a sync and at the end of ``process_events``.
         snapshot_entries: applied commands after which the log is compacted.
         catch_up_entries: applied commands that stay in the log when it is compacted.
+        log_bytes_max: size above which the log is compacted to two thirds of it; 0: no limit.
         incarnation: grows with each start of this member; only the last 32 bits are used.
         rebuild_reason: why the state machine must be rebuilt from the other members; empty if not.
         force_new_cluster: continue as the only member of the group.
@@ -89,6 +90,7 @@ class Driver:
         snapshot_entries: int = 10_000,
         segment_bytes: int = SEGMENT_BYTES,
         catch_up_entries: int = CATCH_UP_ENTRIES,
+        log_bytes_max: int = 0,
         incarnation: int = 0,
         rebuild_reason: str = "",
         force_new_cluster: bool = False,
@@ -100,6 +102,7 @@ class Driver:
         self._flush = flush
         self._snapshot_entries = snapshot_entries
         self._catch_up_entries = catch_up_entries
+        self._log_bytes_max = log_bytes_max
         self._wal = WriteAheadLog(log_files, segment_bytes=segment_bytes)
         self.snapshots = SnapshotStore(snapshot_files)
         self.snapshots.open()
@@ -248,11 +251,20 @@ class Driver:
     @property
     def needs_compaction(self) -> bool:
         """Whether the log is too long, and has whole entries that can be removed."""
-        kept = self._catch_up_entries + self.outgoing.held_commands
-        if self.log_commands < self._snapshot_entries + kept or self.restoring:
+        kept, base = self._kept_commands(), self.core.log.snapshot.index
+        limit = self._log_bytes_max
+        too_large = limit and self._index_map.last_log_index_before(limit) > base
+        if (self.log_commands < self._snapshot_entries + kept and not too_large) or self.restoring:
             return False
-        last_removed = self._index_map.last_log_index_covered(self._position.index - kept)
-        return last_removed > self.core.log.snapshot.index
+        return self._index_map.last_log_index_covered(self._position.index - kept) > base
+
+    def _kept_commands(self) -> int:
+        """Return the number of applied commands that other members may still need."""
+        kept = self._catch_up_entries
+        if self._log_bytes_max:
+            log_index = self._index_map.last_log_index_before(self._log_bytes_max * 2 // 3)
+            kept = min(kept, max(0, self._position.index - self.command_index_at(log_index)))
+        return kept + self.outgoing.held_commands
 
     def take_snapshot(self) -> Iterator[None]:
         """Write a snapshot of the state machine to disk in steps, then compact the log."""
@@ -281,7 +293,7 @@ class Driver:
 
         Entries that other members may still need stay.
         """
-        kept = self._catch_up_entries + self.outgoing.held_commands
+        kept = self._kept_commands()
         index_map, core = self._index_map, self.core
         log_index = index_map.last_log_index_covered(
             min(command_index, self._position.index - kept)

@@ -71,6 +71,8 @@ class NativeEngine(Engine):
             ``COMMAND_BYTES_LIMIT``. Above the default, election timeouts must be longer too.
         network: for members with several addresses or unix sockets, or only some with TLS;
             replaces ``listen`` and ``dial``.
+        log_bytes_max: size above which the log, which is also in memory, is compacted before it has
+            ``snapshot_entries`` commands; 0 for no limit.
 
     Raises:
         ConfigError: ``node_id`` is not among the members, or a value is invalid.
@@ -101,6 +103,7 @@ class NativeEngine(Engine):
         tls_client: ssl.SSLContext | None = None,
         command_bytes_max: int = COMMAND_BYTES_MAX,
         network: PeerNetwork | None = None,
+        log_bytes_max: int = 0,
     ) -> None:
         if node_id not in members:
             raise ConfigError(f"{node_id!r} is not among the members: {', '.join(members)}")
@@ -117,6 +120,8 @@ class NativeEngine(Engine):
             )
         if snapshot_entries < 1:
             raise ConfigError(f"snapshot_entries is {snapshot_entries}; it must be at least 1")
+        if log_bytes_max < 0:
+            raise ConfigError(f"log_bytes_max is {log_bytes_max}; it must be at least 0")
         if not 1 <= command_bytes_max <= COMMAND_BYTES_LIMIT:
             raise ConfigError(
                 f"command_bytes_max is {command_bytes_max}; it must be from 1 to "
@@ -155,6 +160,7 @@ class NativeEngine(Engine):
             catch_up_entries=min(CATCH_UP_ENTRIES, snapshot_entries),
             oldest_feature_level=oldest_feature_level,
             force_new_cluster=force_new_cluster,
+            log_bytes_max=log_bytes_max,
         )
         self._data: DataDirectory | None = None
         self._member: RunningMember | None = None

@@ -119,6 +119,7 @@ class RunningMember:
                 flush=self.transport.flush,
                 snapshot_entries=config.snapshot_entries,
                 catch_up_entries=config.catch_up_entries,
+                log_bytes_max=config.log_bytes_max,
                 incarnation=data.next_incarnation(at_least=min(int(time.time()), START_TIME_MAX)),
                 rebuild_reason=data.rebuild_reason,
                 force_new_cluster=config.force_new_cluster,

@@ -20,6 +20,8 @@ class IndexMap:
         self._base_log_index = base_log_index
         self._last_commands = [base_command_index]
         """Index of the last command up to each entry, from the base on."""
+        self._ends = [0]
+        """Bytes of all data up to each entry."""
 
     def append(self, entries: Sequence[LogEntry]) -> None:
         """Add entries; the first one replaces all entries at and after its index."""
@@ -27,15 +29,23 @@ class IndexMap:
             return
         last_commands = self._last_commands
         del last_commands[entries[0].index - self._base_log_index :]
+        del self._ends[len(last_commands) :]
         command_index = last_commands[-1]
         for entry in entries:
             command_index += entry_command_count(entry)
             last_commands.append(command_index)
+            self._ends.append(self._ends[-1] + len(entry.data))
 
     def compact(self, log_index: int) -> None:
         """Remove entries up to ``log_index``."""
         del self._last_commands[: log_index - self._base_log_index]
+        del self._ends[: log_index - self._base_log_index]
         self._base_log_index = log_index
+
+    def last_log_index_before(self, size_bytes: int) -> int:
+        """Return the last entry after which the log has ``size_bytes``; at least the base."""
+        offset = bisect.bisect_right(self._ends, self._ends[-1] - size_bytes) - 1
+        return self._base_log_index + max(0, offset)
 
     def command_index_at(self, log_index: int) -> int:
         """Return the index of the last command up to an entry.
