@@ -180,14 +180,17 @@ class KVStateMachine(StateMachine):
             return pb.AlarmResponse(alarms=self.alarms.get(request.alarm))
         raise TypeError(f"{type(request).__name__} is not a read")
 
-    def query_steps(self, request: Any) -> Generator[None, None, Any]:
+    def query_steps(
+        self, request: Any, encoded: list[bytes] | None = None
+    ) -> Generator[None, None, Any]:
         """Answer HashKV or the requests of ``query``; ranges and HashKV in slices.
 
-        Entries that are applied at a ``yield`` do not change the response.
+        Entries that are applied at a ``yield`` do not change the response. For ``encoded``, see
+        ``range_steps``.
         """
         with lmdb_errors(self.store.path):
             if isinstance(request, pb.RangeRequest) and request.range_end:
-                return (yield from range_steps(self.store, request))
+                return (yield from range_steps(self.store, request, encoded))
             if isinstance(request, pb.HashKVRequest):
                 return (yield from hash_kv_steps(self.store, request.revision))
         return self.query(request)

@@ -81,9 +81,30 @@ static uint8_t *write_bytes(uint8_t *at, uint8_t tag, const uint8_t *data, Py_ss
     return at + size;
 }
 
+#if defined(__x86_64__) && defined(__GNUC__)
+#define CRC_INSTRUCTION
+/* For short values, a call of the library takes longer than the computation. */
+__attribute__((target("sse4.2")))
+static uint32_t extend_crc(uint32_t crc, const uint8_t *at, Py_ssize_t size)
+{
+    for (uint64_t word; size >= 8; at += 8, size -= 8) {
+        memcpy(&word, at, 8);
+        crc = (uint32_t)__builtin_ia32_crc32di(crc, word);
+    }
+    while (size--)
+        crc = __builtin_ia32_crc32qi(crc, *at++);
+    return crc;
+}
+#endif
+
 /* Returns the checksum that `stored` must begin with; -1 with an exception. */
 static int64_t checksum(PyObject *name, PyObject *stored)
 {
+#ifdef CRC_INSTRUCTION
+    if (SIZE(stored) < 4096 && __builtin_cpu_supports("sse4.2"))
+        return ~extend_crc(extend_crc(UINT32_MAX, DATA(name), SIZE(name)),
+                           DATA(stored) + CRC_BYTES, SIZE(stored) - CRC_BYTES);
+#endif
     PyObject *covered = PyBytes_FromStringAndSize(NULL, SIZE(name) + SIZE(stored) - CRC_BYTES);
     if (covered == NULL)
         return -1;

@@ -23,6 +23,9 @@ from kvstore.pb.mvccpb_pb2 import KeyValue
 Found = Head | KeyValue
 """A key at the revision: its head if the newest record is the one, else the older record."""
 
+AddPairs = Callable[[bytes], object]
+"""Receives the next encoded ``kvs`` of a response."""
+
 SLICE_RECORDS: Final = 256
 """Records read in one slice after a sort."""
 
@@ -70,12 +73,14 @@ def range_now(store: Store, request: RangeRequest) -> RangeResponse | Status:
 
 
 def range_steps(
-    store: Store, request: RangeRequest
+    store: Store, request: RangeRequest, encoded: list[bytes] | None = None
 ) -> Generator[None, None, RangeResponse | Status]:
     """Answer a Range in slices of a few milliseconds.
 
     Commands that are applied at a ``yield`` do not change the response. If the database file is
     replaced, the read starts again, because the new file may lack the records of its revision.
+
+    If ``encoded`` is a list, it may receive the encoded ``kvs`` instead of the response.
     """
     while (error := check_revision(store, request.revision)) is None:
         store.operations.ranges += 1
@@ -83,8 +88,11 @@ def range_steps(
         response.header.revision = store.write_revision
         revision = request.revision if request.revision > 0 else store.write_revision
         backend = store.backend
+        if encoded:
+            encoded.clear()
+        add_pairs = response.MergeFromString if encoded is None else encoded.append
         with store.pause_compaction():
-            for _ in _fill_response(store, request, revision, response):
+            for _ in _fill_response(store, request, revision, response, add_pairs):
                 yield
                 if store.backend is not backend:
                     break
@@ -94,7 +102,7 @@ def range_steps(
 
 
 def _fill_response(
-    store: Store, request: RangeRequest, revision: int, response: RangeResponse
+    store: Store, request: RangeRequest, revision: int, response: RangeResponse, add_pairs: AddPairs
 ) -> Generator[None, None, None]:
     """Fill in ``kvs``, ``count`` and ``more``."""
     end = scan_end(request.range_end) if request.range_end else request.key + b"\0"
@@ -103,40 +111,49 @@ def _fill_response(
     elif request.sort_target or request.sort_order == RangeRequest.DESCEND or _has_filters(request):
         yield from _fill_sorted(store, request, end, revision, response)
     else:
-        yield from _fill_in_key_order(store, request, end, revision, response)
+        yield from _fill_in_key_order(store, request, end, revision, response, add_pairs)
 
 
 def _fill_in_key_order(
-    store: Store, request: RangeRequest, end: bytes | None, revision: int, response: RangeResponse
+    store: Store,
+    request: RangeRequest,
+    end: bytes | None,
+    revision: int,
+    response: RangeResponse,
+    add_pairs: AddPairs,
 ) -> Generator[None, None, None]:
     """Read batches of keys up to the limit, and count the others."""
-    limit, pairs = max(request.limit, 0), response.kvs
+    limit, found = max(request.limit, 0), 0
+    names: list[bytes] = []
     for batch in store.head_batches(request.key, end, revision, limit or BATCH_HEADS_MAX):
         if batch is None:
             yield
             continue
-        wanted = limit - len(pairs) if limit else None
+        wanted = limit - found if limit else None
         if request.keys_only:
             yield from _add_keys(store, batch, revision, wanted, response)
+            found = len(response.kvs)
         else:
-            yield from _add_pairs(store, store.record_names(*batch, revision)[:wanted], response)
-        if limit and len(pairs) == limit:
+            names = store.record_names(*batch, revision)[:wanted]
+            yield from _read_pairs(store, names, add_pairs)
+            found += len(names)
+        if limit and found == limit:
+            last = (
+                KeyValue.FromString(store.named_payload(names[-1])) if names else response.kvs[-1]
+            )
             response.count = yield from count_after_page_steps(
-                store, request.key, end, revision, pairs[-1].key + b"\0", limit
+                store, request.key, end, revision, last.key + b"\0", limit
             )
             response.more = response.count > 0
             break
-    response.count += len(pairs)
+    response.count += found
 
 
-def _add_pairs(
-    store: Store, names: list[bytes], response: RangeResponse
-) -> Generator[None, None, None]:
-    """Add the pairs in some records; Protocol Buffers parse many of them in one call."""
+def _read_pairs(store: Store, names: list[bytes], add: AddPairs) -> Generator[None, None, None]:
     while names:
         encoded, count = store.pairs(names)
-        response.MergeFromString(encoded)
-        del names[:count]
+        add(encoded)
+        names = names[count:]
         if names:
             yield
 

@@ -13,8 +13,6 @@ All methods that read or write the file raise ``Damaged`` if they find damage.
 
 from __future__ import annotations
 
-import os
-import threading
 import time
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -27,10 +25,11 @@ import lmdb
 
 from consensus.errors import StorageError
 from consensus.storage.durable import sync_directory
+from consensus.storage.files import freed_in_thread
 from consensus.types import Entry, Position
 from kvstore.errors import COMPACTED, FUTURE_REVISION, Status
 from kvstore.mvcc.backend import Backend, lmdb_errors
-from kvstore.mvcc.blocks import Blocks
+from kvstore.mvcc.blocks import BLOCK_HEADS, Blocks
 from kvstore.mvcc.history_index import HistoryIndex
 from kvstore.mvcc.keyspace import Keyspace
 from kvstore.mvcc.reader import StoreReader, event_of
@@ -115,7 +114,8 @@ class Store(StoreReader):
         """Load the state of the last commit."""
         self.state = StoreState.decode(self.backend.get_meta(STATE_KEY))
         self.uncommitted = 0
-        """Records written or removed since the last commit."""
+        """Records written or removed since the last commit. Those of a batch of neighbouring keys
+        count a quarter each, because they share the pages that a commit writes."""
         self.dirty = False
         """Whether there are changes since the last commit."""
         self.written_bytes = 0
@@ -219,6 +219,8 @@ class Store(StoreReader):
         ascending = sorted(keys)
         heads = self.keyspace.get_all(self.backend.txn, ascending)
         self._append_all(keys, values, leases, map(heads.get, keys))
+        if self.blocks.estimate_heads(ascending[0], ascending[-1]) <= BLOCK_HEADS:
+            self.uncommitted -= len(keys) * 3 // 4
         self.blocks.add_all([key for key, head in heads.items() if not is_live(head)], 0, 1)
         self.blocks.add_all([key for key in ascending if key not in heads], 1, 1)
         return heads
@@ -380,16 +382,12 @@ class Store(StoreReader):
     def replace_file(self, replacement: Path | None) -> None:
         """Replace the database file atomically; None creates an empty store."""
         self.backend.close()
-        # The last close of a removed file frees its pages, which takes long for a large one.
-        old = os.open(self.path, os.O_RDONLY)
-        try:
+        with freed_in_thread(self.path):
             if replacement is None:
                 self.path.unlink()
             else:
                 replacement.replace(self.path)
             sync_directory(self.path.parent)
-        finally:
-            threading.Thread(target=os.close, args=(old,), name="close-database").start()
         self._open()
 
     def close(self) -> None:

@@ -146,11 +146,18 @@ class ServerContext:
             self.complete_header(header)
         return response
 
-    async def read(self, request: Message, consistency: Consistency, call: Call | None) -> Any:
+    async def read(
+        self,
+        request: Message,
+        consistency: Consistency,
+        call: Call | None,
+        encoded: list[bytes] | None = None,
+    ) -> Any:
         """Answer a read from this member's store.
 
         Args:
             call: the client's call; None for this member's own reads.
+            encoded: see ``kvstore.mvcc.ranges.range_steps``.
 
         Raises:
             EtcdError: the read was refused.
@@ -161,7 +168,7 @@ class ServerContext:
             if self._auth.enabled and call is not None:
                 check = self.machine.authorizer.check_read
                 await self.authenticator.authorize(call, check, request)
-            response = await run_steps(self.machine.query_steps(request))
+            response = await run_steps(self.machine.query_steps(request, encoded))
         else:
             response = await self.node.query(request, consistency, self.request_timeout_s)
             if self._auth.enabled:  # It was enabled during the query: repeat with authorization.

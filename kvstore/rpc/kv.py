@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Final
+from typing import Final, cast
 
 from consensus.types import Consistency
 from kvstore.apply.commands import is_read_only
@@ -20,6 +20,7 @@ from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command
 from kvstore.rpc.context import ServerContext
 from kvstore.rpc.registry import Call, Service
+from kvstore.rpc.unary import CallInfo, Serialized
 
 COMPACTION_POLL_S: Final = 0.01
 
@@ -36,11 +37,11 @@ class KVService(Service):
     async def range(self, request: pb.RangeRequest, call: Call) -> pb.RangeResponse:
         """Read keys at the current or an older revision."""
         _raise_if_invalid(validate_range(request))
-        response: pb.RangeResponse = await self._context.read(
-            request,
-            Consistency.SERIALIZABLE if request.serializable else Consistency.LINEARIZABLE,
-            call,
-        )
+        consistency = Consistency.SERIALIZABLE if request.serializable else Consistency.LINEARIZABLE
+        encoded: list[bytes] | None = [] if type(call) is CallInfo else None
+        response: pb.RangeResponse = await self._context.read(request, consistency, call, encoded)
+        if encoded:
+            return cast(pb.RangeResponse, Serialized([response.SerializeToString(), *encoded]))
         return response
 
     async def put(self, request: pb.PutRequest, call: Call) -> pb.PutResponse:

@@ -41,6 +41,10 @@ class CallInfo(NamedTuple):
     client_host: str
 
 
+class Serialized(list[bytes]):
+    """The parts of a serialized response. A handler may return it if its call is a ``CallInfo``."""
+
+
 class UnaryCalls:
     """The calls of one server; ``limit`` is the size limit of a request."""
 
@@ -149,8 +153,11 @@ class UnaryCall:
 
     def _succeed(self, response: Any) -> None:
         try:
-            payload = response.SerializeToString()
-            body = PREFIX.pack(0, len(payload)) + payload
+            if type(response) is Serialized:
+                body = b"".join([PREFIX.pack(0, sum(map(len, response))), *response])
+            else:
+                payload = response.SerializeToString()
+                body = PREFIX.pack(0, len(payload)) + payload
         except Exception as error:
             self._fail(error)
             return
