@@ -208,6 +208,10 @@ _USED: Final[dict[str, dict[str, tuple[Any, str]]]] = {
         "help": (False, "print this text and exit"),
         "h": (False, ""),
         "ui": ("on", "the web console under /ui/: on, read-only or off"),
+        "workers": (
+            "auto",
+            "processes that serve client connections; auto: 1 from 4 cores on, 2 from 8",
+        ),
         "engine": (
             "native",
             "how to replicate: native (our own Raft, on disk before anything is acknowledged); "

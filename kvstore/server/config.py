@@ -23,6 +23,7 @@ from kvstore.flags.golang import DURATION, parse_duration_s
 from kvstore.flags.members import Members, parse_members, same_addresses
 from kvstore.flags.sources import Settings, read_settings
 from kvstore.flags.urls import Url, parse_urls
+from kvstore.server.cores import worker_count
 from kvstore.server.discovery.settings import Discovery, SrvDiscovery, read_discovery
 from kvstore.server.logrotation import Rotation, parse_rotation
 from kvstore.server.logs import STDERR, STDOUT
@@ -107,6 +108,7 @@ class ServerConfig:
     warnings: tuple[str, ...] = ()
     ui: str = "on"
     """The mode of the web console: "on", "read-only" or "off"."""
+    workers: int = 0
     enable_v2: bool = False
     extensive_metrics: bool = False
     log_rotation: Rotation | None = None
@@ -248,6 +250,7 @@ def _make_config(settings: Settings, offline: bool) -> ServerConfig:
         log_format=_one_of(settings, "log-format", ("auto", "json", "console")),
         log_outputs=settings.names("log-outputs"),
         ui=_one_of(settings, "ui", ("on", "read-only", "off")),
+        workers=worker_count(settings["workers"]),
         enable_v2=settings.values.get("enable-v2", settings["enable-grpc-gateway"]),
         extensive_metrics=_one_of(settings, "metrics", ("basic", "extensive")) == "extensive",
         log_rotation=_log_rotation(settings, warnings),

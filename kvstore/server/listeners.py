@@ -7,6 +7,7 @@ clients wait in the kernel's queue, as with etcd.
 from __future__ import annotations
 
 import asyncio
+import enum
 import errno
 import os
 import socket
@@ -28,6 +29,17 @@ from kvstore.http2.tls import TlsListener
 BACKLOG: Final = 4096
 UNIX_MODE: Final = 0o600
 STOP_TIMEOUT_S: Final = 1.5
+
+
+class Clients(enum.IntFlag):
+    """The kinds of clients that a socket serves."""
+
+    PLAIN = 1
+    TLS = 2
+
+
+HandOff = Callable[[int, Clients], bool]
+"""Passes the descriptor of a new connection to another process; returns whether it did."""
 
 
 def bind_urls(urls: Sequence[Url], flag: str) -> list[socket.socket]:
@@ -92,24 +104,41 @@ class Listeners:
         max_concurrent_streams: int = STREAMS_NO_LIMIT,
         keepalive_interval_s: float = 0.0,
         keepalive_timeout_s: float = 20.0,
+        hand_off: HandOff | None = None,
     ) -> None:
         self._listener = ProtocolListener(
             app, max_concurrent_streams, keepalive_interval_s, keepalive_timeout_s
         )
-        self._accept: dict[socket.socket, Callable[[], asyncio.Protocol]] = dict.fromkeys(
-            sockets, self._listener.accept
-        )
+        self._hand_off = hand_off
+        self._sockets = dict.fromkeys(sockets, Clients.PLAIN)
+        self._accept: dict[Clients, Callable[[], asyncio.Protocol]] = {
+            Clients.PLAIN: self._listener.accept
+        }
         self._tls_listener: TlsListener | None = None
         if tls is not None:
             self._tls_listener = TlsListener(tls, self._listener.accept, self._listener.refusals)
+            both = Clients.PLAIN | Clients.TLS
+            self._accept[Clients.TLS] = self._tls_listener.accept
+            self._accept[both] = partial(self._tls_listener.accept, optional=True)
             for bound in tls_sockets:
-                self._accept[bound] = partial(self._tls_listener.accept, optional=bound in sockets)
+                self._sockets[bound] = both if bound in sockets else Clients.TLS
         self._servers: list[asyncio.Server] = []
+
+    async def adopt(self, connection: socket.socket, clients: Clients) -> None:
+        """Serve a connection that another process has accepted."""
+        try:
+            loop = asyncio.get_running_loop()
+            await loop.connect_accepted_socket(self._accept[clients], connection)
+        except OSError:  # The client has disconnected.
+            connection.close()
 
     async def start(self) -> None:
         """Start to accept connections."""
         loop = asyncio.get_running_loop()
-        for bound, accept in self._accept.items():
+        for bound, clients in self._sockets.items():
+            accept = self._accept[clients]
+            if self._hand_off is not None:
+                accept = partial(_HandOffProtocol, self._hand_off, clients, accept)
             forksafety.close_in_children(bound.fileno())
             serve = (
                 loop.create_unix_server if bound.family == socket.AF_UNIX else loop.create_server
@@ -123,5 +152,24 @@ class Listeners:
         if self._tls_listener is not None:
             self._tls_listener.close()
         await self._listener.drain(STOP_TIMEOUT_S)
-        for bound in self._accept:
+        for bound in self._sockets:
             bound.close()
+
+
+class _HandOffProtocol(asyncio.Protocol):
+    """Passes a connection on before anything is read, or else serves it with ``accept()``."""
+
+    def __init__(
+        self, hand_off: HandOff, clients: Clients, accept: Callable[[], asyncio.Protocol]
+    ) -> None:
+        self._hand_off = hand_off
+        self._clients = clients
+        self._accept = accept
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        if self._hand_off(transport.get_extra_info("socket").fileno(), self._clients):
+            transport.close()  # only this process's descriptor
+        else:
+            protocol = self._accept()
+            transport.set_protocol(protocol)
+            protocol.connection_made(transport)

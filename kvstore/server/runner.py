@@ -11,7 +11,7 @@ import gc
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from consensus.runtime.imports import preload
 from consensus.runtime.logs import get_logger
@@ -30,6 +30,8 @@ from kvstore.server.metrics_page import METRICS_MODULE
 from kvstore.server.opening import open_machine
 from kvstore.server.peers import PeerUrls
 from kvstore.server.previous_run import PreviousRun
+from kvstore.server.workers.channel import WorkerConfig
+from kvstore.server.workers.pool import WorkerPool
 
 log = get_logger(__name__)
 
@@ -92,17 +94,27 @@ class ServerRunner:
         engine = build_engine(config, identity, directory.engine, certificates, peers)
         machine = await open_machine(config, directory.db, previous_run)
         self._server = server = Server(config, identity, machine, engine, tokens, certificates)
+        services = server.services
+        limits: dict[str, Any] = {
+            "max_concurrent_streams": config.max_concurrent_streams,
+            "keepalive_interval_s": config.keepalive_interval_s,
+            "keepalive_timeout_s": config.keepalive_timeout_s,
+        }
+        workers = WorkerPool(
+            services.client_app, WorkerConfig(config.client_tls, services.grpc.unary_paths, limits)
+        )
         listeners: list[Listeners] = []
 
         async def stop_listeners() -> None:
-            await asyncio.gather(*(each.stop() for each in listeners))
+            await asyncio.gather(*(each.stop() for each in listeners), workers.stop())
 
         # ``stop`` calls these in reverse order.
         cleanup.push_async_callback(server.stop)
         cleanup.push_async_callback(stop_listeners)
         cleanup.push_async_callback(server.end_calls)
+        workers.start(config.workers, server.tasks)
         await server.start(self._on_waiting, peers.unreachable)
-        services = server.services
+        await workers.wait_started()
         apps = (services.client_app, services.http_app, services.metrics_app)
         for app, port in zip(apps, ports, strict=True):
             if port:
@@ -111,9 +123,8 @@ class ServerRunner:
                     [bound for url, bound in port if not url.secure],
                     [bound for url, bound in port if url.secure],
                     certificates.clients,
-                    max_concurrent_streams=config.max_concurrent_streams,
-                    keepalive_interval_s=config.keepalive_interval_s,
-                    keepalive_timeout_s=config.keepalive_timeout_s,
+                    hand_off=workers.hand_off if config.workers and port is ports[0] else None,
+                    **limits,
                 )
                 listeners.append(listening)
                 await listening.start()

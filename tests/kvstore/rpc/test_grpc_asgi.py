@@ -17,10 +17,16 @@ from structlog.testing import capture_logs
 from kvstore.errors import LEASE_NOT_FOUND, Code, EtcdError, Status
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.rpc.registry import Kind, Stream
+from tests.kvstore.rpc import grpc_server
 from tests.kvstore.rpc.grpc_server import SERVICE, Served, echo_method, serve
 from tests.waiting import wait_until
 
 EchoStream = Stream[pb.PutRequest]
+
+
+@pytest.fixture(autouse=True, params=["task", "no task", "worker"])
+def mode(request, monkeypatch):
+    monkeypatch.setattr(grpc_server, "MODE", request.param)
 
 
 async def echo(request: pb.PutRequest, _: Any) -> pb.RangeResponse:

@@ -1,0 +1,97 @@
+"""A worker process. Its arguments are the descriptors of its channel and of new connections."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import logging
+import os
+import signal
+import socket
+import sys
+from collections.abc import MutableMapping
+from contextlib import suppress
+from typing import Any, Final, NoReturn
+
+import uvloop
+
+from consensus.runtime.certificates import Certificates
+from consensus.runtime.imports import hidden_module, preload
+from consensus.runtime.logs import get_logger, log_loop_error
+from consensus.runtime.tls import TlsFiles
+from consensus.serve.deferred_http1 import HTTP1_MODULES
+from kvstore.http2.listener import ALPN_PROTOCOLS
+from kvstore.server.listeners import Clients, Listeners
+from kvstore.server.workers.relay import Relay
+
+log = get_logger(__name__)
+
+GC_THRESHOLD: Final = 50_000
+
+
+class _LibraryLog(logging.Handler):
+    def emit(self, record: logging.LogRecord) -> None:
+        log.warning(record.getMessage())
+
+
+def _forward_logs(relay: Relay) -> None:
+    """Send log events to the main process, which owns the log outputs."""
+    with hidden_module("rich"):
+        import structlog
+
+    loop = asyncio.get_running_loop()
+
+    def forward(_: object, level: str, fields: MutableMapping[str, Any]) -> NoReturn:
+        loop.call_soon_threadsafe(relay.post, "on_log", level, {**fields, "worker": os.getpid()})
+        raise structlog.DropEvent
+
+    structlog.configure([structlog.processors.format_exc_info, forward])
+    logging.basicConfig(level=logging.WARNING, handlers=[_LibraryLog()])
+
+
+async def _adopt_connections(source: socket.socket, listeners: Listeners) -> None:
+    readable = asyncio.Event()
+    source.setblocking(False)
+    asyncio.get_running_loop().add_reader(source, readable.set)
+    async with asyncio.TaskGroup() as adopting:
+        while await readable.wait():
+            readable.clear()
+            with suppress(BlockingIOError):
+                clients, descriptors, _, _ = socket.recv_fds(source, 1, 1)
+                for descriptor in descriptors:  # none if this process has too many
+                    connection = socket.socket(fileno=descriptor)
+                    adopting.create_task(listeners.adopt(connection, Clients(clients[0])))
+
+
+async def _exit_with_main_process(relay: Relay) -> None:
+    await relay.closed.wait()
+    os._exit(0)
+
+
+async def serve(channel: socket.socket, connections: socket.socket) -> None:
+    """Serve connections until the main process stops this worker, or ends."""
+    loop = asyncio.get_running_loop()
+    loop.set_exception_handler(log_loop_error)
+    _, relay = await loop.create_unix_connection(Relay, sock=channel)
+    _forward_logs(relay)
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(_exit_with_main_process(relay))
+        config = await relay.config
+        tls = Certificates(peers=TlsFiles(), clients=config.tls, client_protocols=ALPN_PROTOCOLS)
+        listeners = Listeners(relay, (), (), tls.clients, **config.limits)
+        tasks.create_task(tls.run())
+        tasks.create_task(preload(*HTTP1_MODULES))
+        tasks.create_task(_adopt_connections(connections, listeners))
+        gc.freeze()
+        gc.set_threshold(GC_THRESHOLD)
+        relay.post("on_ready")
+        await relay.stopping.wait()
+        await listeners.stop()
+        await asyncio.sleep(0)  # The event loop writes at the end of its iteration.
+        os._exit(0)
+
+
+if __name__ == "__main__":
+    # A service manager signals all processes; the main process stops its workers in order.
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    uvloop.run(serve(*(socket.socket(fileno=int(number)) for number in sys.argv[1:])))

@@ -1,0 +1,95 @@
+"""The socket pair between the main process and one worker.
+
+A message is a tuple: the name of the receiver's method, and its arguments. The messages of one
+event loop iteration are pickled and written together. No other process can reach the sockets.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import pickle
+import struct
+from typing import Any, Final, NamedTuple, cast
+
+from consensus.runtime.tls import TlsFiles
+
+BATCH_MESSAGES_MAX: Final = 128
+"""Messages of one batch. The receiver handles about as many in one event loop iteration."""
+SEND_WINDOW_BYTES: Final = 256 * 1024
+"""Bytes of one response that may wait in a worker before the application waits."""
+MESSAGE_OVERHEAD_BYTES: Final = 256
+
+_LENGTH: Final = struct.Struct(">Q")
+
+
+class WorkerConfig(NamedTuple):
+    """What a worker needs to know; ``limits`` are keyword arguments of ``Listeners``."""
+
+    tls: TlsFiles
+    unary_paths: frozenset[str]
+    limits: dict[str, Any]
+
+
+def window_bytes(message: dict[str, Any]) -> int:
+    """Return the part of the send window that an ASGI message takes."""
+    content = message.get("body") or message.get("bytes") or message.get("text") or b""
+    return len(content) + MESSAGE_OVERHEAD_BYTES
+
+
+class Channel(asyncio.Protocol):
+    """One end of the socket pair. Subclasses have a method for each message that they receive."""
+
+    def __init__(self) -> None:
+        self.closed = asyncio.Event()
+        self._loop = asyncio.get_running_loop()
+        self._transport = asyncio.Transport()
+        self._unsent: list[tuple[Any, ...]] = []
+        self._received = bytearray()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+
+    def connection_lost(self, _: Exception | None) -> None:
+        self.closed.set()
+
+    def post(self, *message: Any) -> None:
+        """Send a message at the end of this event loop iteration."""
+        unsent = self._unsent
+        if not unsent:
+            self._loop.call_soon(self._flush)
+        unsent.append(message)
+        if len(unsent) >= BATCH_MESSAGES_MAX:
+            self._flush()
+
+    def _flush(self) -> None:
+        batch, self._unsent = self._unsent, []
+        if batch and not self._transport.is_closing():
+            data = pickle.dumps(batch, pickle.HIGHEST_PROTOCOL)
+            self._transport.writelines((_LENGTH.pack(len(data)), data))
+
+    def data_received(self, data: bytes) -> None:
+        received = self._received
+        received += data
+        handled = 0
+        while len(received) >= _LENGTH.size:
+            end = _LENGTH.size + _LENGTH.unpack_from(received)[0]
+            if len(received) < end:
+                return
+            if handled >= BATCH_MESSAGES_MAX:
+                self._transport.pause_reading()
+                self._loop.call_soon(self._resume)
+                return
+            batch = pickle.loads(memoryview(received)[_LENGTH.size : end])
+            del received[:end]
+            handled += len(batch)
+            for message in batch:
+                getattr(self, message[0])(*message[1:])
+
+    def _resume(self) -> None:
+        if not self._transport.is_closing():
+            self._transport.resume_reading()
+            try:
+                self.data_received(b"")
+            except BaseException:
+                self._transport.abort()  # as asyncio does: the rest of the batch is lost
+                raise

@@ -1,0 +1,131 @@
+"""The application of a worker: forwards requests to the main process, and sends its responses."""
+
+from __future__ import annotations
+
+import asyncio
+import pickle
+from collections.abc import Mapping
+from functools import partial
+from itertools import count
+from typing import Any, Final
+
+from kvstore.errors import TOO_MANY_REQUESTS
+from kvstore.http2.headers import encode_response
+from kvstore.http2.stream import Message, Receive, Send
+from kvstore.http2.unary import Responder, UnaryHandler
+from kvstore.rpc.framing import CONTENT_TYPE, is_plain_call, status_headers
+from kvstore.server.workers.channel import SEND_WINDOW_BYTES, Channel, WorkerConfig, window_bytes
+
+BACKLOG_BYTES_MAX: Final = 64 * 2**20
+"""Bytes that the main process has not read, above which new requests are refused."""
+
+
+class Relay(Channel):
+    """The worker's end of the channel; an ASGI application and a ``UnaryApp``."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.config: asyncio.Future[WorkerConfig] = self._loop.create_future()
+        self.stopping = asyncio.Event()
+        self._ids = count()
+        self._overloaded = False
+        self._responders: dict[int, Responder] = {}
+        self._responses: dict[int, asyncio.Queue[Message | None]] = {}
+        self._wanted: dict[int, asyncio.Semaphore] = {}
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        self._transport.set_write_buffer_limits(high=BACKLOG_BYTES_MAX)
+
+    def pause_writing(self) -> None:
+        self._overloaded = True
+
+    def resume_writing(self) -> None:
+        self._overloaded = False
+
+    # -- requests of clients ---------------------------------------------------------------------
+
+    def unary_handler(self, scope: Mapping[str, Any]) -> UnaryHandler | None:
+        """See ``kvstore.http2.unary``."""
+        if scope["path"] in self.config.result().unary_paths and is_plain_call(scope):
+            return partial(self._forward_call, pickle.dumps(scope))
+        return None
+
+    def _forward_call(
+        self, scope: bytes, responder: Responder, body: bytes, timeout: bytes | None
+    ) -> None:
+        if self._overloaded:
+            headers = (CONTENT_TYPE, *status_headers(TOO_MANY_REQUESTS))
+            responder.respond(encode_response(200, headers), b"", b"")
+            return
+        id = next(self._ids)
+        self._responders[id] = responder
+        responder.on_abort = partial(self._abort_call, id)
+        self.post("on_call", id, scope, body, timeout)
+
+    def _abort_call(self, id: int) -> None:
+        del self._responders[id]
+        self.post("on_abort", id)
+
+    async def __call__(self, scope: dict[str, Any], receive: Receive, send: Send) -> None:
+        """Forward one request (an ASGI application)."""
+        if self._overloaded:
+            await _refuse(scope, send)
+            return
+        id = next(self._ids)
+        responses = self._responses[id] = asyncio.Queue()
+        self._wanted[id] = asyncio.Semaphore(0)
+        self.post("on_request", id, scope)
+        receiving = self._loop.create_task(self._forward_events(id, receive))
+        sent_bytes = 0
+        try:
+            while (message := await responses.get()) is not None:
+                await send(message)
+                sent_bytes += window_bytes(message)
+                if sent_bytes >= SEND_WINDOW_BYTES // 2:
+                    self.post("on_sent", id, sent_bytes)
+                    sent_bytes = 0
+        except BaseException as error:
+            self.post("on_abort", id)
+            if not isinstance(error, OSError):  # The client has disconnected.
+                raise
+        finally:
+            receiving.cancel()
+            del self._responses[id], self._wanted[id]
+
+    async def _forward_events(self, id: int, receive: Receive) -> None:
+        """Keep one event of a request ready in the main process."""
+        while True:
+            self.post("on_event", id, await receive())
+            await self._wanted[id].acquire()
+
+    # -- messages of the main process ------------------------------------------------------------
+
+    def on_config(self, config: WorkerConfig) -> None:
+        self.config.set_result(config)
+
+    def on_stop(self) -> None:
+        self.stopping.set()
+
+    def on_response(self, id: int, head: bytes, body: bytes, trailers: bytes) -> None:
+        responder = self._responders.pop(id, None)
+        if responder is not None:
+            responder.on_abort = None
+            responder.respond(head, body, trailers)
+
+    def on_received(self, id: int) -> None:
+        if id in self._wanted:
+            self._wanted[id].release()
+
+    def on_send(self, id: int, message: Message | None) -> None:
+        """Take the next message of a response; None after the application has ended."""
+        if id in self._responses:
+            self._responses[id].put_nowait(message)
+
+
+async def _refuse(scope: dict[str, Any], send: Send) -> None:
+    if scope["type"] == "http":
+        await send({"type": "http.response.start", "status": 503})
+        await send({"type": "http.response.body", "body": TOO_MANY_REQUESTS.message.encode()})
+    else:
+        await send({"type": "websocket.close"})
