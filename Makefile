@@ -62,6 +62,8 @@ docs: $(VENV)/.product ## Generate docs/API.md from the docstrings
 bench: setup ## Measure kvstore beside a real etcd in one run
 	$(BIN)/python -m benchmarks.sidebyside
 	$(BIN)/python -m benchmarks.bulk
+	$(BIN)/python -m benchmarks.workers
+	$(BIN)/python -m benchmarks.startup
 
 upgrade: $(BIN)/python ## Install the newest packages, and write their versions to constraints.txt
 	$(INSTALL) --upgrade --upgrade-strategy eager --editable '.[test,dev]'

@@ -20,7 +20,7 @@ import attrs
 import click
 from rich.console import Console
 
-from benchmarks.figures import cpu_seconds, median, ratio
+from benchmarks.figures import cpu_seconds, median, ratio, with_children
 from benchmarks.interrupts import end_on_signals, held_back
 from benchmarks.machine import describe
 from benchmarks.peers import etcd_option, etcd_programs
@@ -59,6 +59,7 @@ def tasks_for(keys: int) -> list[Task]:
         task("range", "range of {} keys", 500),
         task("range", "range of {} keys", 5000),
         task("old-range", "put, and range of {} keys 100 revisions back", 500),
+        task("recent-range", "range of {} keys 100 revisions back, a put before every tenth", 500),
         task("list", "{} keys in pages of 500, during puts", 20_000),
         task("put", "put, 64 callers", 10_000),
         task("get", "get, 64 callers", 10_000),
@@ -111,19 +112,21 @@ def restart(cluster: Cluster) -> dict[str, float]:
 def measure(client: Client, cluster: Cluster, task: Task, keys: int) -> Measurement:
     """Run a task on a cluster."""
     if task.name == "restart":
-        report, cpu_s = restart(cluster), cpu_seconds(pids_of(cluster))
+        report, cpu_s = restart(cluster), cpu_seconds(with_children(pids_of(cluster)))
     else:
         endpoints = ",".join(cluster.endpoints)
         options = {"endpoints": endpoints, "task": task.name, "size": task.size, "keys": keys}
         report, cpu_s = generate(client, options, cluster, TASK_TIMEOUT_S)
-    status = Path(f"/proc/{pids_of(cluster)[0]}/status").read_text()
+    status = "".join(
+        Path(f"/proc/{pid}/status").read_text() for pid in with_children(pids_of(cluster)[:1])
+    )
     return Measurement(
         system=cluster.program.name,
         task=task.label,
         elapsed_ms=1000 * report["seconds"] / report["units"],
         cpu_ms=1000 * cpu_s / report["units"],
         elections=int(report["elections"]),
-        memory_mib=int(re.findall(r"RssAnon:\s*(\d+)", status)[0]) / 1024,
+        memory_mib=sum(map(int, re.findall(r"RssAnon:\s*(\d+)", status))) / 1024,
     )
 
 

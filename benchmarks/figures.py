@@ -5,6 +5,8 @@ from __future__ import annotations
 import statistics
 import time
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
 
 import attrs
 
@@ -72,6 +74,16 @@ def ratio(ours: float | None, theirs: float | None) -> float | None:
     if ours is None or not theirs:
         return None
     return ours / theirs
+
+
+def with_children(pids: Iterable[int]) -> list[int]:
+    """Return these processes and their running children, such as the workers of a member."""
+    parents, children = list(pids), []
+    for path in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            if int((path / "stat").read_bytes().rpartition(b")")[2].split()[1]) in parents:
+                children.append(int(path.name))
+    return parents + children
 
 
 def cpu_seconds(pids: Iterable[int]) -> float:

@@ -24,7 +24,7 @@ from typing import IO, Any, Final
 
 import attrs
 
-from benchmarks.figures import LoadResult, cpu_seconds
+from benchmarks.figures import LoadResult, cpu_seconds, with_children
 from benchmarks.interrupts import held_back
 from benchmarks.load import CALL_TIMEOUT_S, key_of
 from benchmarks.machine import ROOT
@@ -249,7 +249,7 @@ def generate(
     command = list(client.command)
     for name, value in options.items():
         command += [f"{client.option}{name}", str(value)]
-    pids = [member.process.pid for member in cluster.members if member.process is not None]
+    pids = with_children(member.process.pid for member in cluster.members if member.process)
     with tempfile.TemporaryFile() as errors, generator(command, errors, limit_s) as process:
         assert process.stdout is not None
         read_line(process.stdout, errors, lambda text: text == MEASURING)

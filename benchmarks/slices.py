@@ -7,6 +7,7 @@ processes are not included: ``python -m benchmarks.slices --keys 1000000``.
 from __future__ import annotations
 
 import gc
+import random
 import tempfile
 import time
 from collections.abc import Iterable, Iterator
@@ -21,12 +22,15 @@ from benchmarks.load import VALUE_BYTES, key_of
 from benchmarks.tables import Sheet
 from consensus.types import Entry
 from kvstore.apply.machine import KVStateMachine
+from kvstore.etcdsnapshot.bbolt_writer import Writer
+from kvstore.etcdsnapshot.exporting import export_pages
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command
 from kvstore.server.runner import GC_THRESHOLDS
 
 TXN_PUTS: Final = 100
 DELETED_KEYS_MAX: Final = 100_000
+RANDOM_PUTS: Final = 20_000
 LEASE: Final = 1
 
 
@@ -49,6 +53,14 @@ def load_steps(machine: KVStateMachine, keys: int, leased: int) -> Iterator[None
         yield
 
 
+def random_put_steps(machine: KVStateMachine, keys: int) -> Iterator[None]:
+    """Put random keys of the first ones; in a large store, each changes another page."""
+    for number in random.choices(range(keys), k=min(keys, RANDOM_PUTS)):
+        put = pb.PutRequest(key=key_of(number).encode(), value=bytes(VALUE_BYTES))
+        yield from apply_steps(machine, Command(put=put))
+        yield
+
+
 def compaction_steps(machine: KVStateMachine) -> Iterator[None]:
     """Compact the whole history."""
     request = pb.CompactionRequest(revision=machine.store.current_revision)
@@ -63,9 +75,14 @@ def operations(machine: KVStateMachine, keys: int) -> Iterator[tuple[str, Iterab
     deleted = min(keys // 2, DELETED_KEYS_MAX)
     start, end = key_of(0).encode(), key_of(deleted).encode()
     yield f"load {keys:,} keys", load_steps(machine, keys, deleted // 2)
-    yield f"read {deleted:,} keys", machine.query_steps(pb.RangeRequest(key=start, range_end=end))
+    yield "put random keys", random_put_steps(machine, keys - deleted)
+    yield (
+        f"read {deleted:,} keys",
+        machine.query_steps(pb.RangeRequest(key=start, range_end=end), []),
+    )
     snapshot = machine.snapshot()
-    yield "snapshot", snapshot.chunks()
+    yield "snapshot for a member", snapshot.chunks()
+    yield "snapshot for a client", export_pages(snapshot, Writer())
     snapshot.release()
     delete = Command(delete_range=pb.DeleteRangeRequest(key=start, range_end=end))
     yield f"delete {deleted:,} keys", apply_steps(machine, delete)

@@ -32,7 +32,7 @@ var tasks = map[string]func(bulk) int{
 	"old-range": bulk.oldRange, "list": bulk.list, "put": bulk.put, "get": bulk.get,
 	"mixed": bulk.mixed, "resume": bulk.resume, "renew": bulk.renew, "delete": bulk.delete,
 	"revoke": bulk.revoke, "compact": bulk.compact, "snapshot": bulk.snapshot,
-	"defragment": bulk.defragment,
+	"defragment": bulk.defragment, "recent-range": bulk.recentRange,
 }
 
 func runTask(cli *clientv3.Client, name string, keys, size, value int, told func()) {
@@ -144,11 +144,19 @@ func (b bulk) whole() int {
 	return b.repeat(func(int) { expect("keys", len(b.readRandom().Kvs), b.size) })
 }
 
-func (b bulk) oldRange() int {
+func (b bulk) oldRange() int { return b.rangesDuringPuts(1) }
+
+func (b bulk) recentRange() int { return b.rangesDuringPuts(10) }
+
+func (b bulk) rangesDuringPuts(rangesPerPut int) int {
 	const age = 100
+	var revision int64
 	parallel(8, age, func(int) { b.putRandom() })
-	return b.repeat(func(int) {
-		expect("keys", len(b.readRandom(clientv3.WithRev(b.putRandom()-age)).Kvs), b.size)
+	return b.repeat(func(turn int) {
+		if turn%rangesPerPut == 0 {
+			revision = b.putRandom() - age
+		}
+		expect("keys", len(b.readRandom(clientv3.WithRev(revision)).Kvs), b.size)
 	})
 }
 

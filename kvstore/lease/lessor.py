@@ -9,8 +9,10 @@ hash of a key to the key, because keys may be longer than an LMDB key. Methods t
 
 from __future__ import annotations
 
+import heapq
 import struct
 from collections.abc import Generator, Iterator
+from itertools import islice
 from typing import Final, Protocol
 
 from kvstore.errors import LEASE_EXISTS, LEASE_NOT_FOUND, LEASE_TTL_TOO_LARGE, Status
@@ -22,6 +24,8 @@ from kvstore.mvcc.store import Store
 
 LEASE_TTL_MAX_S: Final = 9_000_000_000
 """etcd's limit."""
+
+MERGE_STEP_KEYS: Final = 1000
 
 _INT64: Final = struct.Struct(">q")
 """The format of IDs and TTLs."""
@@ -83,13 +87,21 @@ class Lessor:
     def keys_steps(self, id: int | None = None) -> Generator[None, None, list[bytes]]:
         """Return the keys of a lease, or of all, sorted; changes at a ``yield`` may be missing."""
         prefix = b"" if id is None else _INT64.pack(id)
-        found = []
+        runs: list[list[bytes]] = [[]]
         for row in self._store.rows(self._store.backend.lease_keys, prefix):
             if row is None:
+                runs[-1].sort()
+                runs.append([])
                 yield
             else:
-                found.append(verify_checksum("lease key", *row))
-        return sorted(found)
+                runs[-1].append(verify_checksum("lease key", *row))
+        runs[-1].sort()
+        merged = heapq.merge(*runs)
+        found = list(islice(merged, MERGE_STEP_KEYS))
+        while following := list(islice(merged, MERGE_STEP_KEYS)):
+            found += following
+            yield
+        return found
 
     def is_attached(self, id: int, key: bytes) -> bool:
         """Whether a key is attached to a lease."""

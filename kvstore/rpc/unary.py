@@ -1,13 +1,15 @@
 """Serves the most frequent unary gRPC calls without a task.
 
 ``UnaryCall`` runs the coroutine of a handler itself: at once, and again when the future that it
-awaits is done. Such a handler must not use its task, as ``asyncio.timeout`` does.
+awaits is done. Such a handler must not use its task, as ``asyncio.timeout`` does, and cannot
+await anything after it was canceled.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -144,7 +146,9 @@ class UnaryCall:
             return
         if self._awaited is not None:
             self._awaited.cancel()
-        self._coroutine.close()
+        with suppress(asyncio.CancelledError, Exception):
+            self._coroutine.throw(asyncio.CancelledError())
+            self._coroutine.close()
         self._end()
         if status is None:
             self._method.stats.finish(Code.CANCELED)

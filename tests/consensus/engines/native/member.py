@@ -100,6 +100,7 @@ class Member:
         catch_up_entries: int = 0,
         snapshot_entries: int = 10_000,
         rebuild_reason: str = "",
+        log_bytes_max: int = 0,
     ) -> None:
         self.log_files = log_files or MemoryFiles()
         self.snapshot_files = snapshot_files or MemoryFiles()
@@ -118,6 +119,7 @@ class Member:
             catch_up_entries=catch_up_entries,
             snapshot_entries=snapshot_entries,
             rebuild_reason=rebuild_reason,
+            log_bytes_max=log_bytes_max,
         )
         self.driver.process_events()
 

@@ -130,3 +130,22 @@ def test_long_entry_does_not_cause_repeated_compaction() -> None:
         pass
     assert driver.log_commands == 10
     assert not driver.needs_compaction
+
+
+def test_a_log_above_its_size_limit_is_compacted_to_two_thirds() -> None:
+    member = Member("b", bootstrap=Configuration.of("b"), catch_up_entries=5000, log_bytes_max=3000)
+    driver, log = member.driver, member.driver.core.log
+    driver.core.campaign()
+    driver.process_events()
+
+    def size() -> int:
+        return sum(len(entry.data) for entry in log.slice(log.first_index, log.last_index + 1))
+
+    for number in range(1, 201):
+        propose(member, number)
+        assert size() < 3200
+        if driver.needs_compaction:
+            assert size() > 3000
+            list(driver.take_snapshot())
+            assert 2000 <= size() < 2100
+    assert log.snapshot.index > 0

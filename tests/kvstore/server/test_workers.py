@@ -1,0 +1,136 @@
+"""A member with worker processes."""
+
+import json
+import os
+import signal
+import socket
+from contextlib import ExitStack
+from pathlib import Path
+
+import httpx
+import pytest
+from websockets.sync.client import connect
+
+from consensus.errors import ConfigError
+from kvstore.client import Client, EtcdError, Tls
+from kvstore.server import cores
+from tests.certificates import Authority
+from tests.clusters import Cluster, Program
+from tests.kvstore.server.processes import READY, https
+from tests.waiting import wait_until_sync
+
+
+@pytest.fixture
+def member(tmp_path):
+    with Cluster(Program.kvstore(), tmp_path, size=1, flags=["--workers=2"]) as cluster:
+        yield cluster.members[0]
+
+
+def workers_of(member):
+    lines = member.log.read_text().splitlines()
+    return [json.loads(line)["pid"] for line in lines if "a worker is ready" in line]
+
+
+def descriptors(pid):
+    return len(os.listdir(f"/proc/{pid}/fd"))
+
+
+def has_ended(pid):
+    try:
+        return "\tZ" in Path(f"/proc/{pid}/status").read_text()
+    except OSError:
+        return True
+
+
+@pytest.mark.slow
+def test_connections_are_distributed(member):
+    first, second = workers_of(member)
+    with ExitStack() as stack:
+        for _ in range(200):
+            stack.enter_context(socket.create_connection(member.client.split(":")))
+        wait_until_sync(lambda: min(map(descriptors, (first, second))) > 100, 60)
+        wait_until_sync(lambda: descriptors(member.process.pid) < 60, 60)
+    wait_until_sync(lambda: max(map(descriptors, (first, second))) < 60, 60)
+
+
+@pytest.mark.slow
+def test_all_protocols_are_served(member):
+    values = [b"small", *(os.urandom(1_000_000) for _ in range(3))]
+    with Client(member.client) as client, client.watch("k") as watch:
+        for value in values:
+            client.put("k", value)
+            assert client.get("k").value == value
+        assert [event.kv.value for _, event in zip(values, watch, strict=False)] == values
+    with connect(f"ws://{member.client}/v3/watch") as websocket:
+        websocket.send('{"create_request": {"key": "aw=="}}')
+        assert json.loads(websocket.recv(60))["result"]["created"]
+        httpx.post(f"http://{member.client}/v3/kv/put", json={"key": "aw==", "value": "dg=="})
+        assert json.loads(websocket.recv(60))["result"]["events"][0]["kv"]["value"] == "dg=="
+    metrics = f"http://{member.client}/metrics"
+    wait_until_sync(lambda: "mvcc_watcher_total 0" in httpx.get(metrics).text, 60)
+
+
+@pytest.mark.slow
+def test_killed_workers_are_replaced_and_the_main_process_serves_meanwhile(member):
+    for pid in workers_of(member):
+        os.kill(pid, signal.SIGKILL)
+    wait_until_sync(lambda: member.log.read_text().count("will be restarted") == 2, 60)
+    with Client(member.client) as client:
+        client.put("k", "v")
+    wait_until_sync(lambda: len(workers_of(member)) == 4, 60)
+    with Client(member.client) as client:
+        assert client.get("k").value == b"v"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("how", "status"), [(signal.SIGTERM, 0), (signal.SIGKILL, -9)])
+def test_workers_end_with_the_main_process(member, how, status):
+    first, second = workers_of(member)
+    with Client(member.client) as client, client.watch("k"):
+        member.process.send_signal(how)
+        assert member.process.wait(60) == status
+        wait_until_sync(lambda: has_ended(first) and has_ended(second), 60)
+    assert "Traceback" not in member.log.read_text()
+
+
+@pytest.mark.slow
+def test_certificates_identify_users_and_restrict_access(members, tmp_path):
+    authority, (member,) = Authority(tmp_path), members("a")
+    cert, key = authority.sign("server")
+    member.client = https(member.client)
+    member.start(
+        *("--workers=1", f"--cert-file={cert}", f"--key-file={key}", "--client-cert-auth"),
+        *(f"--trusted-ca-file={authority.file}", "--client-cert-allowed-cn=root,ann"),
+    )
+    member.wait_for(READY)
+
+    def client_of(name):
+        return Client(member.client, tls=Tls(authority.file, *authority.sign(name)))
+
+    with client_of("root") as root:
+        root.user_add("root", "secret")
+        root.user_grant_role("root", "root")
+        root.auth_enable()
+        root.put("k", "v")
+    with client_of("ann") as ann, pytest.raises(EtcdError, match="permission denied"):
+        ann.get("k")
+    with client_of("other") as other, pytest.raises(EtcdError):
+        other.get("k", timeout_s=2)
+    member.wait_for("refused a client", '"worker"')
+
+
+@pytest.mark.parametrize(
+    ("count", "limit", "workers"),
+    [(2, "max 100", 0), (4, "max 100", 1), (64, "", 2), (64, "250 100", 0)],
+)
+def test_the_default_follows_the_usable_cores(monkeypatch, tmp_path, count, limit, workers):
+    (tmp_path / "cpu.max").write_text(limit)
+    monkeypatch.setattr(cores, "CPU_LIMIT_FILE", tmp_path / "cpu.max")
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: range(count))
+    assert cores.worker_count(" Auto") == workers
+
+
+@pytest.mark.parametrize("setting", ["-1", "65", "many", "1.5"])
+def test_invalid_setting(setting):
+    with pytest.raises(ConfigError, match="--workers"):
+        cores.worker_count(setting)
