@@ -57,8 +57,9 @@ class LinearizableReads:
         loop = self._loop
         future: asyncio.Future[None] = loop.create_future()
         step = (loop.time() + timeout_s) // DEADLINE_STEP_S
-        if step in self._next:
-            self._next[step][1].append(future)
+        group = self._next.get(step)
+        if group is not None and group[0].pending:
+            group[1].append(future)
             return future
         futures = [future]
         expire = partial(_expire, futures, timeout_s)

@@ -99,6 +99,15 @@ class _Connection(H11Protocol):
         else:
             self._parse(data)
 
+    def eof_received(self) -> bool:  # type: ignore[override]
+        """Still answer a GET after which the client has half-closed, as ``nc -N`` does."""
+        cycle = self.cycle
+        if cycle is None or cycle.response_started or self.scheme != "http":
+            return False
+        cycle.keep_alive = False
+        self.loop.call_later(LINGER_S, self.transport.close)
+        return cycle.scope["method"] == "GET"
+
     def _parse(self, data: bytes) -> None:
         part, self._unparsed = data[:PARSE_BYTES], data[PARSE_BYTES:]
         super().data_received(part)

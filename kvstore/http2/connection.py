@@ -403,7 +403,7 @@ class Http2Connection(asyncio.Protocol):
         stream = self._streams.get(stream_id)
         if stream is not None:
             if (handler := stream.unary) is not None:
-                if flags & END_STREAM:
+                if flags & END_STREAM and not self._window_change:
                     stream.unary, stream.remote_open = None, False
                     handler(stream, body, stream.timeout)
                     return

@@ -173,6 +173,9 @@ FUNCTION(encode_change) /* key, value or None, lease, name, head or None */
         create = version == 1 ? revision : read_number(old + HEAD_CREATE, 8);
     }
 
+    if ((revision | create | version) > INT64_MAX)
+        return FALLBACK();
+
     PyObject *result = NULL, *head = NULL;
     PyObject *record = PyBytes_FromStringAndSize(
         NULL, RECORD_LINKS + 6 * FIELD_BYTES_MAX + SIZE(key) + value_size);

@@ -58,6 +58,10 @@ Result = TypeVar("Result")
 BATCH_CHANGES_MIN: Final = 4
 """Number of keys from which a batch is faster than single changes."""
 
+WEIGHT_KEYS: Final = 100_000
+WEIGHT_MAX: Final = 6
+"""A scattered change counts once more in ``Store.uncommitted`` for each ``WEIGHT_KEYS`` keys."""
+
 WRITE_SLICE_S: Final = 0.005
 """Longest slice of a write. It exceeds that of a read, because all later commands wait for it."""
 
@@ -114,8 +118,8 @@ class Store(StoreReader):
         """Load the state of the last commit."""
         self.state = StoreState.decode(self.backend.get_meta(STATE_KEY))
         self.uncommitted = 0
-        """Records written or removed since the last commit. Those of a batch of neighbouring keys
-        count a quarter each, because they share the pages that a commit writes."""
+        """Records written or removed since the last commit, weighted by the pages that it must
+        write for them: a quarter for neighbouring keys, more for scattered ones in a large store."""
         self.dirty = False
         """Whether there are changes since the last commit."""
         self.written_bytes = 0
@@ -131,6 +135,10 @@ class Store(StoreReader):
                 for _ in self.blocks.build_steps(self.state.revision):
                     pass
                 self.backend.commit()
+        self._update_weight()
+
+    def _update_weight(self) -> None:
+        self._weight = min(1 + self.blocks.estimate_heads(b"", None) // WEIGHT_KEYS, WEIGHT_MAX)
 
     # -- writing ---------------------------------------------------------------------------------
 
@@ -221,6 +229,8 @@ class Store(StoreReader):
         self._append_all(keys, values, leases, map(heads.get, keys))
         if self.blocks.estimate_heads(ascending[0], ascending[-1]) <= BLOCK_HEADS:
             self.uncommitted -= len(keys) * 3 // 4
+        else:
+            self.uncommitted += len(keys) * (self._weight - 1)
         self.blocks.add_all([key for key, head in heads.items() if not is_live(head)], 0, 1)
         self.blocks.add_all([key for key in ascending if key not in heads], 1, 1)
         return heads
@@ -274,7 +284,7 @@ class Store(StoreReader):
             raise Damaged("revision", name, "this record or a later one exists already")
         self.keyspace.put(txn, key, head)
         self._sub += 1
-        self.uncommitted += 1
+        self.uncommitted += self._weight
         self.written_bytes += len(record)
         if self._watched:
             self._events.append(event_of(record))
@@ -357,7 +367,7 @@ class Store(StoreReader):
 
     def remove_record(self, name: bytes) -> None:
         """Remove a record that no readable revision shows, if it still exists."""
-        self.uncommitted += self.backend.txn.delete(name, db=self.backend.revisions)
+        self.uncommitted += self._weight * self.backend.txn.delete(name, db=self.backend.revisions)
 
     def commit(self) -> None:
         """Commit all changes with their log position; after an error, return to the last commit."""
@@ -373,6 +383,7 @@ class Store(StoreReader):
             raise
         self.uncommitted = 0
         self.dirty = False
+        self._update_weight()
 
     def abort(self) -> None:
         """Return to the state of the last commit."""

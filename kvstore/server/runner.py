@@ -30,7 +30,7 @@ from kvstore.server.metrics_page import METRICS_MODULE
 from kvstore.server.opening import open_machine
 from kvstore.server.peers import PeerUrls
 from kvstore.server.previous_run import PreviousRun
-from kvstore.server.workers.channel import WorkerConfig
+from kvstore.server.workers.channel import WorkerConfig, read_authorities
 from kvstore.server.workers.pool import WorkerPool
 
 log = get_logger(__name__)
@@ -72,6 +72,7 @@ class ServerRunner:
         )
         refuse_etcd_directory(config.data_dir, config.name)
         certificates = load_certificates(config)
+        authorities = read_authorities(config.client_tls) if config.workers else b""
         ports = []
         for urls, flag in (
             (config.client_urls, "listen-client-urls"),
@@ -101,7 +102,8 @@ class ServerRunner:
             "keepalive_timeout_s": config.keepalive_timeout_s,
         }
         workers = WorkerPool(
-            services.client_app, WorkerConfig(config.client_tls, services.grpc.unary_paths, limits)
+            services.client_app,
+            WorkerConfig(config.client_tls, services.grpc.unary_paths, limits, authorities),
         )
         listeners: list[Listeners] = []
 

@@ -251,12 +251,12 @@ class Driver:
     @property
     def needs_compaction(self) -> bool:
         """Whether the log is too long, and has whole entries that can be removed."""
-        kept, base = self._kept_commands(), self.core.log.snapshot.index
-        limit = self._log_bytes_max
-        too_large = limit and self._index_map.last_log_index_before(limit) > base
-        if (self.log_commands < self._snapshot_entries + kept and not too_large) or self.restoring:
+        kept = self._kept_commands()
+        last_removed = self._index_map.last_log_index_covered(self._position.index - kept)
+        if self.restoring or last_removed <= self.core.log.snapshot.index:
             return False
-        return self._index_map.last_log_index_covered(self._position.index - kept) > base
+        too_large = 0 < self._log_bytes_max <= 3 * self._index_map.bytes_up_to(last_removed)
+        return too_large or self.log_commands >= self._snapshot_entries + kept
 
     def _kept_commands(self) -> int:
         """Return the number of applied commands that other members may still need."""

@@ -72,7 +72,8 @@ class NativeEngine(Engine):
         network: for members with several addresses or unix sockets, or only some with TLS;
             replaces ``listen`` and ``dial``.
         log_bytes_max: size above which the log, which is also in memory, is compacted before it has
-            ``snapshot_entries`` commands; 0 for no limit.
+            ``snapshot_entries`` commands; 0 for no limit. It is exceeded while a member receives a
+            snapshot and needs the entries after it.
 
     Raises:
         ConfigError: ``node_id`` is not among the members, or a value is invalid.

@@ -15,6 +15,7 @@ from typing import Any, Final, NoReturn
 
 import uvloop
 
+from consensus.errors import ConfigError
 from consensus.runtime.certificates import Certificates
 from consensus.runtime.imports import hidden_module, preload
 from consensus.runtime.logs import get_logger, log_loop_error
@@ -22,6 +23,7 @@ from consensus.runtime.tls import TlsFiles
 from consensus.serve.deferred_http1 import HTTP1_MODULES
 from kvstore.http2.listener import ALPN_PROTOCOLS
 from kvstore.server.listeners import Clients, Listeners
+from kvstore.server.workers.channel import WorkerConfig, read_authorities
 from kvstore.server.workers.relay import Relay
 
 log = get_logger(__name__)
@@ -74,10 +76,19 @@ async def serve(channel: socket.socket, connections: socket.socket) -> None:
     loop.set_exception_handler(log_loop_error)
     _, relay = await loop.create_unix_connection(Relay, sock=channel)
     _forward_logs(relay)
+    watching = loop.create_task(_exit_with_main_process(relay))
+    try:
+        await _serve_clients(relay, await relay.config, connections)
+    except Exception as error:
+        relay.post("on_failure", str(error) if isinstance(error, ConfigError) else repr(error))
+        await watching
+
+
+async def _serve_clients(relay: Relay, config: WorkerConfig, connections: socket.socket) -> None:
+    tls = Certificates(peers=TlsFiles(), clients=config.tls, client_protocols=ALPN_PROTOCOLS)
+    if read_authorities(config.tls) != config.authorities:
+        raise ConfigError(f"{config.tls.trusted_ca} has changed: restart the member to use it")
     async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(_exit_with_main_process(relay))
-        config = await relay.config
-        tls = Certificates(peers=TlsFiles(), clients=config.tls, client_protocols=ALPN_PROTOCOLS)
         listeners = Listeners(relay, (), (), tls.clients, **config.limits)
         tasks.create_task(tls.run())
         tasks.create_task(preload(*HTTP1_MODULES))

@@ -15,6 +15,8 @@ from consensus.runtime.tls import TlsFiles
 
 BATCH_MESSAGES_MAX: Final = 128
 """Messages of one batch. The receiver handles about as many in one event loop iteration."""
+BACKLOG_BYTES_MAX: Final = 64 * 2**20
+"""Bytes that the other process has not read, above which no new requests are started."""
 SEND_WINDOW_BYTES: Final = 256 * 1024
 """Bytes of one response that may wait in a worker before the application waits."""
 MESSAGE_OVERHEAD_BYTES: Final = 256
@@ -28,6 +30,13 @@ class WorkerConfig(NamedTuple):
     tls: TlsFiles
     unary_paths: frozenset[str]
     limits: dict[str, Any]
+    authorities: bytes = b""
+    """``read_authorities`` at the member's start: all its processes must trust the same ones."""
+
+
+def read_authorities(tls: TlsFiles) -> bytes:
+    """Return the contents of the file with the trusted certificates, if there is one."""
+    return b"" if tls.trusted_ca is None else tls.trusted_ca.read_bytes()
 
 
 def window_bytes(message: dict[str, Any]) -> int:
@@ -41,6 +50,7 @@ class Channel(asyncio.Protocol):
 
     def __init__(self) -> None:
         self.closed = asyncio.Event()
+        self.paused = False
         self._loop = asyncio.get_running_loop()
         self._transport = asyncio.Transport()
         self._unsent: list[tuple[Any, ...]] = []
@@ -48,6 +58,7 @@ class Channel(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
+        self._transport.set_write_buffer_limits(high=BACKLOG_BYTES_MAX)
 
     def connection_lost(self, _: Exception | None) -> None:
         self.closed.set()
@@ -56,12 +67,13 @@ class Channel(asyncio.Protocol):
         """Send a message at the end of this event loop iteration."""
         unsent = self._unsent
         if not unsent:
-            self._loop.call_soon(self._flush)
+            self._loop.call_soon(self.flush)
         unsent.append(message)
         if len(unsent) >= BATCH_MESSAGES_MAX:
-            self._flush()
+            self.flush()
 
-    def _flush(self) -> None:
+    def flush(self) -> None:
+        """Send the posted messages now."""
         batch, self._unsent = self._unsent, []
         if batch and not self._transport.is_closing():
             data = pickle.dumps(batch, pickle.HIGHEST_PROTOCOL)
@@ -75,9 +87,10 @@ class Channel(asyncio.Protocol):
             end = _LENGTH.size + _LENGTH.unpack_from(received)[0]
             if len(received) < end:
                 return
-            if handled >= BATCH_MESSAGES_MAX:
+            if handled >= BATCH_MESSAGES_MAX or self.paused:
                 self._transport.pause_reading()
-                self._loop.call_soon(self._resume)
+                if not self.paused:
+                    self._loop.call_soon(self._resume)
                 return
             batch = pickle.loads(memoryview(received)[_LENGTH.size : end])
             del received[:end]

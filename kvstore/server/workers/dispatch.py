@@ -26,6 +26,8 @@ class Dispatcher(Channel):
         super().__init__()
         self.on_ready = on_ready
         self.calls: dict[int, _Call] = {}
+        self.failure = ""
+        self._pings = 0
         self._app = app
         self._requests: dict[int, _Request] = {}
         self._handlers: dict[bytes, UnaryHandler] = {}
@@ -35,6 +37,31 @@ class Dispatcher(Channel):
         super().connection_lost(error)
         for id in (*self.calls, *self._requests):
             self.on_abort(id)
+
+    def pause_writing(self) -> None:
+        """Start no requests while the worker is behind with reading responses."""
+        self.paused = True
+
+    def resume_writing(self) -> None:
+        self.paused = False
+        self._loop.call_soon(self._resume)
+
+    def ping(self) -> int:
+        """Send a ping; return the number of pings since the worker's last data."""
+        self.post("on_ping")
+        self._pings += 1
+        return self._pings
+
+    def data_received(self, data: bytes) -> None:
+        self._pings = 0
+        super().data_received(data)
+
+    def on_pong(self) -> None:
+        """Do nothing: any data shows that the worker runs."""
+
+    def on_failure(self, reason: str) -> None:
+        self.failure = reason
+        self._transport.abort()
 
     def on_call(self, id: int, scope: bytes, body: bytes, timeout: bytes | None) -> None:
         """Start a unary call; ``scope`` is pickled."""
@@ -93,6 +120,8 @@ class _Call:
     def respond(self, head: bytes, body: bytes, trailers: bytes) -> None:
         del self._dispatcher.calls[self._id]
         self._dispatcher.post("on_response", self._id, head, body, trailers)
+        if len(body) > SEND_WINDOW_BYTES:
+            self._dispatcher.flush()
 
 
 class _Request:

@@ -7,13 +7,14 @@ import os
 import socket
 import subprocess
 import sys
+import time
 from collections import deque
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import Final
 
 from consensus.runtime.logs import get_logger
-from consensus.runtime.supervisor import TaskSupervisor
+from consensus.runtime.supervisor import RECOVERED_S, RESTART_MAX_S, RESTART_MIN_S, TaskSupervisor
 from kvstore.rpc.app import RequestRouter
 from kvstore.server.listeners import STOP_TIMEOUT_S, Clients
 from kvstore.server.workers.channel import WorkerConfig
@@ -22,10 +23,9 @@ from kvstore.server.workers.dispatch import Dispatcher
 log = get_logger(__name__)
 
 START_TIMEOUT_S: Final = 10.0
-
-
-class WorkerEnded(Exception):
-    """A worker has ended while its member runs."""
+PING_INTERVAL_S: Final = 1.0
+UNANSWERED_PINGS_MAX: Final = 15
+"""A worker that has not answered as many pings is replaced."""
 
 
 class WorkerPool:
@@ -41,10 +41,10 @@ class WorkerPool:
         self._stopping = False
 
     def start(self, workers: int, tasks: TaskSupervisor) -> None:
-        """Start the workers; ``tasks`` replaces those that end, and kills them when it stops."""
+        """Start the workers; they are killed when ``tasks`` stops."""
         for number in range(1, workers + 1):
             self._started.append(asyncio.Event())
-            tasks.start(f"worker {number}", partial(self._run, self._started[-1]))
+            tasks.start(f"worker {number}", partial(self._keep_running, self._started[-1]))
 
     async def wait_started(self) -> None:
         """Wait until each worker is ready or has failed, at most ``START_TIMEOUT_S``."""
@@ -66,8 +66,24 @@ class WorkerPool:
             dispatcher.post("on_stop")
         await _wait_all([each.closed for each in self._dispatchers], STOP_TIMEOUT_S + 0.5)
 
-    async def _run(self, started: asyncio.Event) -> None:
-        """Run one worker until it ends."""
+    async def _keep_running(self, started: asyncio.Event) -> None:
+        """Replace a worker when it ends. The member stays healthy: other processes serve."""
+        delay_s = RESTART_MIN_S
+        while not self._stopping:
+            began_s = time.monotonic()
+            try:
+                reason = await self._run(started)
+            except OSError as error:
+                reason = f"it cannot be started: {error}"
+            if time.monotonic() - began_s > RECOVERED_S:
+                delay_s = RESTART_MIN_S
+            if not self._stopping:
+                log.error("a worker failed and will be restarted", reason=reason, delay_s=delay_s)
+                await asyncio.sleep(delay_s)
+                delay_s = min(2 * delay_s, RESTART_MAX_S)
+
+    async def _run(self, started: asyncio.Event) -> str:
+        """Run one worker until it ends; return the reason."""
         async with AsyncExitStack() as cleanup:
             cleanup.callback(started.set)
             channel, other_channel = map(cleanup.enter_context, socket.socketpair())
@@ -91,9 +107,11 @@ class WorkerPool:
             self._dispatchers.add(dispatcher)
             cleanup.callback(self._dispatchers.remove, dispatcher)
             dispatcher.post("on_config", self._config)
-            await dispatcher.closed.wait()
-        if not self._stopping:
-            raise WorkerEnded(f"process {process.pid} ended with status {process.returncode}")
+            while not dispatcher.closed.is_set():
+                if dispatcher.ping() > UNANSWERED_PINGS_MAX:
+                    return f"process {process.pid} does not respond"
+                await _wait_all([dispatcher.closed], PING_INTERVAL_S)
+        return dispatcher.failure or f"process {process.pid} ended with status {process.returncode}"
 
 
 def _spawn(*descriptors: int) -> subprocess.Popen[bytes]:

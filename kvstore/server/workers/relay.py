@@ -7,7 +7,7 @@ import pickle
 from collections.abc import Mapping
 from functools import partial
 from itertools import count
-from typing import Any, Final
+from typing import Any
 
 from kvstore.errors import TOO_MANY_REQUESTS
 from kvstore.http2.headers import encode_response
@@ -15,9 +15,6 @@ from kvstore.http2.stream import Message, Receive, Send
 from kvstore.http2.unary import Responder, UnaryHandler
 from kvstore.rpc.framing import CONTENT_TYPE, is_plain_call, status_headers
 from kvstore.server.workers.channel import SEND_WINDOW_BYTES, Channel, WorkerConfig, window_bytes
-
-BACKLOG_BYTES_MAX: Final = 64 * 2**20
-"""Bytes that the main process has not read, above which new requests are refused."""
 
 
 class Relay(Channel):
@@ -32,10 +29,6 @@ class Relay(Channel):
         self._responders: dict[int, Responder] = {}
         self._responses: dict[int, asyncio.Queue[Message | None]] = {}
         self._wanted: dict[int, asyncio.Semaphore] = {}
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        super().connection_made(transport)
-        self._transport.set_write_buffer_limits(high=BACKLOG_BYTES_MAX)
 
     def pause_writing(self) -> None:
         self._overloaded = True
@@ -103,6 +96,9 @@ class Relay(Channel):
 
     def on_config(self, config: WorkerConfig) -> None:
         self.config.set_result(config)
+
+    def on_ping(self) -> None:
+        self.post("on_pong")
 
     def on_stop(self) -> None:
         self.stopping.set()

@@ -11,6 +11,7 @@ import grpc
 import h2.config
 import h2.connection
 import h2.events
+import h2.settings
 import pytest
 from structlog.testing import capture_logs
 
@@ -24,7 +25,9 @@ from tests.waiting import wait_until
 EchoStream = Stream[pb.PutRequest]
 
 
-@pytest.fixture(autouse=True, params=["task", "no task", "worker"])
+@pytest.fixture(
+    autouse=True, params=["task", "no task", pytest.param("worker", marks=pytest.mark.slow)]
+)
 def mode(request, monkeypatch):
     monkeypatch.setattr(grpc_server, "MODE", request.param)
 
@@ -441,3 +444,25 @@ async def test_thousand_streams_end_at_shutdown() -> None:
         codes = {await call.code() for call in calls}
         assert codes == {grpc.StatusCode.UNAVAILABLE}
         assert await calls[0].details() == "etcdserver: server stopped"
+
+
+async def test_a_window_that_shrinks_with_the_request_limits_the_response() -> None:
+    async def large(*_: Any) -> pb.RangeResponse:
+        return pb.RangeResponse(kvs=[{"value": bytes(5000)}])
+
+    async with serve(echo_method("Large", Kind.UNARY, large)) as served:
+        client = h2.connection.H2Connection()
+        client.initiate_connection()
+        client.update_settings({h2.settings.SettingCodes.INITIAL_WINDOW_SIZE: 100})
+        headers = {":method": "POST", ":scheme": "http", ":path": f"/{SERVICE}/Large"}
+        headers |= {":authority": "a", "te": "trailers", "content-type": "application/grpc"}
+        client.send_headers(1, list(headers.items()))
+        client.send_data(1, bytes(5), end_stream=True)
+        reader, writer = await asyncio.open_connection(*served.address.split(":"))
+        writer.write(client.data_to_send())
+        sizes = []
+        while not sizes and (data := await reader.read(65536)):
+            events = client.receive_data(data)
+            sizes = [len(each.data) for each in events if isinstance(each, h2.events.DataReceived)]
+        writer.close()
+        assert sizes == [100]

@@ -27,7 +27,11 @@ def member(tmp_path):
 
 
 def workers_of(member):
-    lines = member.log.read_text().splitlines()
+    return ready_workers(member.log.read_text())
+
+
+def ready_workers(log):
+    lines = log.splitlines()
     return [json.loads(line)["pid"] for line in lines if "a worker is ready" in line]
 
 
@@ -75,6 +79,7 @@ def test_killed_workers_are_replaced_and_the_main_process_serves_meanwhile(membe
     for pid in workers_of(member):
         os.kill(pid, signal.SIGKILL)
     wait_until_sync(lambda: member.log.read_text().count("will be restarted") == 2, 60)
+    assert httpx.get(f"http://{member.client}/livez").status_code == 200
     with Client(member.client) as client:
         client.put("k", "v")
     wait_until_sync(lambda: len(workers_of(member)) == 4, 60)
@@ -117,6 +122,28 @@ def test_certificates_identify_users_and_restrict_access(members, tmp_path):
     with client_of("other") as other, pytest.raises(EtcdError):
         other.get("k", timeout_s=2)
     member.wait_for("refused a client", '"worker"')
+
+    authority.file.write_text(2 * authority.file.read_text())
+    os.kill(ready_workers(member.log)[0], signal.SIGKILL)
+    member.wait_for("has changed: restart the member")
+    with client_of("root") as root:
+        assert root.get("k").value == b"v"
+
+
+@pytest.mark.slow
+def test_a_stalled_worker_is_replaced(member):
+    stalled = workers_of(member)[0]
+    os.kill(stalled, signal.SIGSTOP)
+    wait_until_sync(lambda: len(workers_of(member)) == 3, 90)
+    assert has_ended(stalled)
+
+
+@pytest.mark.slow
+def test_a_client_that_half_closes_gets_its_response(member):
+    with socket.create_connection(member.client.split(":"), 60) as connection:
+        connection.sendall(b"GET /health HTTP/1.1\r\nhost: localhost\r\n\r\n")
+        connection.shutdown(socket.SHUT_WR)
+        assert connection.recv(1000).startswith(b"HTTP/1.1 200")
 
 
 @pytest.mark.parametrize(

@@ -42,6 +42,10 @@ class IndexMap:
         del self._ends[: log_index - self._base_log_index]
         self._base_log_index = log_index
 
+    def bytes_up_to(self, log_index: int) -> int:
+        """Return the size of the log up to one of its entries."""
+        return self._ends[log_index - self._base_log_index] - self._ends[0]
+
     def last_log_index_before(self, size_bytes: int) -> int:
         """Return the last entry after which the log has ``size_bytes``; at least the base."""
         offset = bisect.bisect_right(self._ends, self._ends[-1] - size_bytes) - 1
