@@ -119,7 +119,7 @@ class Store(StoreReader):
         self.state = StoreState.decode(self.backend.get_meta(STATE_KEY))
         self.uncommitted = 0
         """Records written or removed since the last commit, weighted by the pages that it must
-        write for them: a quarter for neighbouring keys, more for scattered ones in a large store."""
+        write: a quarter for neighbouring keys, more for scattered ones in a large store."""
         self.dirty = False
         """Whether there are changes since the last commit."""
         self.written_bytes = 0

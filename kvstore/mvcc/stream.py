@@ -30,6 +30,7 @@ REVISION_MAX: Final = 2**63 - 1
 
 _ROW: Final = struct.Struct(">BIQ")
 _STEP_BYTES: Final = 64 * 1024
+_PIECE_ROWS: Final = 1400
 _END: Final = 255
 _DIGEST_BYTES: Final = 32
 
@@ -41,9 +42,10 @@ def encode_stream(rows: Iterable[Row]) -> Iterator[bytes]:
     """Yield the stream in pieces of at most ``SNAPSHOT_CHUNK_BYTES_MAX`` bytes."""
     digest = hashlib.sha256()
     buffer = bytearray(HEADER)
-    for number, name, value in chain(rows, ((_END, b"", b""),)):
+    for count, (number, name, value) in enumerate(chain(rows, ((_END, b"", b""),)), 1):
         buffer += _ROW.pack(number, len(name), len(value)) + name + value
-        while len(buffer) >= SNAPSHOT_CHUNK_BYTES_MAX or (number == _END and buffer):
+        flush = number == _END or not count % _PIECE_ROWS
+        while len(buffer) >= SNAPSHOT_CHUNK_BYTES_MAX or (flush and buffer):
             piece = bytes(buffer[:SNAPSHOT_CHUNK_BYTES_MAX])
             del buffer[:SNAPSHOT_CHUNK_BYTES_MAX]
             digest.update(piece)
