@@ -1,4 +1,4 @@
-"""The small distribution runs the README's program, installed in each way outside the checkout.
+"""The distributions work when they are installed in each way outside the checkout.
 
 ``RAFTYARD_TEST_PYTHONS`` lists the interpreters to test, separated as in ``PATH``.
 """
@@ -11,6 +11,9 @@ from pathlib import Path
 
 import pytest
 
+from kvstore.client import Client
+from kvstore.mvcc.speedups import EXTENSION
+from tests.clusters import Cluster, Program
 from tests.examples.test_readme import ROOT, programs
 from tests.interop import free_ports
 
@@ -78,3 +81,32 @@ def test_the_extras_provide_the_command_and_the_other_engine(sources, tmp_path):
             assert run(scripts / "raftyard", *call, cwd=tmp_path) == "1\n"
         finally:
             member.kill()
+
+
+@pytest.mark.parametrize("compiler", ["cc", "no-such-compiler"])
+def test_kvstore_installs_with_and_without_a_compiler(compiler, tmp_path, monkeypatch):
+    if compiler == "cc" and EXTENSION is None:
+        pytest.skip("the C extension is not built here")
+    monkeypatch.setenv("CC", compiler)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path / "site"))
+    run("git", "clone", ROOT, "clone", cwd=tmp_path)
+    run(
+        sys.executable,
+        "-m",
+        "pip",
+        "install",
+        "--no-deps",
+        "--target=site",
+        "./clone",
+        cwd=tmp_path,
+    )
+    assert any(tmp_path.glob("site/kvstore/mvcc/*.so")) == (compiler == "cc")
+    monkeypatch.chdir(tmp_path)
+    with (
+        Cluster(Program.kvstore(), tmp_path, size=1) as cluster,
+        Client(cluster.endpoints) as client,
+    ):
+        client.put("a", "1")
+        assert [pair.value for pair in client.get_prefix("a")] == [b"1"]
+        maps = Path(f"/proc/{cluster.members[0].process.pid}/maps").read_text()
+        assert ("mvcc/_speedups" in maps) == (compiler == "cc")

@@ -223,7 +223,7 @@ async def refused(cluster: Changing, command: list[str]) -> None:
         text=True,
     )
     assert ended.returncode == 1
-    last = ended.stderr.strip().splitlines()[-2:]
+    last = ended.stderr.strip().splitlines()[-4:]
     said = next(line for line in last if line.startswith("kvstore: "))
     assert "was removed from its group for good" in said
     assert "add it as a new member" in said

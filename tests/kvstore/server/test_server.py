@@ -123,7 +123,7 @@ def test_help_lists_flags() -> None:
 
 async def test_clients_do_not_get_the_last_file_descriptors(launcher: Launcher) -> None:
     """A member must stop if it cannot open a file for its log."""
-    member = launcher.start()
+    member = launcher.start("--workers=0")
     member.wait_ready()
     number = member.process.pid
     assert len(set(resource.prlimit(number, resource.RLIMIT_NOFILE))) == 1, "all that it may have"

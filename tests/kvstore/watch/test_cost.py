@@ -1,11 +1,9 @@
-"""The cost of a put with many watchers of other keys, compared with that of no watchers."""
+"""The cost of a put with many watchers of other keys, in executed lines of Python."""
 
 from __future__ import annotations
 
-import statistics
-import time
+import sys
 from collections.abc import Iterator
-from operator import truediv
 from pathlib import Path
 
 import pytest
@@ -21,9 +19,6 @@ from tests.kvstore.watch.real_store import RealStore
 pytestmark = pytest.mark.slow
 
 WATCHERS = 10_000
-ROUNDS = 300
-PUTS_PER_ROUND = 15
-SLOWER_MAX = 1.20
 
 
 @pytest.fixture
@@ -46,31 +41,30 @@ def ranges(kind: str) -> Iterator[tuple[bytes, bytes]]:
 
 @pytest.mark.parametrize("kind", ["keys", "disjoint ranges", "nested ranges", "from a key on"])
 async def test_watchers_of_other_keys_hardly_slow_a_put(real: RealStore, kind: str) -> None:
-    empty, many = WatchHub(real, header), WatchHub(real, header)
-    stream = WatchStream(many)
-    for number, (key, range_end) in enumerate(ranges(kind)):
+    hub = real.sink = WatchHub(real, header)
+    stream = WatchStream(hub)
+
+    def lines_of_put(index: int) -> int:
+        command = Command(put=pb.PutRequest(key=b"bench", value=b"x"))
+        lines, previous = [], sys.gettrace()
+
+        def trace(frame, event, _):
+            lines.append(event)
+            return trace
+
+        sys.settrace(trace)
+        try:
+            real.machine.apply(Entry(1, index, 0, command.SerializeToString()))
+        finally:
+            sys.settrace(previous)
+        return lines.count("line")
+
+    costs = []
+    for number, (key, range_end) in enumerate(ranges(kind), 1):
         request = pb.WatchCreateRequest(key=key, range_end=range_end)
-        many.add_synced(Watcher.of(stream, number, request, real.current_revision))
-    index = 0
-
-    def put_us() -> float:
-        nonlocal index
-        entries = []
-        for number in range(PUTS_PER_ROUND):
-            index += 1
-            put = pb.PutRequest(key=b"bench/%d" % number, value=b"x" * 100)
-            entries.append(Entry(1, index, 0, Command(put=put).SerializeToString()))
-        started = time.process_time()
-        for entry in entries:
-            real.machine.apply_batch((entry,))
-        return (time.process_time() - started) / PUTS_PER_ROUND * 1e6
-
-    alone_us, watched_us = [], []
-    for _ in range(ROUNDS):
-        for hub, measured in ((empty, alone_us), (many, watched_us)):
-            real.sink = hub
-            measured.append(put_us())
-    # Pairs, because the speed of the machine varies.
-    slower = statistics.median(map(truediv, watched_us, alone_us))
-    assert slower < SLOWER_MAX
+        hub.add_synced(Watcher.of(stream, number, request, real.current_revision))
+        if number in (1, WATCHERS):
+            costs.append(min(lines_of_put(number + each) for each in range(3)))
+    one, many = costs
+    assert 0 < many < 1.2 * one
     stream.close()
