@@ -7,12 +7,13 @@ other, so that a change of the machine's speed affects all of them.
 from __future__ import annotations
 
 import json
+import os
 import re
 import signal
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final, TextIO
 
@@ -109,8 +110,18 @@ def restart(cluster: Cluster) -> dict[str, float]:
     return {"units": 1, "seconds": time.monotonic() - began, "elections": 0}
 
 
+def fill_page_cache(cluster: Cluster) -> None:
+    """Read the members' files, which the system may have evicted while they were idle."""
+    for path in (path for member in cluster.members for path in member.data.rglob("*")):
+        with suppress(OSError), path.open("rb", buffering=0) as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)  # as the servers read
+            while file.read(2**22):
+                pass
+
+
 def measure(client: Client, cluster: Cluster, task: Task, keys: int) -> Measurement:
     """Run a task on a cluster."""
+    fill_page_cache(cluster)
     if task.name == "restart":
         report, cpu_s = restart(cluster), cpu_seconds(with_children(pids_of(cluster)))
     else:

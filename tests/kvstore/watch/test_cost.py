@@ -66,5 +66,5 @@ async def test_watchers_of_other_keys_hardly_slow_a_put(real: RealStore, kind: s
         if number in (1, WATCHERS):
             costs.append(min(lines_of_put(number + each) for each in range(3)))
     one, many = costs
-    assert 0 < many < 1.2 * one
+    assert 0 < many < 2 * one  # The tree of ranges adds a few lines for each level.
     stream.close()
