@@ -1,4 +1,4 @@
-/* C versions of the functions that records.py and batches.py mark with @accelerated.
+/* C versions of the functions of this package that are marked with @accelerated.
  *
  * Each gets its Python function as `fallback`, and calls it for damaged or unusual input. So all
  * errors are raised by Python code. records.py describes the formats.
@@ -317,6 +317,81 @@ done:
     return result != NULL ? result : FALLBACK();
 }
 
+/* -- putbatch.py ------------------------------------------------------------------------------- */
+
+/* Tags of TxnRequest.success, RequestOp.request_put, and the fields of PutRequest. */
+enum { SUCCESS = 0x12, REQUEST_PUT = 0x12, PUT_KEY = 0x0A, PUT_VALUE = 0x12, PUT_LEASE = 0x18 };
+
+typedef struct {
+    const uint8_t *at, *end;
+} Span;
+
+/* These take the next field from a message if it has the tag, and return whether they did. */
+static int take_varint(Span *message, uint8_t tag, uint64_t *number)
+{
+    const uint8_t *at = message->at;
+    *number = 0;
+    if (at == message->end || *at++ != tag)
+        return 0;
+    for (int shift = 0; shift < 64 && at < message->end; shift += 7) {
+        *number |= (uint64_t)(*at & 127) << shift;
+        if (*at++ < 128) {
+            message->at = at;
+            return 1;
+        }
+    }
+    return 0;
+}
+
+static int take_bytes(Span *message, uint8_t tag, Span *field)
+{
+    Span rest = *message;
+    uint64_t size;
+    *field = (Span){rest.at, rest.at};
+    if (!take_varint(&rest, tag, &size) || size > (uint64_t)(rest.end - rest.at))
+        return 0;
+    *field = (Span){rest.at, rest.at + size};
+    message->at = field->end;
+    return 1;
+}
+
+/* Appends a new reference to one of three lists. */
+static int append_new(PyObject *lists, int number, PyObject *item)
+{
+    int done = item != NULL && PyList_Append(PyTuple_GET_ITEM(lists, number), item) == 0;
+    Py_XDECREF(item);
+    return done;
+}
+
+static int take_put(Span *txn, PyObject *lists)
+{
+    Span operation, put, key, value;
+    uint64_t lease;
+    if (!take_bytes(txn, SUCCESS, &operation) || !take_bytes(&operation, REQUEST_PUT, &put))
+        return 0;
+    take_bytes(&put, PUT_KEY, &key);
+    take_bytes(&put, PUT_VALUE, &value);
+    take_varint(&put, PUT_LEASE, &lease);
+    return key.at < key.end && put.at == put.end && operation.at == operation.end &&
+           append_new(lists, 0, PyBytes_FromStringAndSize((char *)key.at, key.end - key.at)) &&
+           append_new(lists, 1, PyBytes_FromStringAndSize((char *)value.at, value.end - value.at)) &&
+           append_new(lists, 2, PyLong_FromLongLong((int64_t)lease));
+}
+
+FUNCTION(plain_puts) /* request */
+{
+    PyObject *encoded = count == 1 ? PyObject_CallMethod(args[0], "SerializeToString", NULL) : NULL;
+    PyObject *lists = is_bytes(encoded, 1) ? Py_BuildValue("([][][])") : NULL;
+    if (lists != NULL) {
+        Span txn = {DATA(encoded), DATA(encoded) + SIZE(encoded)};
+        while (lists != NULL && txn.at < txn.end)
+            if (!take_put(&txn, lists))
+                Py_CLEAR(lists);
+    }
+    Py_XDECREF(encoded);
+    return lists != NULL ? lists : FALLBACK();
+}
+
 /* -- module ------------------------------------------------------------------------------------ */
 
 #define ENTRY(name) {#name, (PyCFunction)(void (*)(void))name, METH_FASTCALL, NULL}
@@ -324,6 +399,7 @@ done:
 static PyMethodDef functions[] = {
     ENTRY(verify_checksum), ENTRY(decode_live_payload), ENTRY(encode_change),
     ENTRY(live_names),      ENTRY(read_rows),           ENTRY(read_pairs),
+    ENTRY(plain_puts),
 };
 
 static PyObject *bind_function(PyObject *Py_UNUSED(module), PyObject *args)

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from operator import attrgetter
 from typing import Final, NamedTuple
 
+from kvstore.mvcc.speedups import accelerated
 from kvstore.mvcc.store import BATCH_CHANGES_MIN
 from kvstore.pb.etcdserverpb_pb2 import TxnRequest
 
@@ -23,11 +24,16 @@ class PutBatch(NamedTuple):
 
 def as_put_batch(request: TxnRequest) -> PutBatch | None:
     """Return the puts of a txn that consists of several of them, without options; else None."""
-    operations = request.success
-    if len(operations) < BATCH_CHANGES_MIN or request.compare or request.failure:
+    if len(request.success) < BATCH_CHANGES_MIN or request.compare or request.failure:
         return None
-    keys, values, leases, *options = zip(*map(_fields_of, map(_put_of, operations)), strict=True)
+    puts = plain_puts(request)
+    return None if puts is None or len(set(puts[0])) < len(puts[0]) else PutBatch(*puts)
+
+
+@accelerated
+def plain_puts(request: TxnRequest, /) -> tuple[list[bytes], list[bytes], list[int]] | None:
+    """Return the keys, values and leases of ``success`` if it has only puts without options."""
+    fields = map(_fields_of, map(_put_of, request.success))
+    keys, values, leases, *options = map(list, zip(*fields, strict=True))
     # The key is also empty for an operation that is no put.
-    if not all(keys) or any(map(any, options)) or len(set(keys)) < len(keys):
-        return None
-    return PutBatch(keys, values, leases)
+    return (keys, values, leases) if all(keys) and not any(map(any, options)) else None

@@ -3,14 +3,16 @@
 import os
 import random
 import sys
-from contextlib import closing
+from contextlib import closing, suppress
 
 import lmdb
 import pytest
+from google.protobuf.message import DecodeError
 
-from kvstore.mvcc import batches, records
+from kvstore.mvcc import batches, putbatch, records
 from kvstore.mvcc.records import REVISION
 from kvstore.mvcc.speedups import EXTENSION
+from kvstore.pb.etcdserverpb_pb2 import TxnRequest
 
 
 @pytest.fixture(autouse=True)
@@ -68,6 +70,20 @@ def test_records_and_heads(seed):
         assert None in compare(records.live_names, list(heads), before)
 
 
+def test_puts_of_a_transaction():
+    prng = random.Random(1)
+    for _ in range(3000):
+        request = TxnRequest()
+        for _ in range(prng.randint(1, 3)):
+            put = request.success.add().request_put
+            put.key, put.value = b"k", bytes(prng.choice([0, 0, 1, 128]))
+            put.lease = prng.choice([0, 1, -1, 2**63 - 1, -(2**63)])
+        assert len(compare(putbatch.plain_puts, request)) == 3
+        with suppress(DecodeError):  # Changed bits give options, other operations, unknown fields.
+            other = TxnRequest.FromString(damaged(prng, request.SerializeToString()))
+            compare(putbatch.plain_puts, other)
+
+
 @pytest.fixture
 def cursor(tmp_path):
     with closing(lmdb.open(str(tmp_path), sync=False)) as env, env.begin(write=True) as txn:
@@ -100,6 +116,7 @@ def test_usual_input_needs_no_fallback_and_leaks_nothing(cursor):
         "decode_live_payload": (name, record),
         "encode_change": (b"key", bytes(5000), 7, name, head),
         "live_names": ([head], REVISION.pack(3, 0)),
+        "plain_puts": (TxnRequest(success=[{"request_put": {"key": b"key", "lease": -1000}}]),),
         "read_rows": (cursor, "revision", name, None, 5, 100),
         "read_pairs": (cursor, [name, name], 100),
     }.items():
