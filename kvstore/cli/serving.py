@@ -17,6 +17,7 @@ from consensus.runtime.supervisor import TaskSupervisor
 from consensus.runtime.systemd import ServiceNotifier
 from kvstore.cli.server_exit import EXIT_FAILED, print_failure
 from kvstore.flags.sources import Settings
+from kvstore.mvcc.speedups import EXTENSION
 from kvstore.server.config import ServerConfig
 from kvstore.server.conversion import conversion_advice
 from kvstore.server.datadir import WrongEngine
@@ -39,6 +40,8 @@ def serve(config: ServerConfig, settings: Settings) -> int:
         name=config.name,
         data_dir=str(config.data_dir),
         engine=config.engine,
+        workers=config.workers,
+        c_extension=EXTENSION is not None,
         members=list(config.initial_cluster),
         flags=sorted(settings.values),
     )
