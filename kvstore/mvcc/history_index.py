@@ -15,7 +15,7 @@ import attrs
 
 from kvstore.mvcc.backend import Backend
 from kvstore.mvcc.missing import OUT_OF_ORDER, check_last_revision, check_next_revision
-from kvstore.mvcc.records import Damaged, decode_record, revision_of
+from kvstore.mvcc.records import Damaged, payload_of, revision_of, verify_checksum
 from kvstore.mvcc.state import StoreState
 from kvstore.pb.mvccpb_pb2 import KeyValue
 
@@ -87,7 +87,8 @@ class HistoryIndex:
                     run.end = min(name, end)
                     break
                 expected = (main, sub + 1)
-                key = KeyValue.FromString(decode_record(name, stored).payload).key
+                verify_checksum("revision", name, stored)
+                key = KeyValue.FromString(payload_of(stored)).key
                 run.entries.append((key, name))
                 run.size += ENTRY_BYTES + len(key)
                 read_bytes += len(stored)

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from kvstore.mvcc import history_index, reader, store
-from kvstore.mvcc.records import REVISION, Damaged, decode_record
+from kvstore.mvcc import history_index, reader
+from kvstore.mvcc.records import REVISION, Damaged, verify_checksum
 from kvstore.watch import WatchHub, history
 from tests.kvstore.apply.driver import Driver, WatchRecorder
 from tests.kvstore.watch.fakes import Client, header
@@ -19,13 +19,14 @@ def decoded(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
     """The names of the records that were read; runs are small."""
     names = []
 
-    def recording(name: bytes, stored: bytes) -> Any:
-        names.append(name)
-        return decode_record(name, stored)
+    def recording(table: str, name: bytes, stored: bytes) -> Any:
+        if table == "revision":
+            names.append(name)
+        return verify_checksum(table, name, stored)
 
     monkeypatch.setattr(history_index, "RUN_RECORDS", 8)
-    for module in (history_index, store):
-        monkeypatch.setattr(module, "decode_record", recording)
+    for module in (history_index, reader):
+        monkeypatch.setattr(module, "verify_checksum", recording)
     return names
 
 

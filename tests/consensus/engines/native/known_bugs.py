@@ -79,7 +79,7 @@ ENGINE_BUGS = (
     ),
     Mutant(
         "compaction removes entries that follow a snapshot in transfer",
-        Driver.compact_log,
+        Driver._kept_commands,
         " + self.outgoing.held_commands",
         "",
         test_snapshots.test_log_keeps_entries_for_a_member_that_gets_a_snapshot,
