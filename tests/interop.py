@@ -17,6 +17,8 @@ import pytest
 
 SETUP_BIN = Path(__file__).resolve().parent.parent / ".setup" / "bin"
 """Where ``tests/setup.sh`` puts programs that it builds."""
+FURTHER_ETCD_RELEASES = os.environ.get("ETCD_RELEASES", "").split()
+"""Releases besides 3.4 and 3.7, which ``tests/setup.sh`` builds with the same variable."""
 
 
 def require_program(name: str) -> str:

@@ -56,7 +56,7 @@ def test_a_member_inside_a_program(tmp_path: Path) -> None:
     machine, program, _, _ = programs("docs/MACHINES.md")
     for port, free in zip(FIRST_PORTS, free_ports(3), strict=True):
         assert port in program
-        program = program.replace(port, str(free))
+        program = re.sub(rf"\b{port}\b", str(free), program)
     (tmp_path / "counter.py").write_text(machine)
     (tmp_path / "program.py").write_text(program)
     members = [
@@ -83,7 +83,7 @@ def test_the_guide_to_machines_from_its_first_line_to_its_last(tmp_path: Path) -
     text = (ROOT / "docs" / "MACHINES.md").read_text()
     ports = iter(free_ports(6))
     for port in (*FIRST_PORTS, "8001", "8002", "8003"):
-        text = text.replace(port, str(next(ports)))
+        text = re.sub(rf"\b{port}\b", str(next(ports)), text)
     machine, _, client, contract = re.findall(r"```python\n(.*?)```", text, re.DOTALL)
     commands = re.findall(r"```console\n(.*?)```", text, re.DOTALL)[0]
     (tmp_path / "counter.py").write_text(machine)

@@ -24,7 +24,7 @@ from consensus.raft.ready import Ready
 from consensus.types import Role
 
 pytestmark = pytest.mark.timeout(600)  # simulations need much CPU time
-EFFECT_SEEDS = range(30, 55)
+EFFECT_SEEDS = (*range(30, 55), 60)
 """Seeds in which every kind of fault has an effect; replace them if one has none."""
 PLANTED_SEEDS_MAX = 100
 

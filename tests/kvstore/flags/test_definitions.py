@@ -9,7 +9,7 @@ import pytest
 
 from kvstore.flags.definitions import FLAGS
 from kvstore.server.config import load_config
-from tests.interop import require_etcd
+from tests.interop import FURTHER_ETCD_RELEASES, require_etcd
 
 MISSPELLED = {"experimental-snapshot-catch-up-entries"}
 """Only in the help of etcd 3.6.1, which refuses it."""
@@ -17,7 +17,7 @@ MISSPELLED = {"experimental-snapshot-catch-up-entries"}
 
 @pytest.mark.slow
 @pytest.mark.interop
-@pytest.mark.parametrize("release", ["3.4", "3.5", "3.6.1", "3.7"])
+@pytest.mark.parametrize("release", ["3.4", "3.7", *FURTHER_ETCD_RELEASES])
 def test_every_flag_is_accepted_with_its_default(release: str) -> None:
     command = [require_etcd("etcd", release), "--help"]
     text = subprocess.check_output(command, stderr=subprocess.STDOUT, text=True, timeout=60)

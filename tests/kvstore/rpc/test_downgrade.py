@@ -9,6 +9,7 @@ from typing import Any
 import httpx
 import pytest
 
+from tests.interop import FURTHER_ETCD_RELEASES
 from tests.kvstore.etcdsnapshot.servers import KVSTORE, Connection, new_cluster, restored, run_tool
 from tests.kvstore.server.processes import Process, Processes, assert_one_cluster, listed
 from tests.upgrade.releases import PRESENT, Release, first_release
@@ -66,7 +67,8 @@ def test_responses_and_a_snapshot_for_the_target_version(tmp_path: Path, release
         assert "Server version 3.6.0" in saved
         downgrade(url, "CANCEL")
         wait_for(url, "3.7.0", {})
-    with restored("3.6.1", file, tmp_path / "old") as old, Connection(old.endpoints[0]) as copy:
+    release = next((each for each in FURTHER_ETCD_RELEASES if each.startswith("3.6")), "3.7")
+    with restored(release, file, tmp_path / "old") as old, Connection(old.endpoints[0]) as copy:
         assert copy.contents() == contents
 
 
