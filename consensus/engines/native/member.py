@@ -29,7 +29,7 @@ from consensus.engines.native.startup.repair import repair_instructions
 from consensus.errors import ConsensusError, DataDamaged, Removed, Stopped, StorageError
 from consensus.raft.configuration import InvalidConfiguration
 from consensus.raft.invariants import InvariantViolated
-from consensus.raft.messages import AnyMessage, InstallSnapshot
+from consensus.raft.messages import AnyMessage, InstallSnapshot, Propose
 from consensus.runtime import forksafety
 from consensus.runtime.logs import get_logger
 from consensus.runtime.stats import Durations, EngineStats
@@ -301,6 +301,8 @@ class RunningMember:
     def _send(self, message: AnyMessage) -> None:
         if isinstance(message, InstallSnapshot):
             self._snapshots.send(message.receiver)
+        elif isinstance(message, Propose) and not self.transport.connected(message.receiver):
+            self.driver.pending.reject(message.request)  # not sent, so the node may repeat it
         else:
             self.transport.send(message.receiver, to_wire(message, self._packer))
 
