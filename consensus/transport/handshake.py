@@ -44,6 +44,7 @@ class TransportConfig:
         address: where other members reach this one.
         origin: identifies the group among groups with the same cluster name; empty if unknown.
         feature_level: the features that this member's program supports (see ``Node.propose``).
+        election_timeout_s: a connection is replaced after a few of these without an answer.
         tls_server: TLS for incoming connections; None for plain TCP.
         tls_client: TLS for outgoing connections.
         network: replaces ``listen`` and the addresses of peers.
@@ -56,6 +57,7 @@ class TransportConfig:
     address: str = ""
     origin: str = ""
     feature_level: int = 0
+    election_timeout_s: float = 1.0
     tls_server: ssl.SSLContext | None = None
     tls_client: ssl.SSLContext | None = None
     network: PeerNetwork | None = None

@@ -9,6 +9,7 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
+from consensus import __version__
 from consensus.runtime import forksafety
 from consensus.runtime.logs import get_logger
 from consensus.runtime.stats import PeerTraffic
@@ -130,6 +131,7 @@ class PeerConnection:
             address=config.address,
             feature_level=config.feature_level,
             tagged_values=True,
+            release=__version__,
             mark=self._registry.directory_id(config.node_id),
             receiver_mark=self._registry.directory_id(self._peer),
         )

@@ -77,6 +77,7 @@ class TcpTransport:
         self._incoming: set[asyncio.Task[None]] = set()
         self._senders: dict[asyncio.Task[None], NodeId] = {}
         self.reads_tagged_values: dict[NodeId, bool] = {}  # of members that have connected
+        self.releases: dict[NodeId, str] = {}  # likewise; empty before 0.2.0
         self._readers: dict[NodeId, FrameReader] = {}
         self._ending: set[asyncio.Task[None]] = set()
         self._refusals = LogThrottle()
@@ -149,6 +150,7 @@ class TcpTransport:
         """Close the connections to and from a member."""
         known = self._peers.pop(peer, None)
         self.traffic.pop(peer, None)
+        self.releases.pop(peer, None)
         if known is not None:
             known.stop()
             self._ending.add(known.task)
@@ -273,6 +275,7 @@ class TcpTransport:
         self._senders[task] = hello.sender
         self._readers[hello.sender] = messages
         self.reads_tagged_values[hello.sender] = hello.tagged_values
+        self.releases[hello.sender] = hello.release
         try:
             self._receiver.peers.peer_introduced(hello.sender, hello.address, hello.feature_level)
             messages.traffic = self.traffic.get(hello.sender, messages.traffic)

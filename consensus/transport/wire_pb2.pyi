@@ -37,7 +37,7 @@ NOT_ENOUGH_STARTED: ErrorKind
 GROUP_UNHEALTHY: ErrorKind
 
 class Hello(_message.Message):
-    __slots__ = ("version", "cluster", "group", "sender", "receiver", "purpose", "address", "feature_level", "origin", "mark", "receiver_mark", "tagged_values")
+    __slots__ = ("version", "cluster", "group", "sender", "receiver", "purpose", "address", "feature_level", "origin", "mark", "receiver_mark", "tagged_values", "release", "receipts")
     class Purpose(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         MESSAGES: _ClassVar[Hello.Purpose]
@@ -58,6 +58,8 @@ class Hello(_message.Message):
     MARK_FIELD_NUMBER: _ClassVar[int]
     RECEIVER_MARK_FIELD_NUMBER: _ClassVar[int]
     TAGGED_VALUES_FIELD_NUMBER: _ClassVar[int]
+    RELEASE_FIELD_NUMBER: _ClassVar[int]
+    RECEIPTS_FIELD_NUMBER: _ClassVar[int]
     version: int
     cluster: str
     group: int
@@ -70,19 +72,23 @@ class Hello(_message.Message):
     mark: str
     receiver_mark: str
     tagged_values: bool
-    def __init__(self, version: _Optional[int] = ..., cluster: _Optional[str] = ..., group: _Optional[int] = ..., sender: _Optional[str] = ..., receiver: _Optional[str] = ..., purpose: _Optional[_Union[Hello.Purpose, str]] = ..., address: _Optional[str] = ..., feature_level: _Optional[int] = ..., origin: _Optional[str] = ..., mark: _Optional[str] = ..., receiver_mark: _Optional[str] = ..., tagged_values: _Optional[bool] = ...) -> None: ...
+    release: str
+    receipts: bool
+    def __init__(self, version: _Optional[int] = ..., cluster: _Optional[str] = ..., group: _Optional[int] = ..., sender: _Optional[str] = ..., receiver: _Optional[str] = ..., purpose: _Optional[_Union[Hello.Purpose, str]] = ..., address: _Optional[str] = ..., feature_level: _Optional[int] = ..., origin: _Optional[str] = ..., mark: _Optional[str] = ..., receiver_mark: _Optional[str] = ..., tagged_values: _Optional[bool] = ..., release: _Optional[str] = ..., receipts: _Optional[bool] = ...) -> None: ...
 
 class Welcome(_message.Message):
-    __slots__ = ("refusal", "removed", "members", "cluster")
+    __slots__ = ("refusal", "removed", "members", "cluster", "receipts")
     REFUSAL_FIELD_NUMBER: _ClassVar[int]
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_FIELD_NUMBER: _ClassVar[int]
+    RECEIPTS_FIELD_NUMBER: _ClassVar[int]
     refusal: str
     removed: bool
     members: _containers.RepeatedCompositeFieldContainer[DescribedMember]
     cluster: str
-    def __init__(self, refusal: _Optional[str] = ..., removed: _Optional[bool] = ..., members: _Optional[_Iterable[_Union[DescribedMember, _Mapping]]] = ..., cluster: _Optional[str] = ...) -> None: ...
+    receipts: bool
+    def __init__(self, refusal: _Optional[str] = ..., removed: _Optional[bool] = ..., members: _Optional[_Iterable[_Union[DescribedMember, _Mapping]]] = ..., cluster: _Optional[str] = ..., receipts: _Optional[bool] = ...) -> None: ...
 
 class DescribedMember(_message.Message):
     __slots__ = ("id", "address", "learner", "context")
