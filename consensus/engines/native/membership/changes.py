@@ -46,6 +46,9 @@ from consensus.types import (
 RETRY_TICKS: Final = 0.25
 """Ticks until a change that was certainly not made is tried again."""
 
+ANY_TERM: Final = 0
+"""The term of a request whose sender does not know the leader."""
+
 
 @attrs.define(eq=False)
 class MemberChanges:
@@ -85,11 +88,42 @@ class MemberChanges:
                 ) from None
             raise refused from None
 
+    async def request_from_all(self, changes: Sequence[MemberChange], timeout_s: float) -> None:
+        """Send a change to all peers once, and return when a leader has appended it.
+
+        For a member to which the leader sends no log: it is new, or has another address. The change
+        may also be made if this raises ``NotLeader``, and may be lost if it returns. The caller
+        repeats it until its own configuration shows it.
+        """
+        check_changes(changes)
+        steps = [encode_step(change) for change in changes]
+        responses: dict[int, asyncio.Future[int]] = {}
+        for peer in filter(self._transport.connected, self._transport.traffic):
+            self._number += 1
+            responses[self._number] = asyncio.get_running_loop().create_future()
+            request = wire.ChangeMembers(number=self._number, steps=steps)
+            self._transport.send(peer, wire.Envelope(term=ANY_TERM, change_members=request))
+        self._requests.update(responses)
+        self._transport.flush()
+        try:
+            if responses:
+                await asyncio.wait(responses.values(), timeout=timeout_s)
+        finally:
+            for number in responses:
+                del self._requests[number]
+            errors = [response.exception() for response in responses.values() if response.done()]
+        for error in errors:
+            if error is None:
+                return
+            if not isinstance(error, NotLeader):
+                raise error
+        raise NotLeader(None, "no leader has answered")
+
     def handle_request(self, sender: NodeId, term: int, request: wire.ChangeMembers) -> None:
         """Make a change for another member, which knows this one as the leader of ``term``."""
         response = wire.ChangeMembersResponse(number=request.number)
         try:
-            if not self._driver.core.is_leader or self._driver.core.term != term:
+            if not self._driver.core.is_leader or term not in (ANY_TERM, self._driver.core.term):
                 raise NotLeader(self._driver.core.leader)
             response.index = self._append_here(decode_steps(request.steps))
         except ConsensusError as error:

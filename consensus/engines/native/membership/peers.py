@@ -10,7 +10,7 @@ A member learns that it was removed from its own log, or because other members r
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from consensus.engines.native.config import EngineConfig, Services
@@ -59,6 +59,7 @@ class Peers:
         self._followed: tuple[int, Configuration] | None = None
         self._followed_commit = 0
         self._connected: dict[NodeId, str] = {}
+        self._redirected: Mapping[NodeId, str] = {}
         self._unknown: dict[NodeId, None] = {}
         self._feature_levels = {core.node_id: config.transport.feature_level}
         self._removal: asyncio.TimerHandle | None = None
@@ -96,6 +97,11 @@ class Peers:
             self._update_connections()
         if self._removal is None and self.was_removed(core.node_id):
             self._removal = asyncio.get_running_loop().call_later(REMOVAL_DELAY_S, self._removed)
+
+    def redirect(self, addresses: Mapping[NodeId, str]) -> None:
+        """Connect to these members at other addresses than those in the log."""
+        self._redirected = dict(addresses)
+        self._update_connections()
 
     def stop(self) -> None:
         if self._removal is not None:
@@ -162,6 +168,7 @@ class Peers:
         }
         for _, configuration in core.log.configurations:
             wanted.update((peer.id, peer.address) for peer in configuration.peers)
+        wanted = {node: self._redirected.get(node, address) for node, address in wanted.items()}
         wanted.pop(core.node_id, None)
         for node in core.configuration.removed:
             if self.was_removed(node):
