@@ -12,7 +12,8 @@ from __future__ import annotations
 import abc
 import hashlib
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
-from typing import Any, ClassVar, Final
+from concurrent.futures import Future, wait
+from typing import Any, ClassVar, Final, TypeVar
 
 import attrs
 
@@ -20,6 +21,23 @@ from consensus.types import Entry, Position
 
 SNAPSHOT_CHUNK_BYTES_MAX: Final = 256 * 1024
 """Largest chunk of a snapshot, so that writing or sending one does not block the event loop."""
+
+T = TypeVar("T")
+
+Step = Future[Any] | None
+"""What work in steps yields. After a future, the next step runs when that future is done."""
+Steps = Generator[Step, None, T]
+
+
+def run_steps(steps: Iterable[Step]) -> Any:
+    """Run all steps now, blocking for their futures; return the result of a generator."""
+    iterator = iter(steps)
+    try:
+        while True:
+            if (step := next(iterator)) is not None:
+                wait([step])
+    except StopIteration as end:
+        return end.value
 
 
 class StateSnapshot(abc.ABC):
@@ -33,7 +51,7 @@ class StateSnapshot(abc.ABC):
         again and must then yield the same bytes, to resume an interrupted transfer.
         """
 
-    def freeze_steps(self) -> Iterator[None]:
+    def freeze_steps(self) -> Iterator[Step]:
         """Finish the frozen copy in steps of at most a few milliseconds.
 
         The node applies no command before the last step. A snapshot that contains another one must
@@ -155,12 +173,14 @@ class StateMachine(abc.ABC):
         """
         return [self.apply(entry) for entry in entries]
 
-    def apply_steps(self, entries: Sequence[Entry]) -> Generator[None, None, list[Any]]:
+    def apply_steps(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         """Do the work of ``apply_batch`` in steps; the node runs other work in between.
 
         Override it if one entry can take so long that heartbeats would be late. Between two steps
         the node may call ``query`` and ``position``, which must not show a part of an entry. It
         closes the generator before it restores or closes the machine.
+
+        For work in another thread, yield its ``concurrent.futures.Future``.
         """
         yield from ()
         return self.apply_batch(entries)
@@ -177,7 +197,7 @@ class StateMachine(abc.ABC):
     def restore(self, data: bytes) -> None:
         """Replace the state with that of a snapshot."""
 
-    def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[None]:
+    def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
         """Replace the state with that of a snapshot, in steps; the node runs other work in between.
 
         A durable machine must switch to the new state and ``position`` atomically: a crash leaves

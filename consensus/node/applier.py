@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import heapq
 import math
 import time
 from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import Future, wait
+from functools import partial
 from itertools import accumulate, count, repeat
-from typing import Final
+from typing import Any, Final
 
 from consensus.errors import ConsensusError, DataDamaged, OutcomeUnknown, SnapshotFailed
 from consensus.machines.json_snapshot import snapshot_error
@@ -18,7 +21,7 @@ from consensus.machines.values import InvalidValue
 from consensus.node.proposals import ProposalQueue
 from consensus.runtime.clock import SteadyClock
 from consensus.runtime.logs import get_logger, without_message
-from consensus.statemachine import StateMachine, StateSnapshot
+from consensus.statemachine import StateMachine, StateSnapshot, Step, Steps, T
 from consensus.types import Committed, Entry, Position
 
 log = get_logger(__name__)
@@ -32,7 +35,9 @@ SLOW_APPLY_S: Final = 0.5
 SLOW_APPLY_LOG_INTERVAL_S: Final = 10.0
 """Shortest time between two such log lines."""
 
-_NO_STEP: Final = object()
+MERGED_COMMANDS_MAX: Final = 1000
+"""Batches that waited for another thread are applied together, up to this many commands."""
+
 _new: Final = tuple.__new__
 
 Batch = Sequence[Committed]
@@ -41,9 +46,8 @@ Batch = Sequence[Committed]
 class Applier:
     """Applies committed commands to one state machine in log order.
 
-    While a snapshot of a large state is frozen, the state must not change. The snapshot is then
-    frozen in slices of ``SLICE_S``, and batches committed meanwhile are applied afterwards. They
-    also wait while the machine applies a batch in several steps.
+    One task runs at a time, in steps: applying a batch, freezing a snapshot, or other work for
+    which the state must not change. Batches that are committed meanwhile wait.
 
     Args:
         machine: the state machine.
@@ -71,15 +75,19 @@ class Applier:
         """Position of the last applied command."""
         self._waiters: list[tuple[int, int, asyncio.Future[None]]] = []
         self._waiter_count = 0
-        self._freezing: deque[Iterator[None]] = deque()
-        self._applying: Generator[None, None, None] | None = None
-        """The remaining steps of a batch."""
+        self._tasks: deque[Steps[None]] = deque()
+        """The running task, and those that run before the next batch."""
+        self._applying = False
+        """Whether the state may contain a part of a batch."""
+        self._awaited: Step = None
+        self._merges = False
+        self._restoring = False
         self._step_began_s = 0.0
         self._delivered_index = 0
         self._deferred: deque[Batch] = deque()
         self._next_slice: asyncio.Handle | None = None
         self._slow_apply_logged_s = -math.inf
-        self._failed = False
+        self._failed: ConsensusError | None = None
 
     def start(self) -> None:
         """Continue from the position that the machine has on disk."""
@@ -91,16 +99,19 @@ class Applier:
 
     def fail(self, error: ConsensusError) -> None:
         """Apply nothing further, and raise ``error`` in callers of ``wait_applied``."""
-        self._failed = True
+        self._failed = error
         for _, _, future in self._waiters:
             if not future.done():
                 future.set_exception(error)
         self._waiters.clear()
+        self._schedule()
 
     async def wait_applied(self, index: int) -> None:
         """Wait until the machine has applied ``index``."""
         if self.applied.index >= index:
             return
+        if self._failed:
+            raise self._failed
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiter_count += 1
         heapq.heappush(self._waiters, (index, self._waiter_count, future))
@@ -113,31 +124,83 @@ class Applier:
 
     def apply(self, batch: Batch) -> None:
         """Apply a batch, or defer it while a snapshot is frozen or another batch is applied."""
-        if batch:
-            self._delivered_index = batch[-1].index + len(batch[-1].commands) - 1
-        if self._freezing or self._deferred or self._applying:
+        if not batch or self._failed:
+            return
+        self._delivered_index = batch[-1].index + len(batch[-1].commands) - 1
+        if self._tasks or self._deferred:
             self._deferred.append(batch)
             return
-        self._step(self._apply_steps(batch))
-        if self._applying and self._next_slice is None:
-            self._next_slice = asyncio.get_running_loop().call_soon(self._run_slice)
+        self._tasks.append(self._apply_steps(batch))
+        self._step()
+        self._schedule()
 
     def finish_applying(self) -> None:
         """Apply the rest of a batch without pauses, so that the state is that of ``applied``."""
-        while self._applying:
-            self._step(self._applying)
+        while self._applying and not self._failed:
+            if self._awaited is not None:
+                wait([self._awaited])
+            self._step()
+        self._schedule()
 
-    def _step(self, steps: Generator[None, None, None]) -> None:
-        self._applying = None
+    async def between_batches(self) -> None:
+        """Wait for the end of the running batch. No other begins before the caller's next await."""
+        while self._applying and not self._failed:
+            reached = asyncio.Event()
+            resume: Future[None] = Future()
+            self._add_task(_pause(reached, resume))
+            try:
+                await reached.wait()
+            finally:
+                resume.set_result(None)
+
+    async def run_between_batches(self, steps: Steps[T]) -> T:
+        """Run steps during which the state does not change, and return their result.
+
+        Raises:
+            SnapshotFailed: the state was replaced meanwhile, or the node has stopped.
+        """
+        result: asyncio.Future[T] = asyncio.get_running_loop().create_future()
+        if self._restoring:
+            raise SnapshotFailed("the state is being restored")
+        self._add_task(_deliver(steps, result))
+        return await result
+
+    def _add_task(self, task: Steps[None]) -> None:
+        next(task)  # enters its ``try``, so that closing the task has an effect
+        self._tasks.append(task)
+        self._schedule()
+
+    def _step(self) -> None:
+        """Run the next step of the first task."""
         self._step_began_s = time.monotonic()
-        if self._failed:
-            steps.close()
-        elif next(steps, _NO_STEP) is not _NO_STEP:
-            self._applying = steps
+        self._awaited = None
+        try:
+            self._awaited = next(self._tasks[0])
+        except BaseException as error:
+            self._tasks.popleft()
+            self._applying = False
+            if not isinstance(error, StopIteration):
+                raise
+        if self._awaited is not None:
+            self._merges = True
+            self._awaited.add_done_callback(partial(self._wake, asyncio.get_running_loop()))
 
-    def _apply_steps(self, batch: Batch) -> Generator[None, None, None]:
-        if not batch:
-            return
+    def _wake(self, loop: asyncio.AbstractEventLoop, done: Future[Any]) -> None:
+        with contextlib.suppress(RuntimeError):  # the loop is closed
+            loop.call_soon_threadsafe(self._resume, done)
+
+    def _resume(self, done: Future[Any]) -> None:
+        if self._awaited is done:
+            self._awaited = None
+            if self._next_slice is None:
+                self._run_slice()
+
+    def _schedule(self) -> None:
+        if (self._tasks or self._deferred) and self._next_slice is None and self._awaited is None:
+            self._next_slice = asyncio.get_running_loop().call_soon(self._run_slice)
+
+    def _apply_steps(self, batch: Batch) -> Steps[None]:
+        self._applying = True
         entries = _entries(batch, self.applied.clock_ms)
         first, last = entries[0], entries[-1]
         if first.index != self.applied.index + 1:
@@ -211,60 +274,105 @@ class Applier:
         self.finish_applying()
         if self._failed:  # the state may contain a part of a batch
             raise SnapshotFailed("the node has halted")
-        position = self.applied
+        position, snapshot = self.applied, self._begin_snapshot()
+        self._tasks.append(step for step in snapshot.freeze_steps())
+        if self._next_slice is None:
+            self._run_slice()
+        return position, snapshot
+
+    def snapshot_steps(self) -> Steps[tuple[Position, StateSnapshot]]:
+        """Return the same as ``snapshot``, frozen completely; for ``run_between_batches``."""
+        snapshot = self._begin_snapshot()
         try:
-            snapshot = self._machine.snapshot()
-            self._freezing.append(snapshot.freeze_steps())
-            if self._next_slice is None:
-                self._run_slice()
+            yield from snapshot.freeze_steps()
+        except BaseException:
+            snapshot.release()
+            raise
+        return self.applied, snapshot
+
+    def _begin_snapshot(self) -> StateSnapshot:
+        try:
+            return self._machine.snapshot()
         except ConsensusError:
             raise
         except Exception as error:
-            machine = type(self._machine).__name__
-            raise snapshot_error(machine, error) from error
-        return position, snapshot
+            raise snapshot_error(type(self._machine).__name__, error) from error
 
     def _run_slice(self) -> None:
-        """Freeze snapshots, then apply deferred batches, for up to ``SLICE_S``."""
+        """Run tasks, then apply deferred batches, for up to ``SLICE_S``."""
         self._next_slice = None
         deadline_s = time.monotonic() + SLICE_S
-        while self._applying or self._freezing or self._deferred:
-            if time.monotonic() >= deadline_s:
-                self._next_slice = asyncio.get_running_loop().call_soon(self._run_slice)
+        while (self._tasks or self._deferred) and self._awaited is None:
+            if self._failed:
+                self._clear_deferred()
                 return
-            if self._applying:
-                self._step(self._applying)
-            elif not self._freezing:
-                self._step(self._apply_steps(self._deferred.popleft()))
-            elif next(self._freezing[0], _NO_STEP) is _NO_STEP:
-                self._freezing.popleft()
+            if not self._tasks:
+                self._tasks.append(self._apply_steps(self._next_batch()))
+            self._step()
+            if time.monotonic() >= deadline_s:
+                break
+        self._schedule()
+
+    def _next_batch(self) -> Batch:
+        batch = list(self._deferred.popleft())
+        end = batch[0].index + (MERGED_COMMANDS_MAX if self._merges else 0)
+        while self._deferred and self._deferred[0][-1].last_index < end:
+            batch += self._deferred.popleft()
+        self._merges = False
+        return batch
 
     def _clear_deferred(self) -> None:
-        if self._applying:
-            self._applying.close()
-            self._applying = None
-        self._freezing.clear()
+        while self._tasks:
+            self._tasks.popleft().close()
+        self._applying = False
+        self._awaited = None
         self._deferred.clear()
         if self._next_slice is not None:
             self._next_slice.cancel()
             self._next_slice = None
 
-    def restore_steps(self, position: Position, chunks: Iterable[bytes]) -> Iterator[None]:
+    def restore_steps(self, position: Position, chunks: Iterable[bytes]) -> Iterator[Step]:
         """Replace the machine's state with a snapshot, in steps.
 
         Pending proposals fail with ``OutcomeUnknown``: the snapshot may contain them.
         """
         self._clear_deferred()
+        self._restoring = True
         try:
             yield from self._machine.restore_steps(chunks, position)
         except Exception as error:
             reason = f"the snapshot at index {position.index} could not be restored: {{}}"
             self._halt_after(error, reason)
             return
+        finally:
+            self._restoring = False
         self._proposals.fail_sent(
             OutcomeUnknown("a snapshot replaced the part of the log that may hold the proposal")
         )
         self._set_applied(position)
+
+
+def _pause(reached: asyncio.Event, resume: Future[None]) -> Steps[None]:
+    try:
+        yield None
+    finally:
+        reached.set()
+    yield resume
+
+
+def _deliver(steps: Steps[T], result: asyncio.Future[T]) -> Steps[None]:
+    failure: Exception = SnapshotFailed("the state was replaced, or the node has stopped")
+    try:
+        yield None
+        if not result.done():
+            value = yield from steps
+            if not result.done():
+                result.set_result(value)
+    except Exception as error:
+        failure = error
+    finally:
+        if not result.done():
+            result.set_exception(failure)
 
 
 def _entries(batch: Batch, clock_ms: int) -> list[Entry]:

@@ -47,7 +47,7 @@ from consensus.runtime import failpoints, forksafety
 from consensus.runtime.clock import Clock, SteadyClock, SystemClock
 from consensus.runtime.deadlines import Deadlines
 from consensus.runtime.logs import get_logger
-from consensus.statemachine import StateMachine, StateSnapshot
+from consensus.statemachine import StateMachine, StateSnapshot, Step
 from consensus.types import (
     Applied,
     Committed,
@@ -89,6 +89,7 @@ class Node:
         machine: the state machine. Only the node may call it from now on.
         engine: replicates the commands; the node starts and stops it.
         answer: answers ``ask_leader`` requests of other members while this node leads.
+        answer_waits: call ``answer`` only after ``wait_delivered``.
         skip_calls: names of logged calls that a ``MethodMachine`` skips if it does not know them;
             otherwise such a call halts the node. Set the same names on all members.
         clock: wall clock for the timestamps of commands; simulations replace it.
@@ -103,6 +104,7 @@ class Node:
         engine: Engine,
         *,
         answer: AnswerHandler | None = None,
+        answer_waits: bool = True,
         skip_calls: Sequence[str] = (),
         clock: Clock | None = None,
     ) -> None:
@@ -117,6 +119,7 @@ class Node:
         self._prepare_command = machine.prepare_command if checks else None
         self._command_bytes_max = engine.command_bytes_max
         self._answer = answer
+        self._answer_waits = answer_waits
         self._skip_calls = tuple(skip_calls)
         self._clock = SteadyClock(clock or SystemClock())
         deadlines = Deadlines()
@@ -296,7 +299,7 @@ class Node:
         """
         if not self._running:
             raise self._not_running()
-        if consistency is Consistency.LINEARIZABLE:
+        if Consistency(consistency) is Consistency.LINEARIZABLE:
             await self._reads.wait(timeout_s)
         return self.machine.query(request)
 
@@ -322,6 +325,18 @@ class Node:
             Halted, Stopped: this node applies nothing any more.
         """
         await self._applier.wait_applied(index)
+
+    async def wait_delivered(self) -> None:
+        """Wait until this machine has applied all commands that are known to be committed."""
+        await self._applier.wait_delivered()
+
+    async def take_snapshot(self) -> tuple[Position, StateSnapshot]:
+        """Return a frozen snapshot and its position. The caller releases it.
+
+        Raises:
+            SnapshotFailed: the state cannot be stored, or is being replaced.
+        """
+        return await self._applier.run_between_batches(self._applier.snapshot_steps())
 
     async def ask_leader(self, request: bytes, timeout_s: float = READ_TIMEOUT_S) -> bytes:
         """Return the answer of the leader's ``answer`` handler to ``request``.
@@ -502,6 +517,10 @@ class Node:
         """Raise ``error`` in the caller of a proposal that the engine does not deliver."""
         self._proposals.drop(proposal, error)
 
+    async def between_batches(self) -> None:
+        """Wait until ``snapshot`` can be called without blocking, up to the caller's next await."""
+        await self._applier.between_batches()
+
     def snapshot(self) -> tuple[Position, StateSnapshot]:
         """Return a snapshot of the machine and its position.
 
@@ -510,7 +529,7 @@ class Node:
         """
         return self._applier.snapshot()
 
-    def restore_steps(self, position: Position, chunks: Iterable[bytes]) -> Iterator[None]:
+    def restore_steps(self, position: Position, chunks: Iterable[bytes]) -> Iterator[Step]:
         """Replace the machine's state with a snapshot, in steps."""
         return self._applier.restore_steps(position, chunks)
 
@@ -522,7 +541,8 @@ class Node:
         """
         if self._answer is None:
             raise ReadFailed("the leader's node has no `answer` handler")
-        await self._applier.wait_delivered()
+        if self._answer_waits:
+            await self._applier.wait_delivered()
         return await self._answer(request)
 
     def removed(self, reason: str) -> None:
