@@ -54,7 +54,7 @@ fix: $(VENV)/.dev ## Rewrite what can be rewritten: format and lint fixes
 	$(BIN)/ruff check --fix .
 
 proto: $(VENV)/.dev ## Regenerate the protobuf modules from the .proto files
-	$(BIN)/python -m grpc_tools.protoc -I . --python_out=. --pyi_out=. $(wildcard kvstore/pb/*.proto) consensus/transport/wire.proto
+	.ci/protoc $(wildcard kvstore/pb/*.proto) consensus/transport/wire.proto
 
 docs: $(VENV)/.product ## Generate docs/API.md from the docstrings
 	$(BIN)/python docs/generate_api.py

@@ -27,7 +27,8 @@ from benchmarks.machine import describe
 from benchmarks.peers import etcd_option, etcd_programs
 from benchmarks.rounds import BenchmarkFailed, Client, fresh_cluster, generate, in_turn
 from benchmarks.tables import BESIDE, Sheet, number
-from tests.clusters import Cluster, Program
+from consensus.launcher.cluster import Cluster
+from kvstore.launcher import Program
 
 TASK_TIMEOUT_S: Final = 3600.0
 QUOTA_FLAG: Final = f"--quota-backend-bytes={16 * 2**30}"

@@ -30,8 +30,9 @@ from rich.console import Console
 from rich.table import Table
 
 from benchmarks.interrupts import end_on_signals
+from consensus.launcher.cluster import Cluster, Member
+from kvstore.launcher import Program
 from kvstore.pb import etcdserverpb_pb2 as pb
-from tests.clusters import Cluster, Member, Program
 
 FILL_VALUE_BYTES: Final = 64 * 1024
 FILL_CALLERS: Final = 8

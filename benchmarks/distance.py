@@ -29,7 +29,8 @@ from benchmarks.sidebyside import programs_of
 from benchmarks.tables import Sheet
 from chaos.cluster.proxies import Proxies
 from chaos.cluster.proxyserver import ProxyServer
-from tests.clusters import Cluster, Member, Program
+from consensus.launcher.cluster import Cluster, Member
+from kvstore.launcher import Program
 
 LIMIT_S: Final = 60.0
 ELECTION_TIMEOUT_S: Final = 30.0

@@ -29,8 +29,8 @@ from benchmarks.member import ENGINES
 from benchmarks.stock import MEMBERS as STOCK_MEMBERS
 from benchmarks.stock import STOCK
 from benchmarks.tables import MARK, Sheet, number, one_line
+from consensus.launcher.ports import free_ports
 from consensus.node.node import PROPOSE_TIMEOUT_S
-from tests.interop import free_ports
 
 WINDOWS: Final = "1,64,1000"
 COMMAND_BYTES: Final = 256

@@ -26,8 +26,9 @@ from rich.console import Console
 from rich.table import Table
 
 from benchmarks.interrupts import end_on_signals
+from consensus.launcher.cluster import Cluster, Member
+from kvstore.launcher import Program
 from kvstore.pb import etcdserverpb_pb2 as pb
-from tests.clusters import Cluster, Member, Program
 
 PROBE_EVERY_S: Final = 0.01
 PROBE_TIMEOUT_S: Final = 1.0

@@ -5,14 +5,15 @@ from __future__ import annotations
 import shutil
 import signal
 from collections.abc import Iterable
+from pathlib import Path
 from typing import Final
 
 import click
 from rich.console import Console
 
-from tests.clusters import Program
-from tests.interop import SETUP_BIN
+from kvstore.launcher import Program
 
+SETUP_BIN: Final = Path(__file__).resolve().parent.parent / ".setup" / "bin"
 DIRECTORIES: Final = {"3.7": SETUP_BIN / "etcd-3.7", "3.4": None}
 """Where ``make setup`` installs each release; None is PATH."""
 

@@ -28,7 +28,8 @@ from benchmarks.figures import LoadResult, cpu_seconds, with_children
 from benchmarks.interrupts import held_back
 from benchmarks.load import CALL_TIMEOUT_S, key_of
 from benchmarks.machine import ROOT
-from tests.clusters import Cluster, Program, tail
+from consensus.launcher.cluster import Cluster, tail
+from kvstore.launcher import Program
 
 MEASURING: Final = "measuring"
 """The line with which a generator says that its warm-up is over."""

@@ -29,7 +29,7 @@ from benchmarks.interrupts import end_on_signals, held_back
 from benchmarks.machine import describe
 from benchmarks.peers import etcd_option, etcd_programs
 from benchmarks.tables import Sheet
-from chaos.cluster.ports import free_ports
+from consensus.launcher.ports import free_ports
 from kvstore.client import Client
 
 TIMEOUT_S: Final = 60.0

@@ -35,7 +35,8 @@ from benchmarks.rounds import (
 )
 from benchmarks.summary import ETCD
 from benchmarks.tables import BESIDE, Sheet, number
-from tests.clusters import Cluster, Program
+from consensus.launcher.cluster import Cluster
+from kvstore.launcher import Program
 
 WATCHERS: Final = 1000
 STREAMS: Final = "10,1000"

@@ -30,7 +30,7 @@ from benchmarks.rounds import (
     run_load,
 )
 from benchmarks.tables import Sheet, number
-from tests.clusters import Program
+from kvstore.launcher import Program
 
 CALLERS: Final = 256
 

@@ -5,15 +5,14 @@ Where one cannot be had the test is skipped with the reason; in CI (``CI=true``)
 
 from __future__ import annotations
 
-import contextlib
 import os
-import secrets
 import shutil
-import socket
 from pathlib import Path
 from typing import NoReturn
 
 import pytest
+
+from consensus.launcher.ports import free_ports as free_ports
 
 SETUP_BIN = Path(__file__).resolve().parent.parent / ".setup" / "bin"
 """Where ``tests/setup.sh`` puts programs that it builds."""
@@ -52,29 +51,3 @@ def unavailable(reason: str) -> NoReturn:
     if os.environ.get("CI") == "true":
         pytest.fail(reason)
     pytest.skip(reason)
-
-
-PORTS = range(15_000, 22_000)
-"""Below the range that the kernel gives to outgoing connections: a stopped member's port would
-otherwise be taken by somebody's connection before the member is started again. And apart from those
-that ``chaos`` draws, and from those of ``make run``."""
-
-
-def own_ports() -> range:
-    """The share of this process, where pytest runs several: none takes what another was told."""
-    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
-    return PORTS[worker :: int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))]
-
-
-def free_ports(count: int, host: str = "127.0.0.1") -> list[int]:
-    """Return ``count`` TCP ports that were free a moment ago."""
-    sockets: list[socket.socket] = []
-    ports = own_ports()
-    try:
-        while len(sockets) < count:
-            with contextlib.suppress(OSError):
-                sockets.append(socket.create_server((host, secrets.choice(ports))))
-        return [sock.getsockname()[1] for sock in sockets]
-    finally:
-        for sock in sockets:
-            sock.close()

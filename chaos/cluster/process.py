@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import signal
 import subprocess
 import time
@@ -13,6 +12,7 @@ from typing import Final
 import attrs
 
 from chaos import guardian
+from consensus.launcher.processes import log_tail, spawn, stop_all
 
 STOP_TIMEOUT_S: Final = 5.0
 LOG_TAIL_BYTES: Final = 2000
@@ -67,19 +67,12 @@ class ManagedProcess:
         self.log_path.parent.mkdir(parents=True, exist_ok=True)
         with self.log_path.open("ab") as log:
             log.write(f"--- start {self.starts + 1}: {' '.join(self.command)}\n".encode())
-            log.flush()
-            try:
-                guardian.start()
-                self._process = subprocess.Popen(
-                    self.command,
-                    stdin=subprocess.DEVNULL,
-                    stdout=log,
-                    stderr=subprocess.STDOUT,
-                    env={**os.environ, **self._environment, **(environment or {})},
-                    start_new_session=True,
-                )
-            except OSError as error:
-                raise ProcessFailed(f"cannot start {self.name}: {error}") from error
+        variables = {**self._environment, **(environment or {})}
+        try:
+            guardian.start()
+            self._process = spawn(self.command, self.log_path, variables)
+        except OSError as error:
+            raise ProcessFailed(f"cannot start {self.name}: {error}") from error
         self.starts += 1
         self.paused = False
 
@@ -107,15 +100,9 @@ class ManagedProcess:
 
     def stop(self) -> None:
         """Send SIGTERM, and SIGKILL if the process still runs after ``STOP_TIMEOUT_S``."""
-        if self._process is None or not self.running:
-            return
-        if self.paused:
-            self.resume()
-        self._signal(signal.SIGTERM)
-        try:
-            self._process.wait(timeout=STOP_TIMEOUT_S)
-        except subprocess.TimeoutExpired:
-            self.kill()
+        if self._process is not None:
+            stop_all([self._process], timeout_s=STOP_TIMEOUT_S)
+            self.paused = False
 
     def state(self) -> str:
         """Return the kernel's one-letter state (R, S, T, Z ...), "" if the process has ended."""
@@ -126,13 +113,7 @@ class ManagedProcess:
         return text.rpartition(")")[2].split()[0]
 
     def log_tail(self) -> str:
-        try:
-            with self.log_path.open("rb") as log:
-                log.seek(0, os.SEEK_END)
-                log.seek(max(0, log.tell() - LOG_TAIL_BYTES))
-                return log.read().decode(errors="replace")
-        except OSError:
-            return ""
+        return log_tail(self.log_path, LOG_TAIL_BYTES)
 
     def _signal(self, number: signal.Signals) -> None:
         if self._process is not None and self.running:

@@ -22,6 +22,7 @@ from toxiproxy import Proxy, Toxiproxy
 from toxiproxy.api import APIConsumer
 
 from chaos.toxid.registry import LinkState
+from consensus.runtime.addresses import split_address
 
 CALL_TIMEOUT_S: Final = 5.0
 ATTEMPTS: Final = 3
@@ -73,9 +74,8 @@ class Proxies:
     """
 
     def __init__(self, address: str) -> None:
-        host, _, port = address.rpartition(":")
         self.address = address
-        self._host, self._port = host, int(port)
+        self._host, self._port = split_address(address)
         self._library = Toxiproxy()
 
     def version(self) -> ServerVersion:

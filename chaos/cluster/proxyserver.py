@@ -10,8 +10,8 @@ from typing import Final
 
 import requests
 
-from chaos.cluster.ports import free_ports
 from chaos.cluster.process import ManagedProcess, ProcessFailed
+from consensus.launcher.ports import free_ports
 
 START_TIMEOUT_S: Final = 60.0
 TOXIPROXY_PROGRAM: Final = "toxiproxy-server"

@@ -20,6 +20,7 @@ import structlog
 
 from chaos.toxid.link import CUT, Link, Stage, Traffic
 from chaos.toxid.toxics import Toxic
+from consensus.runtime.addresses import split_address
 
 CONNECTIONS_MAX: Final = 4096
 """Further connections to one proxy are refused."""
@@ -120,7 +121,7 @@ class Proxy:
 
     def bind(self) -> None:
         """Listen, or raise OSError or ValueError. Connections queue until ``serve``."""
-        self._socket = socket.create_server(split_address(self.listen), backlog=1024)
+        self._socket = socket.create_server(socket_address(self.listen), backlog=1024)
         host, port = self._socket.getsockname()[:2]
         self.listen = f"{host}:{port}"
         self.enabled = True
@@ -218,7 +219,7 @@ class Proxy:
     async def _dial(self) -> _Streams | None:
         try:
             async with asyncio.timeout(DIAL_TIMEOUT_S):
-                return await asyncio.open_connection(*split_address(self.upstream))
+                return await asyncio.open_connection(*socket_address(self.upstream))
         except OSError as error:
             _log.debug(
                 "toxid: cannot connect", proxy=self.name, upstream=self.upstream, error=str(error)
@@ -226,9 +227,7 @@ class Proxy:
             return None
 
 
-def split_address(address: str) -> tuple[str, int]:
+def socket_address(address: str) -> tuple[str, int]:
     """Split "host:port"; an empty host is loopback."""
-    host, colon, port = address.rpartition(":")
-    if not colon or not port.isdigit() or int(port) > 65535:
-        raise ValueError(f"{address!r} is not an address: it should be host:port")
-    return host.strip("[]") or "127.0.0.1", int(port)
+    host, port = split_address(address, listen=True)
+    return host or "127.0.0.1", port

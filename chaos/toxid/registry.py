@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from chaos.toxid.frames import Frames
-from chaos.toxid.proxy import STREAMS, Proxy, split_address
+from chaos.toxid.proxy import STREAMS, Proxy, socket_address
 from chaos.toxid.toxics import TOXICS, Toxic, ToxicBehaviour, build
 
 TYPES: Final = {one.type: one for one in TOXICS} | {Frames.type: Frames}
@@ -181,7 +181,7 @@ class Registry:
 
 def _bind(proxy: Proxy) -> None:
     try:
-        split_address(proxy.upstream)
+        socket_address(proxy.upstream)
         proxy.bind()
     except (OSError, ValueError) as error:
         raise ApiError(

@@ -12,14 +12,13 @@ from __future__ import annotations
 
 import enum
 import struct
-from collections.abc import Callable
 from typing import Final
 
 import attrs
-import google_crc32c
 
 from consensus.raft.messages import EntryKind, LogEntry
 from consensus.raft.ready import HardState
+from consensus.runtime.checksums import crc32c as crc32c
 
 HEADER: Final = struct.Struct("<IIB")
 _PREFIX: Final = struct.Struct("<IB")
@@ -61,11 +60,6 @@ class SnapshotRecord:
 Record = LogEntry | HardState | SnapshotRecord
 
 _KIND_ENTRY: Final = int(RecordKind.ENTRY)
-_value: Final[Callable[[bytes], int]] = google_crc32c.value
-
-
-def crc32c(data: bytes) -> int:
-    return int(google_crc32c.value(data))
 
 
 def encode(record: Record) -> bytes:
@@ -73,7 +67,7 @@ def encode(record: Record) -> bytes:
         index, term, entry_kind, data = record
         size = _ENTRY.size + len(data)
         rest = _ENTRY_PREFIX.pack(size, _KIND_ENTRY, index, term, entry_kind) + data
-        return _value(rest).to_bytes(4, "little") + rest
+        return crc32c(rest).to_bytes(4, "little") + rest
     match record:
         case HardState():
             kind = RecordKind.HARD_STATE

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from consensus.runtime.addresses import split_address
 from consensus.syncobj.dns_resolver import globalDnsResolver
 
 
@@ -36,9 +37,7 @@ class TCPNode(Node):
 
     def __init__(self, address: str, **kwargs: Any) -> None:
         address = str(address).strip()
-        host, _, port = address.rpartition(":")
-        if not host or "/" in host or not port.isdecimal() or not 0 < int(port) < 65536:
-            raise ValueError(f"{address!r} is not of the form host:port")
+        split_address(address)
         super().__init__(address, **kwargs)
 
     @property
@@ -47,11 +46,11 @@ class TCPNode(Node):
 
     @property
     def host(self) -> str:
-        return self._id.rpartition(":")[0].strip("[]")
+        return split_address(self._id)[0]
 
     @property
     def port(self) -> int:
-        return int(self._id.rpartition(":")[2])
+        return split_address(self._id)[1]
 
     @property
     def ip(self) -> str | None:

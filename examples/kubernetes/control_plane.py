@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 import json
 import shutil
-import socket
 import ssl
 import subprocess
 import sys
@@ -19,6 +18,7 @@ from typing import Self
 
 import httpx
 
+from consensus.launcher.ports import free_ports
 from examples.kubernetes.certificates import create_certificates
 
 KVSTORE = (sys.executable, "-m", "kvstore.cli.server")
@@ -38,7 +38,7 @@ class ControlPlane:
         names = ("kube-apiserver", *CONTROLLERS, "kubectl")
         self.programs = {name: _find(name, bin_dir) for name in names}
         self.directory = directory
-        urls = [f"https://127.0.0.1:{port}" for port in ports or _free_ports()]
+        urls = [f"https://127.0.0.1:{port}" for port in ports or free_ports(PORTS)]
         self.client_urls = {name: urls.pop() for name in MEMBERS}
         self._peer_urls = {name: urls.pop() for name in MEMBERS}
         self._url = urls.pop()
@@ -195,11 +195,3 @@ def _find(name: str, bin_dir: Path | None) -> str:
     if path is None:
         raise ControlPlaneError(f"{name} was not found: give --bin-dir (see docs/KUBERNETES.md)")
     return path
-
-
-def _free_ports() -> list[int]:
-    with contextlib.ExitStack() as stack:
-        servers = [
-            stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(PORTS)
-        ]
-        return [server.getsockname()[1] for server in servers]

@@ -8,6 +8,8 @@ from typing import Final
 import attrs
 import grpc
 
+from consensus.runtime.addresses import split_address
+
 DEFAULT_ENDPOINT: Final = "127.0.0.1:2379"
 
 
@@ -74,8 +76,11 @@ class Endpoint:
             raise ValueError(
                 f"endpoint {text!r}: write it as http://host:port or https://host:port"
             )
-        host, colon, port = rest.rpartition(":")
-        if not colon or not host or not port.isdigit() or not 0 < int(port) < 65536 or "/" in host:
+        try:
+            split_address(rest)
+        except ValueError:
             host = rest.split("/")[0].split(":")[0] or "127.0.0.1"
-            raise ValueError(f"endpoint {text!r}: write it as host:port, for example {host}:2379")
+            raise ValueError(
+                f"endpoint {text!r}: write it as host:port, for example {host}:2379"
+            ) from None
         return cls(text.strip(), rest, scheme == "https")

@@ -11,6 +11,7 @@ from typing import Final
 import attrs
 import grpc
 
+from consensus.runtime.addresses import split_address
 from kvstore.client.addresses import DEFAULT_ENDPOINT, Endpoint, Tls
 from kvstore.client.errors import TlsProblem
 from kvstore.client.failover import Unreachable
@@ -33,10 +34,9 @@ RETIRED_S: Final = 60.0
 
 async def _trust_server(endpoint: Endpoint, tls: Tls) -> Tls:
     """Return options that trust the endpoint's current certificate."""
-    host, _, port = endpoint.target.rpartition(":")
     try:
         pem, name = await fetch_certificate(
-            host.strip("[]"), int(port), tls.cert_file, tls.key_file
+            *split_address(endpoint.target), tls.cert_file, tls.key_file
         )
     except ssl.SSLCertVerificationError as error:
         reason = f"its certificate cannot be used even unverified: {error.verify_message}"

@@ -6,7 +6,7 @@ import socket
 from collections.abc import Sequence
 
 from consensus.errors import ConfigError
-from kvstore.flags.golang import shorten
+from consensus.runtime.addresses import split_members
 from kvstore.flags.urls import Url, is_ip_address, parse_urls
 
 Members = dict[str, tuple[Url, ...]]
@@ -16,10 +16,7 @@ Members = dict[str, tuple[Url, ...]]
 def parse_members(text: str, flag: str) -> Members:
     """Parse "NAME=URL,NAME=URL,..."; a member with several URLs occurs several times."""
     pairs: dict[str, list[str]] = {}
-    for part in filter(None, map(str.strip, text.split(","))):
-        member, equals, url_text = part.partition("=")
-        if not equals or not member or not url_text:
-            raise ConfigError(f"--{flag}: expected NAME=PEER_URL, got {shorten(part)!r}")
+    for member, url_text in split_members(text, f"--{flag}"):
         pairs.setdefault(member, []).append(url_text)
     members = {member: parse_urls(",".join(urls), flag) for member, urls in pairs.items()}
     owners: dict[str, str] = {}

@@ -9,6 +9,7 @@ from urllib.parse import urlsplit
 import attrs
 
 from consensus.errors import ConfigError
+from consensus.runtime.addresses import join_address
 
 SCHEMES: Final = ("http", "https", "unix", "unixs")
 EVERY_ADDRESS: Final = "::"
@@ -43,8 +44,7 @@ class Url:
         """``host:port``, with brackets for IPv6, or the path of a unix:// socket."""
         if self.is_unix:
             return self.text.partition(":")[2].removeprefix("//")
-        host = f"[{self.host}]" if ":" in self.host else self.host
-        return f"{host}:{self.port}"
+        return join_address(self.host, self.port)
 
 
 def parse_url(text: str, flag: str) -> Url:

@@ -29,6 +29,7 @@ import pysyncobj.journal
 
 import consensus.syncobj
 from consensus.runtime import failpoints
+from consensus.runtime.addresses import split_address
 
 IS_NATIVE: Final = os.environ.get("SYNCOBJ_LIBRARY") == "native"
 library: Any = consensus.syncobj if IS_NATIVE else pysyncobj
@@ -178,8 +179,8 @@ def main(
         writer.close()
 
     async def run() -> None:
-        host, _, port = client.rpartition(":")
-        server = await asyncio.start_server(serve, host, int(port), limit=LINE_BYTES_MAX)
+        host, port = split_address(client)
+        server = await asyncio.start_server(serve, host, port, limit=LINE_BYTES_MAX)
         await server.serve_forever()
 
     asyncio.run(run())

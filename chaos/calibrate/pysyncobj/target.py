@@ -16,6 +16,7 @@ import consensus
 from chaos.calibrate.scenario import Refused
 from chaos.cluster.rpc import CallFailed, MemberStatus
 from chaos.cluster.targets.base import Api, Control, Launch, Layout, Target
+from consensus.runtime.addresses import split_address
 
 MODULE: Final = "chaos.calibrate.pysyncobj.member"
 LINE_BYTES_MAX: Final = 16 * 1024 * 1024
@@ -65,13 +66,11 @@ class PySyncObjClient:
             self._streams = None
 
     async def _call(self, **request: str) -> dict[str, Any]:
-        host, _, port = self.address.rpartition(":")
+        host, port = split_address(self.address)
         try:
             async with asyncio.timeout(self._timeout_s), self._lock:
                 if self._streams is None:
-                    self._streams = await asyncio.open_connection(
-                        host, int(port), limit=LINE_BYTES_MAX
-                    )
+                    self._streams = await asyncio.open_connection(host, port, limit=LINE_BYTES_MAX)
                 reader, writer = self._streams
                 try:
                     writer.write(json.dumps(request).encode() + b"\n")

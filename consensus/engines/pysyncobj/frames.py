@@ -15,10 +15,10 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 import attrs
-import google_crc32c
 from pysyncobj.syncobj import _COMMAND_TYPE
 
 from consensus.errors import StorageError
+from consensus.runtime.checksums import crc32c
 from consensus.types import Proposal, ProposalId
 
 FRAME_VERSION: Final = 1
@@ -71,7 +71,7 @@ def encode_frame(frame: Frame) -> str:
         )
         parts.append(command)
     body = b"".join(parts)
-    body += _CHECKSUM.pack(google_crc32c.value(body))
+    body += _CHECKSUM.pack(crc32c(body))
     return binascii.b2a_base64(body, newline=False).decode("ascii")
 
 
@@ -84,7 +84,7 @@ def decode_frame(text: str) -> Frame:
     end = len(data) - _CHECKSUM.size
     if end < _HEADER.size:
         raise StorageError(f"not a frame: {len(data)} bytes are too few")
-    if data[end:] != _CHECKSUM.pack(google_crc32c.value(data[:end])):
+    if data[end:] != _CHECKSUM.pack(crc32c(data[:end])):
         raise StorageError("damaged frame: its checksum does not match")
     version, group_id, member, incarnation, number, count = _HEADER.unpack_from(data)
     if version != FRAME_VERSION:

@@ -17,11 +17,11 @@ from pathlib import Path
 from typing import Any, Final, overload
 
 import attrs
-import google_crc32c
 from pysyncobj.journal import Journal
 
 from consensus.errors import StorageError
 from consensus.runtime import forksafety
+from consensus.runtime.checksums import crc32c
 from consensus.runtime.logs import get_logger
 
 log = get_logger(__name__)
@@ -62,12 +62,12 @@ def _decode_record(data: bytes, offset: int) -> LogEntry | None:
     header = data[offset : offset + _HEADER.size]
     length, index, term = _HEADER.unpack(header)
     header_checksum, command_checksum = _CHECKSUMS.unpack_from(data, offset + _HEADER.size)
-    if google_crc32c.value(header) != header_checksum:
+    if crc32c(header) != header_checksum:
         raise ValueError("a record whose header is damaged")
     command = data[start : start + length]
     if len(command) < length:
         return None
-    if google_crc32c.value(command) != command_checksum:
+    if crc32c(command) != command_checksum:
         raise ValueError("a record whose checksum does not match")
     return command, index, term
 
@@ -96,7 +96,7 @@ class SegmentJournal(Journal):  # type: ignore[misc]
             self._add_segment(idx)
         segment = self._segments[-1]
         header = _HEADER.pack(len(command), idx, term)
-        checksums = _CHECKSUMS.pack(google_crc32c.value(header), google_crc32c.value(command))
+        checksums = _CHECKSUMS.pack(crc32c(header), crc32c(command))
         record = header + checksums + command
         assert self._fd is not None
         written = os.write(self._fd, record)

@@ -29,6 +29,7 @@ from consensus.engines.pysyncobj.journal import SegmentJournal
 from consensus.engines.pysyncobj.poller import EpollPoller
 from consensus.engines.pysyncobj.serializer import Serializer
 from consensus.errors import ConsensusError, NotLeader, OutcomeUnknown, ProposalDropped
+from consensus.runtime.addresses import split_address
 from consensus.runtime.sockets import UNSPECIFIED
 from consensus.types import Role
 
@@ -75,8 +76,7 @@ tcp_connection.zlib = StoredZlib
 
 def _bind_address(listen: str) -> str:
     """Return an address in PySyncObj's form: without brackets, and :: for all addresses."""
-    host, _, port = listen.rpartition(":")
-    host = host.strip("[]")
+    host, port = split_address(listen, listen=True)
     if host in UNSPECIFIED:
         host = "::" if socket.has_dualstack_ipv6() else "0.0.0.0"
     return f"{host}:{port}"

@@ -19,12 +19,12 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 import attrs
-import google_crc32c
 from pysyncobj.syncobj import _COMMAND_TYPE
 
 from consensus.engines.pysyncobj.config import GROUP_ID
 from consensus.engines.pysyncobj.journal import REMEDY, LogEntry, SegmentJournal
 from consensus.errors import StorageError
+from consensus.runtime.checksums import extend_crc32c
 from consensus.storage.durable import sync_directory
 from consensus.types import NodeId, Position
 
@@ -87,7 +87,7 @@ class SnapshotWriter:
 
     def _write(self, data: bytes) -> None:
         self._file.write(data)
-        self._checksum = int(google_crc32c.extend(self._checksum, data))
+        self._checksum = extend_crc32c(self._checksum, data)
         self._unsynced += len(data)
         if self._unsynced >= SYNC_BYTES:
             self._file.flush()
@@ -104,7 +104,7 @@ class StreamChecksum:
 
     def update(self, data: bytes) -> None:
         data = self._tail + data
-        self._checksum = int(google_crc32c.extend(self._checksum, data[: -_LENGTH.size]))
+        self._checksum = extend_crc32c(self._checksum, data[: -_LENGTH.size])
         self._tail = data[-_LENGTH.size :]
 
     def matches(self) -> bool:

@@ -13,9 +13,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-import google_crc32c
-
 from consensus.errors import ConfigError, StorageError
+from consensus.runtime.checksums import extend_crc32c
 from kvstore.apply.machine import DATABASE_NAME, KVStateMachine
 from kvstore.cli.kvctl.failures import Failure
 from kvstore.cli.kvctl.printers import SnapshotStatus
@@ -88,7 +87,7 @@ def _status_of_stream(path: Path) -> SnapshotStatus:
     def counted() -> Iterator[bytes]:
         nonlocal crc
         for piece in stream_pieces(path):
-            crc = int(google_crc32c.extend(crc, piece))
+            crc = extend_crc32c(crc, piece)
             yield piece
 
     for number, name, value in checked_rows(decode_stream(counted())):

@@ -29,8 +29,6 @@ _ARGUMENT: Final = re.compile(r""""(?:[^"\\]|\\.)*"|'[^']*'|[^'"\s]\S*""")
 _ESCAPE: Final = re.compile(
     rb"\\(?:x([0-9a-fA-F]{2})|u([0-9a-fA-F]{4})|U([0-9a-fA-F]{8})|([0-7]{3})|(.))", re.DOTALL
 )
-_DURATION: Final = re.compile(r"([0-9]*\.?[0-9]+|[0-9]+\.)(ns|us|µs|ms|s|m|h)")
-_SECONDS: Final = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
 _SIZE_UNITS: Final = ("B", "kB", "MB", "GB", "TB", "PB", "EB")
 
 
@@ -110,22 +108,6 @@ def parse_id(text: str) -> int:
         return parse_integer(text, 16)
     except ValueError:
         return parse_integer(text)
-
-
-def parse_duration(text: str) -> float:
-    """Return the seconds of a duration like ``5s``, ``500ms`` or ``1m30s``.
-
-    Raises ``ValueError`` with the text of an example if it is none.
-    """
-    rest = text.removeprefix("+")
-    if rest == "0":
-        return 0.0
-    parts = _DURATION.findall(rest)
-    if not parts or "".join(number + unit for number, unit in parts) != rest:
-        raise ValueError(
-            f'"{text}" is not a duration: write it with a unit, for example 5s or 500ms'
-        )
-    return float(sum(float(number) * _SECONDS[unit] for number, unit in parts))
 
 
 def duration(seconds: float) -> str:

@@ -33,7 +33,7 @@ _ORDERS: Final = {
 }
 
 
-class Bytes(click.ParamType[bytes]):
+class Bytes(click.ParamType):  # type: ignore[type-arg]  # generic since click 8.4
     """An argument as bytes."""
 
     name = "bytes"

@@ -15,7 +15,7 @@ import attrs
 import click
 
 from kvstore.cli.kvctl.failures import BadArguments, Failure
-from kvstore.cli.kvctl.golang import parse_duration
+from kvstore.flags.golang import parse_duration_s
 
 if TYPE_CHECKING:
     from kvstore.cli.kvctl.printers import Printer
@@ -126,7 +126,7 @@ def _asked_password(user: str) -> str:
     return password
 
 
-class Duration(click.ParamType[float]):
+class Duration(click.ParamType):  # type: ignore[type-arg]  # generic since click 8.4
     """A Go duration: ``5s``, ``500ms``, ``1m30s``."""
 
     name = "duration"
@@ -138,9 +138,13 @@ class Duration(click.ParamType[float]):
         if isinstance(value, float):
             return value
         try:
-            return parse_duration(value)
-        except ValueError as error:
-            self.fail(str(error), param, ctx)
+            seconds = parse_duration_s(value)
+        except ValueError:
+            advice = "write it with a unit, for example 5s or 500ms"
+            self.fail(f'"{value}" is not a duration: {advice}', param, ctx)
+        if seconds < 0:
+            self.fail(f'"{value}" is negative', param, ctx)
+        return seconds
 
 
 def settings_of(ctx: click.Context) -> Settings:

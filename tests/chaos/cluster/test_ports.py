@@ -11,13 +11,13 @@ import pytest
 
 from chaos.checkers.assumptions import LoadFloor
 from chaos.checkers.verdict import Verdict
-from chaos.cluster import ports
 from chaos.cluster.cluster import Cluster, ClusterFailed
-from chaos.cluster.ports import HOST, ReservedPorts, is_in_use
 from chaos.cluster.targets.base import Launch, Layout
 from chaos.cluster.targets.kvstore import KvstoreTarget
 from chaos.runner import cell
 from chaos.runner.cell import CellOptions, run_cell
+from consensus.launcher import ports
+from consensus.launcher.ports import HOST, ReservedPorts, is_in_use
 
 
 def listen(address: str) -> socket.socket:

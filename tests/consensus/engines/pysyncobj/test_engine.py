@@ -511,8 +511,8 @@ async def test_it_listens_on_the_given_address_only(tmp_path: Path) -> None:
     ("members", "settings", "said"),
     [
         ({"two": "127.0.0.1:1"}, {}, "'one' is not one of the cluster's members: two"),
-        ({"one": "127.0.0.1"}, {}, "'127.0.0.1' is not host:port"),
-        ({"one": "127.0.0.1:0"}, {}, "is not host:port"),
+        ({"one": "127.0.0.1"}, {}, "'127.0.0.1' is not of the form host:port"),
+        ({"one": "127.0.0.1:0"}, {}, "is not of the form host:port"),
         ({"one": "127.0.0.1:1", "two": "127.0.0.1:1"}, {}, "same peer address"),
         ({"one": "192.0.2.1:1"}, {}, "messages are pickles.*--peer-password-file"),
         ({"one": "127.0.0.1:1"}, {"listen": "0.0.0.0:1"}, "0.0.0.0:1 is not on the loopback"),

@@ -7,12 +7,12 @@ import pytest
 from kvstore.cli.kvctl.golang import (
     duration,
     hexadecimal,
-    parse_duration,
     quote,
     size,
     split_arguments,
     unquote,
 )
+from kvstore.flags.golang import parse_duration_s
 
 
 @pytest.mark.parametrize(
@@ -53,13 +53,13 @@ def test_unquote_refuses_what_go_refuses() -> None:
 )
 def test_duration(seconds: float, written: str) -> None:
     assert duration(seconds) == written
-    assert parse_duration(written) == pytest.approx(seconds)
+    assert parse_duration_s(written) == pytest.approx(seconds)
 
 
 def test_durations_need_units() -> None:
     for text in ("5", "s", "", "5 s", "1x"):
-        with pytest.raises(ValueError, match="for example 5s"):
-            parse_duration(text)
+        with pytest.raises(ValueError, match="such as 300ms"):
+            parse_duration_s(text)
 
 
 @pytest.mark.parametrize(

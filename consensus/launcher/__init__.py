@@ -1,0 +1,1 @@
+"""Clusters of processes on this machine, for examples, tests and benchmarks."""
