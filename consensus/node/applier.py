@@ -77,8 +77,8 @@ class Applier:
         self._waiter_count = 0
         self._tasks: deque[Steps[None]] = deque()
         """The running task, and those that run before the next batch."""
-        self._applying = False
-        """Whether the state may contain a part of a batch."""
+        self._applying: Batch = ()
+        """The batch of which the state may contain a part."""
         self._awaited: Step = None
         self._merges = False
         self._restoring = False
@@ -134,6 +134,10 @@ class Applier:
         self._step()
         self._schedule()
 
+    def unapplied(self) -> Batch:
+        """Return the delivered commands that are not completely applied, in log order."""
+        return [run for batch in (self._applying, *self._deferred) for run in batch]
+
     def finish_applying(self) -> None:
         """Apply the rest of a batch without pauses, so that the state is that of ``applied``."""
         while self._applying and not self._failed:
@@ -178,7 +182,7 @@ class Applier:
             self._awaited = next(self._tasks[0])
         except BaseException as error:
             self._tasks.popleft()
-            self._applying = False
+            self._applying = ()
             if not isinstance(error, StopIteration):
                 raise
         if self._awaited is not None:
@@ -200,7 +204,7 @@ class Applier:
             self._next_slice = asyncio.get_running_loop().call_soon(self._run_slice)
 
     def _apply_steps(self, batch: Batch) -> Steps[None]:
-        self._applying = True
+        self._applying = batch
         entries = _entries(batch, self.applied.clock_ms)
         first, last = entries[0], entries[-1]
         if first.index != self.applied.index + 1:
@@ -324,7 +328,7 @@ class Applier:
     def _clear_deferred(self) -> None:
         while self._tasks:
             self._tasks.popleft().close()
-        self._applying = False
+        self._applying = ()
         self._awaited = None
         self._deferred.clear()
         if self._next_slice is not None:

@@ -330,6 +330,10 @@ class Node:
         """Wait until this machine has applied all commands that are known to be committed."""
         await self._applier.wait_delivered()
 
+    def unapplied(self) -> Sequence[Committed]:
+        """Return the committed commands that ``wait_delivered`` would wait for."""
+        return self._applier.unapplied()
+
     async def take_snapshot(self) -> tuple[Position, StateSnapshot]:
         """Return a frozen snapshot and its position. The caller releases it.
 
