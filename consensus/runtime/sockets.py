@@ -19,6 +19,9 @@ BACKLOG: Final = 1024
 IPV4_MAPPED: Final = "::ffff:"  # prefix of the addresses of IPv4 clients on IPv6 sockets
 NO_IPV6: Final = frozenset({errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL, errno.EPROTONOSUPPORT})
 """Errors on binding an unspecified IPv6 address if the machine has no IPv6."""
+KEEPALIVE: Final = {"TCP_KEEPIDLE": 30, "TCP_KEEPALIVE": 30, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 6}
+"""An idle connection is probed after 30 s, and closed if its host does not answer for 60 s more.
+``TCP_KEEPALIVE`` is the name of ``TCP_KEEPIDLE`` on macOS."""
 
 
 def listen(
@@ -37,8 +40,12 @@ def listen(
         found = socket.getaddrinfo(host or "::", port, type=socket.SOCK_STREAM)
         family, _, _, _, address = min(found, key=lambda entry: entry[0] != socket.AF_INET)
         bound = socket.create_server((str(address[0]), port), family=family, backlog=backlog)
-    # Inherited by accepted connections, on which asyncio does not set it.
+    # Inherited by accepted connections, on which asyncio does not set them.
     bound.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    bound.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name, value in KEEPALIVE.items():
+        if hasattr(socket, name):
+            bound.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
     return bound
 
 

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from consensus.serve import deferred_http1
-from consensus.serve.deferred_http1 import Http1
+from consensus.runtime import deferred_http1
+from consensus.runtime.deferred_http1 import Http1
 from tests.waiting import wait_until
 
 Imports = asyncio.Queue[Exception | None]

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from consensus.serve.http1 import HEADER_BYTES_MAX, HEADER_LINES_MAX, Http1Server
+from consensus.runtime.http1 import HEADER_BYTES_MAX, HEADER_LINES_MAX, Http1Server
 
 CHUNKS = 20_000
 
