@@ -9,20 +9,39 @@ from __future__ import annotations
 
 import json
 import os
+import threading
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from consensus.errors import StorageError
 from consensus.runtime import forksafety
 from consensus.storage.durable import lock_file, replace_text, unlock_file
 
-_IDENTITY: Final = "identity.json"
+IDENTITY: Final = "identity.json"
+RESTORING: Final = "restoring"
+"""The subdirectory in which a backup is unpacked."""
 _INCARNATION: Final = "incarnation"
 _REBUILD_REASON: Final = "distrust"
 _ORIGIN: Final = "origin"
 _HAS_LOG: Final = "has_log"
 _DIRECTORY_IDS: Final = "marks"
+
+
+class StoredGroup(NamedTuple):
+    """The group to which a data directory belongs; see ``DataDirectory.origin``."""
+
+    cluster: str
+    origin: str
+
+
+def stored_group(path: Path) -> StoredGroup | None:
+    """Read a directory's group without its lock; None if it has none that can be read."""
+    try:
+        found = json.loads((path / IDENTITY).read_text())
+        return StoredGroup(str(found["cluster"]), str(found.get(_ORIGIN, "")))
+    except (OSError, ValueError, KeyError, TypeError):
+        return None  # DataDirectory reports the reason
 
 
 class DataDirectory:
@@ -43,6 +62,7 @@ class DataDirectory:
         self.path = path
         self._process = os.getpid()
         self._lock = -1
+        self._writing = threading.RLock()
         try:
             path.mkdir(parents=True, exist_ok=True)
             self._lock = lock_file(
@@ -106,7 +126,8 @@ class DataDirectory:
         return ids
 
     def set_directory_id(self, member: str, directory_id: str) -> None:
-        self._set(_DIRECTORY_IDS, {**self.directory_ids, member: directory_id})
+        with self._writing:
+            self._set(_DIRECTORY_IDS, {**self.directory_ids, member: directory_id})
 
     def close(self) -> None:
         if self._lock >= 0:
@@ -116,8 +137,10 @@ class DataDirectory:
     # -- inside -------------------------------------------------------------------------------
 
     def _load_identity(self, expected: dict[str, Any], data: str) -> dict[str, Any]:
-        path = self.path / _IDENTITY
+        path = self.path / IDENTITY
         if not path.exists():
+            if (self.path / RESTORING).exists():
+                raise StorageError(f"a restore into {self.path} was interrupted: repeat it")
             if any(self.path.glob(data)):
                 raise StorageError(f"{path} is missing beside a log. {self._remedy()}")
             return self._write({**expected, _HAS_LOG: False})
@@ -161,12 +184,13 @@ class DataDirectory:
                 )
 
     def _set(self, name: str, value: object) -> None:
-        self._identity = self._write({**self._identity, name: value})
+        with self._writing:
+            self._identity = self._write({**self._identity, name: value})
 
     def _write(self, identity: dict[str, Any]) -> dict[str, Any]:
         try:
             forksafety.check_process(self._process)
-            replace_text(self.path / _IDENTITY, json.dumps(identity, indent=1))
+            replace_text(self.path / IDENTITY, json.dumps(identity, indent=1))
         except OSError as error:
             raise StorageError(f"data directory {self.path} cannot be used: {error}") from None
         return identity

@@ -7,6 +7,7 @@ log.
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
@@ -16,11 +17,13 @@ import attrs
 
 from consensus.engines.native.startup.startup import GROUP_ID, base_of
 from consensus.raft.configuration import Configuration
-from consensus.raft.messages import LogEntry, SnapshotMeta
+from consensus.raft.messages import EntryKind, LogEntry, SnapshotMeta
 from consensus.raft.ready import HardState
 from consensus.storage.directory import DataDirectory
 from consensus.storage.files import RealFileSystem
 from consensus.storage.records import Record
+from consensus.storage.recovery import LogDamaged
+from consensus.storage.segments import segment_numbers
 from consensus.storage.snapshots import SnapshotStore, StoredMeta
 from consensus.storage.wal import WriteAheadLog
 from consensus.types import NodeId
@@ -44,6 +47,7 @@ class BootstrapState:
         entries: the log entries after the snapshot.
         term, voted_for: the member's last term and vote.
         new_group: whether a new group begins with the snapshot; otherwise its group continues.
+        origin: identifies the new group; by default the snapshot's digest does.
     """
 
     snapshot: tuple[StoredMeta, Iterable[bytes]] | None
@@ -51,6 +55,7 @@ class BootstrapState:
     term: int = 1
     voted_for: NodeId | None = None
     new_group: bool = False
+    origin: str = ""
 
 
 def directory_identity(cluster: str, node_id: NodeId) -> dict[str, Any]:
@@ -94,7 +99,7 @@ def write_data_directory(
                 digest = _write_snapshot(store, meta, chunks)
                 if state.new_group:
                     # Members that still have data from before the backup must be refused.
-                    data.set_origin(f"backup {digest}")
+                    data.set_origin(state.origin or f"backup {digest}")
                 log.reset(base_of(meta.raft, meta.command_index), hard_state)
             for records in _batches(state.entries):
                 log.append(records)
@@ -105,6 +110,25 @@ def write_data_directory(
         return _verify(directory, store)
     finally:
         data.close()
+
+
+def stored_configuration(directory: Path, cluster: str, node_id: NodeId) -> Configuration:
+    """Return the newest configuration in the log of a stopped member."""
+    identity = directory_identity(cluster, node_id)
+    with contextlib.closing(DataDirectory(directory, identity, data=LOG_FILES)):
+        files = RealFileSystem(directory / "wal")
+        if not segment_numbers(files):
+            return Configuration()
+        with contextlib.closing(WriteAheadLog(files, group_id=GROUP_ID)) as log:
+            try:
+                recovered = log.open()
+            except LogDamaged as damage:
+                recovered = damage.recovered
+    changes = (
+        each.data for each in recovered.entries[::-1] if each.kind is EntryKind.CONFIGURATION
+    )
+    encoded = next(changes, recovered.base.configuration)
+    return Configuration.decode(encoded) if encoded else Configuration()
 
 
 def _write_snapshot(store: SnapshotStore, meta: StoredMeta, chunks: Iterable[bytes]) -> str:
