@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-import socket
-import subprocess
-import sys
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
@@ -13,10 +9,10 @@ from typing import Final
 
 from consensus.client import SyncClient
 from consensus.errors import ConsensusError
+from consensus.launcher.cluster import Cluster, Program
 from consensus.types import NodeId
 
 NAMES: Final = ("ann", "bob", "cas")
-STOP_TIMEOUT_S: Final = 5.0
 
 
 class LocalGroup:
@@ -35,48 +31,29 @@ class LocalGroup:
     """
 
     def __init__(self, machine: str, directory: Path, names: Sequence[NodeId] = NAMES) -> None:
-        free = _free_addresses(2 * len(names))
-        self._machine = machine
-        self._directory = directory
-        self._peers = dict(zip(names, free[: len(names)], strict=True))
-        self._clients = dict(zip(names, free[len(names) :], strict=True))
         self._data = tempfile.TemporaryDirectory(prefix="raftyard-")
-        self._processes: dict[NodeId, subprocess.Popen[bytes]] = {}
-        self.client = SyncClient([*self._clients.values()])
+        self._cluster = Cluster(
+            Program.serve(machine, directory), Path(self._data.name), names=names
+        )
+        self.client = SyncClient(self._cluster.endpoints)
 
     def __enter__(self) -> LocalGroup:
-        for name in self._peers:
-            self.start(name)
+        for member in self._cluster.members:
+            self.start(member.name)
         return self
 
     def __exit__(self, *exc_info: object) -> None:
         self.client.close()
-        for process in self._processes.values():
-            process.terminate()
-        for process in self._processes.values():
-            try:
-                process.wait(STOP_TIMEOUT_S)
-            except subprocess.TimeoutExpired:
-                process.kill()
-                process.wait()
+        self._cluster.stop()
         self._data.cleanup()
 
     def start(self, name: NodeId) -> None:
         """Start a member, or start it again with its data after ``kill``."""
-        cluster = ",".join(f"{peer}=http://{address}" for peer, address in self._peers.items())
-        command = [sys.executable, "-m", "consensus.cli", "serve", self._machine, "--name", name]
-        command += [f"--initial-cluster={cluster}", f"--data-dir={self._data.name}/{name}"]
-        command += [f"--listen-peer-urls=http://{self._peers[name]}"]
-        command += [f"--listen-client-urls=http://{self._clients[name]}"]
-        with open(f"{self._data.name}/{name}.log", "ab") as log:
-            self._processes[name] = subprocess.Popen(
-                command, cwd=self._directory, stdout=log, stderr=log
-            )
+        self._cluster.launch(self._cluster.named(name))
 
     def kill(self, name: NodeId) -> None:
         """Kill a member with SIGKILL."""
-        self._processes[name].kill()
-        self._processes[name].wait()
+        self._cluster.kill(self._cluster.named(name))
 
     def leader(self) -> NodeId:
         """Return the name of the leader.
@@ -88,10 +65,3 @@ class LocalGroup:
         if not found:
             raise ConsensusError("no member knows a leader; retry after the election")
         return str(max(found, key=lambda status: int(status["term"]))["leader"])
-
-
-def _free_addresses(count: int) -> list[str]:
-    """Return loopback addresses with free ports."""
-    with contextlib.ExitStack() as held:
-        sockets = [held.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [f"127.0.0.1:{sock.getsockname()[1]}" for sock in sockets]
