@@ -8,14 +8,15 @@ from __future__ import annotations
 
 import abc
 import enum
-from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, Protocol
 
 import attrs
 
-from consensus.errors import ConsensusError, Unsupported
+from consensus.errors import ConsensusError, SnapshotFailed, Unsupported
 from consensus.runtime.stats import EngineStats
+from consensus.runtime.steps import Step
 from consensus.statemachine import StateSnapshot
 from consensus.types import (
     Committed,
@@ -88,8 +89,11 @@ class EngineHost(Protocol):
     def snapshot(self) -> tuple[Position, StateSnapshot]:
         """Return a snapshot of the machine and the position of the last entry in it."""
 
-    def restore_steps(self, position: Position, chunks: Iterable[bytes]) -> Iterator[None]:
-        """Replace the state with a snapshot, in steps. ``committed`` is not called meanwhile."""
+    def restore_steps(self, position: Position, chunks: Iterable[bytes]) -> Iterator[Step]:
+        """Replace the state with a snapshot, in steps. ``committed`` is not called meanwhile.
+
+        If a step yields a future, the engine takes the next step when that is done.
+        """
 
     async def answer(self, request: bytes) -> bytes:
         """Answer another member's ``ask_leader``, after the engine has confirmed the leadership."""
@@ -184,12 +188,33 @@ class Engine(abc.ABC):
         """Return False if a member is known to run a release that reads plain JSON only."""
         return True
 
+    def peer_releases(self) -> Mapping[NodeId, str] | None:
+        """Return the Raftyard release of each peer at its latest connection to this member.
+
+        The release is empty if it is older than 0.2.0. Peers that have not connected since this
+        member started are absent. Engines that cannot know the releases return None.
+        """
+        return None
+
     def stats(self) -> EngineStats:
         """Return the engine's counters since its start."""
         return EngineStats()
 
     def compact(self) -> None:
         """Request a snapshot and log compaction. Returns at once; the engine may ignore it."""
+
+    async def save_snapshot(self) -> None:
+        """Return when the next start will begin with the state that the host has applied so far.
+
+        The log keeps the entries that a member needs which is slightly behind.
+
+        Raises:
+            SnapshotFailed: the machine or the disk failed, or the engine does not run.
+        """
+        raise SnapshotFailed(f"{type(self).__name__} cannot save a snapshot on request")
+
+    def set_machine_stalled(self, stalled: bool) -> None:
+        """Report whether the machine's own disk is stalled, so that another member should lead."""
 
     def distrust(self, reason: str) -> None:
         """Record on disk that the machine's state is damaged.

@@ -10,6 +10,7 @@ from chaos.sim.disk import CrashMode, SimDisk, SimulatedCrash
 from chaos.sim.environment import Environment
 from chaos.sim.host import SimulatedHost
 from chaos.sim.invariants import Violation, Vote
+from consensus.engines.native.config import DriverConfig, Storage
 from consensus.engines.native.driver import Driver
 from consensus.engines.native.snapshots.incoming import SnapshotHeader
 from consensus.errors import ConsensusError, ProposalDropped, SnapshotRefused, StorageError
@@ -132,7 +133,7 @@ class Member:
 
     def _new_driver(self) -> Driver:
         options = self._env.options
-        config = CoreConfig(
+        core = CoreConfig(
             node_id=self.name,
             election_timeout_ticks=options.election_timeout_ticks,
             heartbeat_ticks=options.heartbeat_ticks,
@@ -142,19 +143,20 @@ class Member:
             inflight_bytes_max=options.inflight_bytes_max,
             uncommitted_bytes_max=options.uncommitted_bytes_max,
         )
-        return Driver(
-            config,
-            self.log_files,
-            self.snapshot_files,
-            self.host,
-            self._bootstrap,
-            self._env.stream(f"core {self.name} {self.incarnation}"),
-            self._send,
+        config = DriverConfig(
+            core=core,
+            bootstrap=self._bootstrap,
             snapshot_entries=options.snapshot_entries,
-            segment_bytes=SEGMENT_BYTES,
-            incarnation=self.incarnation,
             catch_up_entries=min(50, options.snapshot_entries),
+            segment_bytes=SEGMENT_BYTES,
         )
+        storage = Storage(
+            log_files=self.log_files,
+            snapshot_files=self.snapshot_files,
+            incarnation=self.incarnation,
+        )
+        prng = self._env.stream(f"core {self.name} {self.incarnation}")
+        return Driver(config, storage, self.host, prng, self._send)
 
     def _damage_detected(self, text: str) -> None:
         self._env.count("bit flip detected")

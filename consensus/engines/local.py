@@ -8,11 +8,12 @@ truncate the log to test how a durable state machine handles the loss of its end
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from typing import Final
 
 from consensus.engine import COMMAND_BYTES_MAX, Capabilities, Engine, EngineHost, Fault
-from consensus.errors import NotLeader, ReadFailed, Stopped
+from consensus.errors import NotLeader, ReadFailed, SnapshotFailed, Stopped
+from consensus.runtime.steps import Step, call_when_done, is_waiting, wait_step
 from consensus.types import Committed, EngineStatus, Member, NodeId, Position, Proposal, Role
 
 DELIVER_BATCH_MAX: Final = 1_000
@@ -80,6 +81,8 @@ class LocalEngine(Engine):
         self._host: EngineHost | None = None
         self._next_index = 1
         self._delivery: asyncio.Handle | None = None
+        self._restore: Iterator[Step] | None = None
+        self._restore_step: Step = None
         self._connected = True
         self._status_changed = asyncio.Event()
 
@@ -114,9 +117,13 @@ class LocalEngine(Engine):
             position = Position()
         self._host = host
         self._next_index = position.index + 1
+        if not position.index and log.snapshot is not None:
+            self._restore = self._restore_steps(host, *log.snapshot)
         log.members[self._node_id] = self
         self._announce()
         while self._next_index <= log.last_index:
+            if is_waiting(self._restore_step):
+                await wait_step(self._restore_step)
             self._deliver_batch(host)
 
     async def stop(self) -> None:
@@ -193,18 +200,29 @@ class LocalEngine(Engine):
 
     def compact(self) -> None:
         """Replace the entries that this member has applied by a snapshot."""
-        if self._host is None:
-            return
-        position, frozen = self._host.snapshot()
+        if self._host is not None and self._restore is None:
+            self._take_snapshot(self._host, self._log.last_index)
+
+    async def save_snapshot(self) -> None:
+        """Take a snapshot, and keep the entries that other members have not applied yet."""
+        if self._host is None or self._restore is not None:
+            raise SnapshotFailed("the engine does not run, or is restoring a snapshot")
+        applied = min(engine._next_index for engine in self._log.members.values()) - 1
+        self._take_snapshot(self._host, applied)
+
+    def _take_snapshot(self, host: EngineHost, removable_index: int) -> None:
+        position, frozen = host.snapshot()
         try:
             chunks = list(frozen.chunks())
         finally:
             frozen.release()
         log = self._log
-        if position.index >= log.first_index:
-            del log.entries[: position.index - log.first_index + 1]
-            log.first_index = position.index + 1
+        if position.index > (log.snapshot[0].index if log.snapshot else 0):
             log.snapshot = (position, chunks)
+        last_removed = min(position.index, removable_index)
+        if last_removed >= log.first_index:
+            del log.entries[: last_removed - log.first_index + 1]
+            log.first_index = last_removed + 1
 
     def wake(self) -> None:
         """Apply new entries in the next turn of the loop."""
@@ -222,19 +240,29 @@ class LocalEngine(Engine):
         self._delivery = None
         if self._host is not None and self._connected:
             self._deliver_batch(self._host)
-            if self._next_index <= self._log.last_index:
+            if self._restore_step is not None:
+                call_when_done(self._restore_step, asyncio.get_running_loop(), self.wake)
+            elif self._next_index <= self._log.last_index:
                 self.wake()
+
+    def _restore_steps(
+        self, host: EngineHost, position: Position, chunks: list[bytes]
+    ) -> Iterator[Step]:
+        yield from host.restore_steps(position, chunks)
+        self._next_index = position.index + 1
+        self._restore = None
 
     def _deliver_batch(self, host: EngineHost) -> None:
         log = self._log
-        if self._next_index < log.first_index:
-            if log.snapshot is None:
-                host.halt(f"the log begins at index {log.first_index} and there is no snapshot")
+        while self._restore is not None or self._next_index < log.first_index:
+            if self._restore is None:
+                if log.snapshot is None:
+                    host.halt(f"the log begins at index {log.first_index} and there is no snapshot")
+                    return
+                self._restore = self._restore_steps(host, *log.snapshot)
+            if is_waiting(self._restore_step):
                 return
-            position, chunks = log.snapshot
-            for _ in host.restore_steps(position, chunks):
-                pass
-            self._next_index = position.index + 1
+            self._restore_step = next(self._restore, None)
         start = self._next_index - log.first_index
         batch = log.entries[start : start + DELIVER_BATCH_MAX]
         self._next_index += len(batch)

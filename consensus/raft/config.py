@@ -26,6 +26,8 @@ class CoreConfig:
         learners_max: learners of a group.
         strict_reconfig_check: refuse unsafe membership changes, as etcd's flag does.
         reusable_ids: a removed member may be added again under the same id.
+        quorum_timeout_ticks: how long a leader continues without a majority, if that is longer
+            than two election timeouts.
     """
 
     node_id: NodeId
@@ -41,6 +43,7 @@ class CoreConfig:
     learners_max: int = 1
     strict_reconfig_check: bool = True
     reusable_ids: bool = False
+    quorum_timeout_ticks: float = 0
 
     def __attrs_post_init__(self) -> None:
         """Validate the settings."""

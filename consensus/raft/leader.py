@@ -38,7 +38,12 @@ def tick(state: RaftState) -> None:
 
 def _quorum_is_active(state: RaftState) -> bool:
     """Check quorum: whether a majority has answered since the last check."""
-    active = {peer: progress.recent_active for peer, progress in state.progress.items()}
+    config = state.config
+    since_tick = state.now_ticks - config.quorum_timeout_ticks + config.election_timeout_ticks
+    active = {
+        peer: progress.recent_active or (progress.active_tick or state.leader_since) > since_tick
+        for peer, progress in state.progress.items()
+    }
     active[state.node_id] = True
     for progress in state.progress.values():
         progress.recent_active = False

@@ -16,6 +16,7 @@ from consensus.engines.native.config import Services
 from consensus.engines.native.driver import Driver
 from consensus.errors import SnapshotFailed, StorageError
 from consensus.runtime.logs import get_logger
+from consensus.runtime.steps import wait_step
 
 log = get_logger(__name__)
 
@@ -33,6 +34,7 @@ class BackgroundTasks:
     _writing: bool = attrs.field(default=False, init=False)
     _written: asyncio.Event = attrs.field(factory=asyncio.Event, init=False)
     _restoring: bool = attrs.field(default=False, init=False)
+    _failure: str = attrs.field(default="", init=False)
     _check_log: bool = attrs.field(default=False, init=False)
     _not_before_s: float = attrs.field(default=0.0, init=False)
 
@@ -63,6 +65,17 @@ class BackgroundTasks:
         self._written.clear()
         self._services.spawn(self._write_snapshot())
 
+    async def save_snapshot(self) -> None:
+        """Write a snapshot now; see ``Engine.save_snapshot``."""
+        await self.wait_compacted()  # that snapshot may be of an earlier state
+        if self._driver.closed:
+            raise SnapshotFailed("the engine was stopped")
+        self._not_before_s, self._failure = 0.0, ""
+        self.compact()
+        await self.wait_compacted()
+        if self._failure:
+            raise SnapshotFailed(self._failure)
+
     async def wait_compacted(self) -> None:
         """Wait until the snapshot that ``compact`` has begun is written or has failed."""
         if self._writing:
@@ -72,9 +85,14 @@ class BackgroundTasks:
         try:
             for _ in self._driver.take_snapshot():
                 await asyncio.sleep(0)
+        except asyncio.CancelledError:
+            self._failure = "the engine was stopped"
+            raise
         except StorageError as error:
+            self._failure = str(error)
             self._services.halt(str(error))
         except Exception as error:
+            self._failure = str(error) or type(error).__name__
             self._not_before_s = asyncio.get_running_loop().time() + RETRY_S
             if isinstance(error, SnapshotFailed):
                 log.error("snapshot failed; the log keeps growing", error=str(error))
@@ -86,8 +104,8 @@ class BackgroundTasks:
 
     async def _restore(self) -> None:
         try:
-            while not self._driver.closed and self._driver.restore_slice():  # noqa: ASYNC110
-                await asyncio.sleep(0)
+            while not self._driver.closed and self._driver.restore_slice():
+                await wait_step(self._driver.restore_step)
         except StorageError as error:
             self._services.halt(str(error))
         except Exception as error:  # the state machine has only a part of the snapshot

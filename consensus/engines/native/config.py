@@ -4,13 +4,54 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Mapping
 from pathlib import Path
+from typing import Final
 
 import attrs
 
 from consensus.raft.config import CoreConfig
 from consensus.raft.configuration import Configuration
+from consensus.storage.files import FileSystem
+from consensus.storage.wal import SEGMENT_BYTES
 from consensus.transport.handshake import TransportConfig
 from consensus.types import NodeId
+
+CATCH_UP_ENTRIES: Final = 5_000
+"""Commands kept in the log behind a snapshot, so that a member that was away for a short time needs
+no snapshot."""
+
+
+@attrs.frozen(slots=True, kw_only=True)
+class DriverConfig:
+    """The settings of a driver; see ``EngineOptions`` and ``MemberPolicy``.
+
+    ``bootstrap`` is the first configuration of a new group; empty for a member that joins a group.
+    """
+
+    core: CoreConfig
+    bootstrap: Configuration
+    snapshot_entries: int
+    catch_up_entries: int
+    log_bytes_max: int = 0
+    segment_bytes: int = SEGMENT_BYTES
+    force_new_cluster: bool = False
+    fixed_members: bool = False
+
+
+@attrs.frozen(slots=True, kw_only=True)
+class Storage:
+    """The files of a driver, and what its data directory records about them.
+
+    Args:
+        incarnation: grows with each start of this member; only the last 32 bits are used.
+        rebuild_reason: why the state machine must be rebuilt from the other members; empty if not.
+        has_log: whether this member has had a log before, so that an empty one means data loss.
+    """
+
+    log_files: FileSystem
+    snapshot_files: FileSystem
+    incarnation: int
+    rebuild_reason: str = ""
+    has_log: bool = False
 
 
 @attrs.frozen(slots=True, kw_only=True)
@@ -18,34 +59,26 @@ class EngineConfig:
     """The settings of one member, derived from the arguments of ``NativeEngine``.
 
     Args:
-        bootstrap: the group's first configuration; empty for a member that joins a group.
         addresses: where to reach the known members before the log names any.
         founders: the names of the founding members; empty if data of other founders are accepted.
         origin: identifies the group that new data belong to; empty if the group is not new.
         tick_s: the length of a tick, in seconds.
-        catch_up_entries: applied commands that stay in the log when it is compacted.
-        fixed_members: ``bootstrap`` replaces the stored members at every start.
     """
 
-    core: CoreConfig
+    driver: DriverConfig
     transport: TransportConfig
-    bootstrap: Configuration
     directory: Path
     addresses: Mapping[NodeId, str]
     dial: Mapping[str, str]
     founders: str
     origin: str
     tick_s: float
-    snapshot_entries: int
-    catch_up_entries: int
     oldest_feature_level: int
-    force_new_cluster: bool
-    fixed_members: bool = False
-    log_bytes_max: int = 0
+    command_bytes_max: int
 
     @property
     def node_id(self) -> NodeId:
-        return self.core.node_id
+        return self.transport.node_id
 
 
 @attrs.frozen(slots=True)

@@ -17,6 +17,7 @@ from typing import Final
 import attrs
 
 from consensus.engine import EngineHost
+from consensus.engines.native.config import DriverConfig, Storage
 from consensus.engines.native.proposals.batcher import CommitNotifier, ProposalBatcher
 from consensus.engines.native.proposals.batches import decode_batch, entry_command_count
 from consensus.engines.native.proposals.index_map import IndexMap
@@ -25,8 +26,7 @@ from consensus.engines.native.snapshots.incoming import IncomingSnapshots
 from consensus.engines.native.snapshots.outgoing import OutgoingSnapshots
 from consensus.engines.native.startup.startup import StartUp, base_of
 from consensus.errors import DataDamaged, ReadFailed, StorageError
-from consensus.raft.config import CoreConfig
-from consensus.raft.configuration import Configuration, InvalidConfiguration
+from consensus.raft.configuration import InvalidConfiguration
 from consensus.raft.invariants import check
 from consensus.raft.messages import (
     AnyMessage,
@@ -38,16 +38,12 @@ from consensus.raft.messages import (
 )
 from consensus.raft.ready import HardState, Ready
 from consensus.runtime import failpoints
+from consensus.runtime.steps import Step, is_waiting
 from consensus.statemachine import StateSnapshot
-from consensus.storage.files import FileSystem
 from consensus.storage.records import Record
 from consensus.storage.snapshots import SnapshotStore, StoredMeta
-from consensus.storage.wal import SEGMENT_BYTES, WriteAheadLog
+from consensus.storage.wal import WriteAheadLog
 from consensus.types import MemberChange, NodeId, Position, Proposal
-
-CATCH_UP_ENTRIES: Final = 5_000
-"""Commands kept in the log behind a snapshot, so that a member that was away for a short time needs
-no snapshot."""
 
 HELD_APPLIED: Final = 200
 """Held commands that are applied in one slice of a restore; the last entry is applied whole."""
@@ -59,17 +55,8 @@ class Driver:
     """One member, synchronous.
 
     Args:
-        bootstrap: the first configuration of a new group; empty for a member that joins a group.
         send: queues a message; never blocks.
         flush: sends the queued messages; called before a sync and at the end of ``process_events``.
-        snapshot_entries: applied commands after which the log is compacted.
-        catch_up_entries: applied commands that stay in the log when it is compacted.
-        log_bytes_max: size above which the log is compacted to two thirds of it; 0: no limit.
-        incarnation: grows with each start of this member; only the last 32 bits are used.
-        rebuild_reason: why the state machine must be rebuilt from the other members; empty if not.
-        force_new_cluster: continue as the only member of the group.
-        has_log: whether this member has had a log before, so that an empty one means data loss.
-        fixed_members: ``bootstrap`` replaces the members at the beginning of the log.
 
     Raises:
         DataDamaged: the data cannot be used, and the other members cannot help.
@@ -78,47 +65,22 @@ class Driver:
 
     def __init__(
         self,
-        config: CoreConfig,
-        log_files: FileSystem,
-        snapshot_files: FileSystem,
+        config: DriverConfig,
+        storage: Storage,
         host: EngineHost,
-        bootstrap: Configuration,
         prng: random.Random,
         send: Callable[[AnyMessage], None],
-        *,
         flush: Callable[[], None] = lambda: None,
-        snapshot_entries: int = 10_000,
-        segment_bytes: int = SEGMENT_BYTES,
-        catch_up_entries: int = CATCH_UP_ENTRIES,
-        log_bytes_max: int = 0,
-        incarnation: int = 0,
-        rebuild_reason: str = "",
-        force_new_cluster: bool = False,
-        has_log: bool = False,
-        fixed_members: bool = False,
     ) -> None:
+        self._config = config
         self._host = host
         self._send = send
         self._flush = flush
-        self._snapshot_entries = snapshot_entries
-        self._catch_up_entries = catch_up_entries
-        self._log_bytes_max = log_bytes_max
-        self._wal = WriteAheadLog(log_files, segment_bytes=segment_bytes)
-        self.snapshots = SnapshotStore(snapshot_files)
+        self._wal = WriteAheadLog(storage.log_files, segment_bytes=config.segment_bytes)
+        self.snapshots = SnapshotStore(storage.snapshot_files)
         self.snapshots.open()
         try:
-            start = StartUp(
-                config,
-                self._wal,
-                self.snapshots,
-                host,
-                bootstrap,
-                prng,
-                rebuild_reason=rebuild_reason,
-                force_new_cluster=force_new_cluster,
-                has_log=has_log,
-                fixed_members=fixed_members,
-            )
+            start = StartUp(config, storage, self._wal, self.snapshots, host, prng)
         except InvalidConfiguration as error:
             self._wal.close()
             raise StorageError(str(error)) from error
@@ -135,18 +97,20 @@ class Driver:
         self._position = start.position
         self._processing = False
         # A leader remembers the numbers of forwarded proposals, also across this member's restart.
-        self._request_ids = count(((incarnation & 0xFFFF_FFFF) << 32) + 1)
+        self._request_ids = count(((storage.incarnation & 0xFFFF_FFFF) << 32) + 1)
         self.pending = PendingProposals(self.core, host, self._request_ids)
         self._batcher = ProposalBatcher(self.core, self.pending.append_or_forward)
         self._commit_notifier = CommitNotifier(self.core)
         self._reads: dict[int, ReadDone] = {}
         self._confirmed_reads: list[tuple[int, ReadDone]] = []
         self._received: StoredMeta | None = None
-        self._restore: Iterator[None] | None = None
+        self._restore = start.restore and self._restore_steps(start.restore, start.position)
+        self.restore_step: Step = None
+        """What the last slice of the restore has yielded."""
         self._unapplied: list[LogEntry] = []
         self.incoming = IncomingSnapshots(self.snapshots, self.core, self.receive_snapshot)
         self.outgoing = OutgoingSnapshots(
-            self.core, str(incarnation), self._freeze, self.command_index_at
+            self.core, str(storage.incarnation), self._freeze, self.command_index_at
         )
 
     def tick(self) -> None:
@@ -255,14 +219,14 @@ class Driver:
         last_removed = self._index_map.last_log_index_covered(self._position.index - kept)
         if self.restoring or last_removed <= self.core.log.snapshot.index:
             return False
-        too_large = 0 < self._log_bytes_max <= 3 * self._index_map.bytes_up_to(last_removed)
-        return too_large or self.log_commands >= self._snapshot_entries + kept
+        too_large = 0 < self._config.log_bytes_max <= 3 * self._index_map.bytes_up_to(last_removed)
+        return too_large or self.log_commands >= self._config.snapshot_entries + kept
 
     def _kept_commands(self) -> int:
         """Return the number of applied commands that other members may still need."""
-        kept = self._catch_up_entries
-        if self._log_bytes_max:
-            log_index = self._index_map.last_log_index_before(self._log_bytes_max * 2 // 3)
+        kept = self._config.catch_up_entries
+        if self._config.log_bytes_max:
+            log_index = self._index_map.last_log_index_before(self._config.log_bytes_max * 2 // 3)
             kept = min(kept, max(0, self._position.index - self.command_index_at(log_index)))
         return kept + self.outgoing.held_commands
 
@@ -286,6 +250,7 @@ class Driver:
             raise StorageError(f"writing a snapshot failed: {error}") from error
         finally:
             frozen.release()
+        self.snapshots.remove_before(self._index_map.last_log_index_covered(position.index))
         self.compact_log(position.index)
 
     def compact_log(self, command_index: int) -> None:
@@ -329,9 +294,9 @@ class Driver:
 
         After a ``StorageError`` the node must stop.
         """
-        for _ in self._restore or ():
-            return True
-        return False
+        if self._restore is not None and not is_waiting(self.restore_step):
+            self.restore_step = next(self._restore, None)
+        return self.restoring
 
     def _freeze(self) -> tuple[StoredMeta, StateSnapshot]:
         if self.restoring:
@@ -427,7 +392,7 @@ class Driver:
         self._restore, self._unapplied = self._restore_steps(steps, position), []
         self.pending.fail_unknown()
 
-    def _restore_steps(self, steps: Iterator[None], position: Position) -> Iterator[None]:
+    def _restore_steps(self, steps: Iterator[Step], position: Position) -> Iterator[Step]:
         """Restore the state machine, then apply the entries that were committed meanwhile."""
         yield from steps
         self._position = position
@@ -438,7 +403,7 @@ class Driver:
                 count += 1
             entries, self._unapplied = self._unapplied[:count], self._unapplied[count:]
             self._apply(entries)
-            yield
+            yield None
         self._restore = None
         self._resolve_reads()
 

@@ -16,12 +16,13 @@ import attrs
 
 from consensus.engine import EngineHost
 from consensus.engines.native.background import BackgroundTasks
-from consensus.engines.native.config import EngineConfig, Services
+from consensus.engines.native.config import EngineConfig, Services, Storage
 from consensus.engines.native.driver import Driver
 from consensus.engines.native.long_transfers import LongTransfers
 from consensus.engines.native.membership.changes import MemberChanges
-from consensus.engines.native.membership.directory_ids import DirectoryIds
+from consensus.engines.native.membership.directory_ids import ChangingDirectoryIds, DirectoryIds
 from consensus.engines.native.membership.peers import Peers
+from consensus.engines.native.policy import MemberPolicy
 from consensus.engines.native.proposals.batcher import DELAY_S
 from consensus.engines.native.reads import LeaderRequests, Reads
 from consensus.engines.native.snapshots.streams import SnapshotStreams
@@ -33,6 +34,7 @@ from consensus.raft.messages import AnyMessage, InstallSnapshot, Propose
 from consensus.runtime import forksafety
 from consensus.runtime.logs import get_logger
 from consensus.runtime.stats import Durations, EngineStats
+from consensus.runtime.steps import wait_step
 from consensus.storage.directory import DataDirectory
 from consensus.storage.files import RealFileSystem
 from consensus.storage.segments import segment_numbers
@@ -63,8 +65,11 @@ class RunningMember:
     Raises ``StorageError`` if the data belong to another group, or cannot be used.
     """
 
-    def __init__(self, config: EngineConfig, data: DataDirectory, host: EngineHost) -> None:
+    def __init__(
+        self, config: EngineConfig, policy: MemberPolicy, data: DataDirectory, host: EngineHost
+    ) -> None:
         self._config = config
+        self._policy = policy
         self._host = host
         self._loop = asyncio.get_running_loop()
         self._packer = EntryPacker()
@@ -99,6 +104,10 @@ class RunningMember:
         forksafety.notify_in_children(driver)
 
     def _open_directory_ids(self, data: DataDirectory) -> DirectoryIds:
+        if self._policy.reusable_ids:
+            return ChangingDirectoryIds(
+                data, self._config.node_id, lambda peer: self.driver.core.reset_progress(peer)
+            )
         return DirectoryIds(data, self._config.node_id)
 
     def _open_driver(self, data: DataDirectory) -> Driver:
@@ -108,29 +117,26 @@ class RunningMember:
             log_files = RealFileSystem(directory / "wal", self._syncs)
             if data.has_log and not segment_numbers(log_files):
                 raise DataDamaged(f"this member's log is missing from {log_files.directory}")
-            driver = Driver(
-                config.core,
-                log_files,
-                RealFileSystem(directory / "snap"),
-                self._host,
-                config.bootstrap,
-                random.Random(),
-                self._send,
-                flush=self.transport.flush,
-                snapshot_entries=config.snapshot_entries,
-                catch_up_entries=config.catch_up_entries,
-                log_bytes_max=config.log_bytes_max,
+            storage = Storage(
+                log_files=log_files,
+                snapshot_files=RealFileSystem(directory / "snap"),
                 incarnation=data.next_incarnation(at_least=min(int(time.time()), START_TIME_MAX)),
                 rebuild_reason=data.rebuild_reason,
-                force_new_cluster=config.force_new_cluster,
                 has_log=data.has_log,
-                fixed_members=config.fixed_members,
+            )
+            driver = Driver(
+                config.driver,
+                storage,
+                self._host,
+                random.Random(),
+                self._send,
+                self.transport.flush,
             )
             data.set_has_log()
             data.set_rebuild_reason("")
         except DataDamaged as error:
             remedy = repair_instructions(
-                directory, alone=config.bootstrap.voters == (config.node_id,)
+                directory, alone=config.driver.bootstrap.voters == (config.node_id,)
             )
             raise DataDamaged(f"{error}. {remedy}") from error
         except OSError as error:
@@ -138,8 +144,10 @@ class RunningMember:
         return driver
 
     async def start(self) -> None:
-        await self.transport.start()
         driver = self.driver
+        while driver.restore_slice():
+            await wait_step(driver.restore_step)
+        await self.transport.start()
         if driver.torn_bytes:
             log.info("truncated an incomplete log record", bytes=driver.torn_bytes)
         if driver.damage:
@@ -192,7 +200,8 @@ class RunningMember:
         message = from_wire(envelope, sender, self._config.node_id)
         if message is not None:
             try:
-                self._receive(message)
+                if self._policy.accepts(message):
+                    self.driver.receive(message)
             except (InvariantViolated, InvalidConfiguration) as error:
                 self._halt(f"invalid message from {sender}: {error}")
                 return
@@ -235,6 +244,9 @@ class RunningMember:
     def snapshot_incoming(self, sender: NodeId, term: int, header: wire.Snapshot) -> SnapshotSink:
         if self.driver.closed:
             raise Stopped("the engine was stopped")
+        self._policy.check_snapshot(sender)
+        if self._policy.fixed_members:
+            header.configuration = self._config.driver.bootstrap.encode()
         return self._snapshots.receive(sender, term, header)
 
     def wake(self) -> None:
@@ -281,7 +293,7 @@ class RunningMember:
         now = self._loop.time()
         tick_s = self._config.tick_s
         late = min(int((now - self._tick_due) / tick_s), LATE_TICKS_MAX)
-        if late >= self._config.core.heartbeat_ticks and self.driver.core.is_leader:
+        if late >= self._config.driver.core.heartbeat_ticks and self.driver.core.is_leader:
             self._late_heartbeats += len(self.transport.traffic)
         self._tick_due = max(self._tick_due + tick_s, now)
         self._tick_handle = self._loop.call_at(self._tick_due, self._tick)
@@ -295,10 +307,9 @@ class RunningMember:
         self.background.tick()
         self.wake()
 
-    def _receive(self, message: AnyMessage) -> None:
-        self.driver.receive(message)
-
     def _send(self, message: AnyMessage) -> None:
+        if not self._policy.may_send(message):
+            return
         if isinstance(message, InstallSnapshot):
             self._snapshots.send(message.receiver)
         elif isinstance(message, Propose) and not self.transport.connected(message.receiver):

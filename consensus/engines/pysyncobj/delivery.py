@@ -16,6 +16,7 @@ from typing import Final
 from consensus.engine import EngineHost
 from consensus.engines.pysyncobj.frames import Frame
 from consensus.engines.pysyncobj.snapshot_file import SnapshotReader
+from consensus.runtime.steps import Step, is_waiting
 from consensus.statemachine import StateSnapshot
 from consensus.types import Committed, Position
 
@@ -39,7 +40,8 @@ class Delivery:
         self._host = host
         self._has = has
         self._queue: deque[Committed | Barrier | SnapshotReader] = deque()
-        self._restoring: tuple[SnapshotReader, Iterator[None]] | None = None
+        self._restoring: tuple[SnapshotReader, Iterator[Step]] | None = None
+        self.step: Step = None  # what the last step of a restore has yielded
         self.waiting = 0  # number of commands, barriers and snapshots that are not delivered yet
         self.index = base.index  # index of the last command that PySyncObj has applied
         self.delivered_index = max(base.index, has.index if has else 0)
@@ -91,7 +93,7 @@ class Delivery:
     def deliver(self, limit_s: float = DELIVER_SLICE_S) -> bool:
         """Deliver for about ``limit_s`` seconds; return whether anything is left."""
         deadline = time.monotonic() + limit_s
-        while self.waiting and not self._host.is_halted():
+        while self.waiting and not self._host.is_halted() and not is_waiting(self.step):
             if self._restoring is not None:
                 self._restore_step()
             elif isinstance(reader := self._queue[0], SnapshotReader):
@@ -107,7 +109,8 @@ class Delivery:
     def freeze(self) -> tuple[Position, StateSnapshot] | None:
         """Deliver everything and freeze the machine; None if it is not at the log's position."""
         while self.deliver(limit_s=1.0) and not self._host.is_halted():
-            pass
+            if is_waiting(self.step):
+                return None
         if self._host.is_halted():
             return None
         position, state = self._host.snapshot()
@@ -130,7 +133,7 @@ class Delivery:
         assert self._restoring is not None
         reader, steps = self._restoring
         try:
-            next(steps)
+            self.step = next(steps)
         except StopIteration:
             reader.close()
             self._restoring = None

@@ -35,8 +35,9 @@ from consensus.engines.pysyncobj.raft import Raft, error_of
 from consensus.engines.pysyncobj.serializer import Serializer
 from consensus.engines.pysyncobj.snapshot_file import SNAPSHOT_NAME
 from consensus.engines.pysyncobj.transport import PeerTransport
-from consensus.errors import NotLeader, OutcomeUnknown, StorageError
+from consensus.errors import NotLeader, OutcomeUnknown, SnapshotFailed, StorageError
 from consensus.runtime.logs import get_logger
+from consensus.runtime.steps import is_waiting
 from consensus.types import Proposal
 
 log = get_logger(__name__)
@@ -200,6 +201,17 @@ class Driver:
         self.serializer.request()
         self.tick_soon()
 
+    async def save_snapshot(self) -> None:
+        """Request snapshots until one has everything that was delivered."""
+        index, serializer = self._delivery.delivered_index, self.serializer
+        serializer.clear_failure()
+        while serializer.last.command_index < index and not self._delivery.skipping:
+            if serializer.failure or not self.running:
+                raise SnapshotFailed(serializer.failure or "the engine was stopped")
+            if not serializer.is_writing:
+                self.compact()
+            await asyncio.sleep(TURN_S)
+
     # -- committed frames ---------------------------------------------------------------------
 
     def _on_commit(self, text: str) -> None:
@@ -220,7 +232,10 @@ class Driver:
     def _deliver(self) -> None:
         """Deliver commands for a while, and continue in a later turn if some are left."""
         if self._next_delivery is None and self._delivery.deliver():
-            self._next_delivery = self._loop.call_soon(self._on_next_delivery)
+            if is_waiting(self._delivery.step):
+                self._next_delivery = self._loop.call_later(TURN_S, self._on_next_delivery)
+            else:
+                self._next_delivery = self._loop.call_soon(self._on_next_delivery)
         if self._delivery.waiting > DELIVER_QUEUE_MAX and not self._backlogged:
             self._backlogged = True
             self._loop.remove_reader(self._poller.fileno())

@@ -30,6 +30,7 @@ from consensus.errors import (
     OutcomeUnknown,
     ProposalDropped,
     ReadFailed,
+    SnapshotFailed,
     Stopped,
 )
 from consensus.runtime import forksafety
@@ -228,6 +229,11 @@ class PySyncObjEngine(Engine):
     def compact(self) -> None:
         if self._driver is not None and self._driver.running:
             self._driver.compact()
+
+    async def save_snapshot(self) -> None:
+        if self._driver is None:
+            raise SnapshotFailed("the engine was not started")
+        await self._driver.save_snapshot()
 
     async def transfer_leadership(self, target: NodeId, timeout_s: float) -> None:
         """Transfer leadership to ``target``, and return when it leads.

@@ -82,6 +82,7 @@ class Serializer:
     _pending: PendingFrames
     _applied_index: Callable[[], int]
     last: LastSnapshot = attrs.field(factory=LastSnapshot, init=False)
+    failure: str = attrs.field(default="", init=False)
     _requested: bool = attrs.field(default=False, init=False)
     _task: asyncio.Task[None] | None = attrs.field(default=None, init=False)
     _state: int = attrs.field(default=SERIALIZER_STATE.NOT_SERIALIZING, init=False)
@@ -95,6 +96,14 @@ class Serializer:
 
     def request(self) -> None:
         self._requested = True
+
+    @property
+    def is_writing(self) -> bool:
+        return self._task is not None
+
+    def clear_failure(self) -> None:
+        """Allow the next snapshot at once, although the last one has failed."""
+        self.failure, self._retry_at = "", 0.0
 
     def is_due(self) -> bool:
         """Return whether PySyncObj is to take a snapshot now.
@@ -172,6 +181,7 @@ class Serializer:
 
     def _fail(self, error: Exception) -> None:
         self._state = SERIALIZER_STATE.FAILED
+        self.failure = str(error) or type(error).__name__
         self._retry_at = time.monotonic() + RETRY_S
         log.error("snapshot failed; the log keeps growing", error=str(error))
 

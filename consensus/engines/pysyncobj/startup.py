@@ -12,6 +12,7 @@ from consensus.engines.pysyncobj.frames import decode_entry
 from consensus.engines.pysyncobj.journal import REMEDY, SegmentJournal
 from consensus.engines.pysyncobj.snapshot_file import open_snapshot
 from consensus.errors import StorageError
+from consensus.runtime.steps import wait_step
 from consensus.types import Position
 
 
@@ -31,8 +32,8 @@ async def restore_machine(host: EngineHost, directory: Path, journal: SegmentJou
             host.discard(reason)
             position = Position()
         if not position.index and reader is not None:
-            for _ in host.restore_steps(base, reader.chunks()):
-                await asyncio.sleep(0)
+            for step in host.restore_steps(base, reader.chunks()):
+                await wait_step(step)
     finally:
         if reader is not None:
             reader.close()

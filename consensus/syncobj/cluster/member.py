@@ -107,12 +107,12 @@ class Member:
 
     def halt(self, reason: str) -> None:
         self._node.halt(reason)
-        running = self._engine.running
+        running = self._engine.member
         if not running.driver.closed:
             running.leave()
 
     def view(self) -> View:
-        running = self._engine.running
+        running = self._engine.member
         core = running.driver.core
         others = frozenset(member.id for member in running.peers.members) - {self._address}
         connected = frozenset(filter(running.transport.connected, others))
@@ -196,7 +196,7 @@ class Member:
             with contextlib.suppress(ProposalDropped, OutcomeUnknown):
                 await self._node.propose(encode_command(0, 0, []))
         self._engine.compact()
-        await self._engine.running.background.wait_compacted()
+        await self._engine.member.background.wait_compacted()
 
     def _on_applied(self, command: bytes) -> None:
         self._feed.publish(command)
@@ -211,7 +211,7 @@ class Member:
         self._compaction.index = self._machine.calls_applied
 
     async def _compact_when_due(self) -> None:
-        running, schedule = self._engine.running, self._compaction
+        running, schedule = self._engine.member, self._compaction
         while True:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(COMPACTION_CHECK_S):
@@ -232,7 +232,7 @@ class Member:
 
     def _store_commit_index(self) -> None:
         """Let the next start show the state before there is a leader, as PySyncObj does."""
-        driver = self._engine.running.driver
+        driver = self._engine.member.driver
         index = driver.core.applied_index
         if self._directory.durable and not driver.closed and index != self._stored_commit_index:
             self._stored_commit_index = index

@@ -36,7 +36,7 @@ class LogSurvey:
     async def answer(self, channel: Channel) -> None:
         """Answer the question on a connection."""
         asker, directory_id = await channel.receive()
-        running = self._engine.running
+        running = self._engine.member
         core = running.driver.core
         state = LogState(
             term=core.term,
@@ -49,7 +49,7 @@ class LogSurvey:
 
     async def join(self) -> None:
         """Return when this member may vote and campaign without limits."""
-        guard, core = self._engine.guard, self._engine.running.driver.core
+        guard, core = self._engine.guard, self._engine.member.driver.core
         while guard.joining:
             answers = await self._ask_all(set(core.configuration.all_voters) - {core.node_id})
             if answers and not guard.informed:
@@ -64,7 +64,7 @@ class LogSurvey:
 
     def _vote_for_itself(self, term: int) -> None:
         """Enter a term and use up its vote, on disk: the lost data may have held one."""
-        driver, own = self._engine.running.driver, self._engine.node_id
+        driver, own = self._engine.member.driver, self._engine.node_id
         entries = driver.core.log
         if term and not driver.closed:
             driver.receive(
@@ -73,7 +73,7 @@ class LogSurvey:
             driver.process_events()
 
     def _has_caught_up(self) -> bool:
-        entries = self._engine.running.driver.core.log
+        entries = self._engine.member.driver.core.log
         index = entries.persisted_index
         return self._engine.guard.has_caught_up((entries.term_at(index) or 0, index))
 
@@ -100,7 +100,7 @@ class LogSurvey:
 
     async def _ask(self, address: str, answers: list[LogState]) -> None:
         own = self._engine.node_id
-        question = (own, self._engine.running.peers.directory_id(own))
+        question = (own, self._engine.member.peers.directory_id(own))
         while True:
             with contextlib.suppress(OSError):
                 async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):

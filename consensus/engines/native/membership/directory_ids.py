@@ -9,6 +9,7 @@ if the ids differ later.
 from __future__ import annotations
 
 import secrets
+from collections.abc import Callable
 from typing import Final
 
 from consensus.errors import StorageError
@@ -55,3 +56,20 @@ class DirectoryIds:
             except StorageError as error:
                 return f"{self._node_id} cannot store the id of a new peer's directory: {error}"
         return ""
+
+
+class ChangingDirectoryIds(DirectoryIds):
+    """Accepts a peer with another directory, and calls ``changed``. The first id stays stored."""
+
+    def __init__(
+        self, data: DataDirectory, node_id: NodeId, changed: Callable[[NodeId], None]
+    ) -> None:
+        super().__init__(data, node_id)
+        self._changed = changed
+        self._latest: dict[NodeId, str] = {}
+
+    def refusal(self, sender: NodeId, sender_id: str, own_id: str) -> str:
+        if self._latest.setdefault(sender, sender_id) != sender_id:
+            self._latest[sender] = sender_id
+            self._changed(sender)
+        return "" if self.of(sender) else super().refusal(sender, sender_id, "")

@@ -7,22 +7,26 @@ it is rebuilt from the newest snapshot and the log. Damaged data are restored fr
 
 from __future__ import annotations
 
+import contextlib
 import random
+from collections.abc import Iterator
+from itertools import chain
 from typing import Final
 
 import attrs
 
 from consensus.engine import EngineHost
+from consensus.engines.native.config import DriverConfig, Storage
 from consensus.engines.native.proposals.index_map import IndexMap
 from consensus.engines.native.startup.repair import empty_log, open_log, vote_for_itself
 from consensus.errors import DataDamaged
-from consensus.raft.config import CoreConfig
 from consensus.raft.configuration import Configuration
 from consensus.raft.core import Core
 from consensus.raft.log import RaftLog
 from consensus.raft.membership import force_new_group
 from consensus.raft.messages import SnapshotMeta
 from consensus.raft.ready import HardState
+from consensus.runtime.steps import Step
 from consensus.storage.records import SnapshotRecord
 from consensus.storage.recovery import RecoveredLog
 from consensus.storage.snapshots import SnapshotStore, StoredMeta
@@ -38,29 +42,26 @@ class StartUp:
 
     def __init__(
         self,
-        config: CoreConfig,
+        config: DriverConfig,
+        storage: Storage,
         wal: WriteAheadLog,
         snapshots: SnapshotStore,
         host: EngineHost,
-        bootstrap: Configuration,
         prng: random.Random,
-        *,
-        rebuild_reason: str,
-        force_new_cluster: bool,
-        has_log: bool,
-        fixed_members: bool = False,
     ) -> None:
-        self._config = config
+        bootstrap, rebuild_reason = config.bootstrap, storage.rebuild_reason
+        self._config = config.core
         self._wal = wal
         self._snapshots = snapshots
         self._host = host
         self._bootstrap = bootstrap
         self._prng = prng
+        self.restore: Iterator[Step] | None = None
         recovered, self.damage = open_log(wal, bootstrap)
         self.torn_bytes = recovered.torn_bytes
-        if has_log and _is_new(recovered):
+        if storage.has_log and _is_new(recovered):
             raise DataDamaged("this member's log is missing: there is an empty one in its place")
-        vote_for_itself(wal, recovered, config.node_id)
+        vote_for_itself(wal, recovered, config.core.node_id)
         try:
             if rebuild_reason:
                 raise DataDamaged(rebuild_reason)
@@ -73,13 +74,13 @@ class StartUp:
             snapshots.clear()
             base = self._settle(recovered)
         # With reusable ids, a wrong list of members can be corrected while the log is empty.
-        replaces = fixed_members or (config.reusable_ids and not recovered.last_index)
+        replaces = config.fixed_members or (config.core.reusable_ids and not recovered.last_index)
         if replaces and base.configuration != bootstrap:
             base = SnapshotMeta(base.index, base.term, bootstrap)
             wal.append([base_of(base, recovered.base.command_index)])
         entries = [entry for entry in recovered.entries if entry.index > base.index]
         self.core = self._new_core(RaftLog(base, entries), recovered.hard_state)
-        if force_new_cluster:
+        if config.force_new_cluster:
             self._force_new_cluster()
 
     def _new_core(self, log: RaftLog, hard_state: HardState) -> Core:
@@ -142,11 +143,22 @@ class StartUp:
                     f"snapshot file reaches that far{unusable}"
                 )
             self._snapshots.verify(stored.raft)
-            position = Position(stored.command_index, stored.raft.term, stored.clock_ms)
-            for _ in self._host.restore_steps(position, self._snapshots.contents(stored.raft)):
-                pass
+            position = self._begin_restore(stored)
+        elif not position.index and stored is not None:
+            with contextlib.suppress(DataDamaged):  # the log is complete, and is applied instead
+                self._snapshots.verify(stored.raft)
+                position = self._begin_restore(stored)
         self.position = position
         return SnapshotMeta(base.index, base.term, Configuration.decode(base.configuration))
+
+    def _begin_restore(self, stored: StoredMeta) -> Position:
+        """Restore the machine until a step yields a future; leave the rest in ``restore``."""
+        position = Position(stored.command_index, stored.raft.term, stored.clock_ms)
+        steps = self._host.restore_steps(position, self._snapshots.contents(stored.raft))
+        future = next(filter(None, steps), None)
+        if future is not None:
+            self.restore = chain([future], steps)
+        return position
 
     def _newest_snapshot(self, recovered: RecoveredLog) -> tuple[StoredMeta | None, str]:
         """Return the newest snapshot, verified if it replaces the log; or why it is unusable."""

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from consensus.engine import EngineHost
+from consensus.engines.native.config import DriverConfig, Storage
 from consensus.engines.native.driver import Driver
 from consensus.engines.native.proposals.batches import encode_batch
 from consensus.errors import ConsensusError
@@ -106,21 +107,21 @@ class Member:
         self.snapshot_files = snapshot_files or MemoryFiles()
         self.host = host or ListHost()
         self.sent: list[AnyMessage] = []
-        self.driver = Driver(
-            CoreConfig(node_id=name),
-            self.log_files,
-            self.snapshot_files,
-            self.host,
-            bootstrap,
-            random.Random(0),
-            self.sent.append,
+        config = DriverConfig(
+            core=CoreConfig(node_id=name),
+            bootstrap=bootstrap,
             segment_bytes=SEGMENT_BYTES,
-            incarnation=incarnation,
             catch_up_entries=catch_up_entries,
             snapshot_entries=snapshot_entries,
-            rebuild_reason=rebuild_reason,
             log_bytes_max=log_bytes_max,
         )
+        storage = Storage(
+            log_files=self.log_files,
+            snapshot_files=self.snapshot_files,
+            incarnation=incarnation,
+            rebuild_reason=rebuild_reason,
+        )
+        self.driver = Driver(config, storage, self.host, random.Random(0), self.sent.append)
         self.driver.process_events()
 
     def again(self, image: dict[str, bytes] | None = None, host: ListHost | None = None) -> Member:

@@ -1,0 +1,194 @@
+"""The keyword arguments of ``NativeEngine``: their types, defaults and checks."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final, TypedDict
+
+from consensus.engine import COMMAND_BYTES_LIMIT, COMMAND_BYTES_MAX
+from consensus.engines.native.capabilities import FEATURE_LEVEL
+from consensus.engines.native.config import DriverConfig, EngineConfig
+from consensus.engines.native.membership.limits import check_founders
+from consensus.engines.native.policy import MemberPolicy
+from consensus.errors import ConfigError
+from consensus.raft.config import CoreConfig
+from consensus.raft.configuration import Configuration
+from consensus.transport.dialling import check_address
+from consensus.transport.handshake import TransportConfig
+from consensus.transport.network import PeerNetwork, SharedPort
+from consensus.types import NodeId
+
+ELECTION_HEARTBEATS_MIN: Final = 5
+"""Shortest election timeout in heartbeats, as in etcd: a lost heartbeat causes no election."""
+
+
+class EngineOptions(TypedDict, total=False):
+    """The optional settings of a member.
+
+    Args:
+        cluster: the cluster's name; members and data of other clusters are refused.
+        origin: tells new groups of one cluster name apart: members of different origins refuse each
+            other. None: the founding members' ids, and data of other founders are refused.
+        election_timeout_ms: a follower campaigns after one to two times this without a leader.
+        heartbeat_interval_ms: the interval of heartbeats, and the length of a tick.
+        snapshot_entries: number of applied commands after which the log is compacted.
+        dial: replaces peers' addresses when connecting to them, for proxies.
+        listen: "host:port" to listen on, if it differs from this member's address.
+        join: start without members, and learn them from the leader of an existing group.
+        contexts: the application's data about the founding members, the same on all of them.
+        pre_vote: ask the other members before an election whether it can be won.
+        strict_reconfig_check: refuse changes that depend on members which have not started.
+        learners_max: number of learners that the group may have; the leader's setting applies.
+        force_new_cluster: continue as the only member with all entries of this member's log,
+            committed or not. For the last member of a group that lost its majority for good.
+        feature_level: the features that this member's program supports (see ``Node.propose``).
+        oldest_feature_level: the feature level of the oldest release in the group; assumed of
+            members that have not connected yet.
+        tls_server: TLS for incoming connections of members; None for plain TCP.
+        tls_client: TLS for outgoing connections; all members use TLS, or none.
+        command_bytes_max: length of the longest command that this member proposes, at most
+            ``COMMAND_BYTES_LIMIT``. Above the default, election timeouts must be longer too.
+        network: for members with several addresses or unix sockets, or only some with TLS;
+            replaces ``listen`` and ``dial``.
+        log_bytes_max: size above which the log, which is also in memory, is compacted before it has
+            ``snapshot_entries`` commands; 0 for no limit. It is exceeded while a member receives a
+            snapshot and needs the entries after it.
+        shared_port: makes and accepts the connections, if the port also serves other protocols.
+    """
+
+    cluster: str
+    origin: str | None
+    election_timeout_ms: int
+    heartbeat_interval_ms: int
+    snapshot_entries: int
+    dial: Mapping[str, str] | None
+    listen: str | None
+    join: bool
+    contexts: Mapping[NodeId, bytes] | None
+    pre_vote: bool
+    strict_reconfig_check: bool
+    learners_max: int
+    force_new_cluster: bool
+    feature_level: int
+    oldest_feature_level: int
+    tls_server: ssl.SSLContext | None
+    tls_client: ssl.SSLContext | None
+    command_bytes_max: int
+    network: PeerNetwork | None
+    log_bytes_max: int
+    shared_port: SharedPort | None
+
+
+DEFAULTS: Final = EngineOptions(
+    cluster="raftyard",
+    origin=None,
+    election_timeout_ms=1000,
+    heartbeat_interval_ms=100,
+    snapshot_entries=10_000,
+    dial=None,
+    listen=None,
+    join=False,
+    contexts=None,
+    pre_vote=True,
+    strict_reconfig_check=True,
+    learners_max=1,
+    force_new_cluster=False,
+    feature_level=FEATURE_LEVEL,
+    oldest_feature_level=0,
+    tls_server=None,
+    tls_client=None,
+    command_bytes_max=COMMAND_BYTES_MAX,
+    network=None,
+    log_bytes_max=0,
+    shared_port=None,
+)
+
+
+def engine_config(
+    node_id: NodeId,
+    members: Mapping[NodeId, str],
+    directory: Path,
+    given: EngineOptions,
+    policy: MemberPolicy,
+) -> EngineConfig:
+    """Check the arguments of ``NativeEngine``, and derive the settings of its parts."""
+    if unknown := given.keys() - DEFAULTS.keys():
+        raise TypeError(
+            f"NativeEngine got an unexpected keyword argument {min(unknown)!r}; "
+            f"its options are {', '.join(sorted(DEFAULTS))}"
+        )
+    options = DEFAULTS | given
+    if node_id not in members:
+        raise ConfigError(f"{node_id!r} is not among the members: {', '.join(members)}")
+    listen = options["listen"] or members[node_id]
+    for address in (*members.values(), listen):
+        check_address(address)
+    check_founders(options["cluster"], members, options["contexts"] or {})
+    _check_numbers(options)
+    join, origin = options["join"], options["origin"]
+    founders = "" if join or origin is not None else ", ".join(sorted(members))
+    tick_ms = options["heartbeat_interval_ms"]
+    core = CoreConfig(
+        node_id=node_id,
+        election_timeout_ticks=options["election_timeout_ms"] // tick_ms,
+        pre_vote=options["pre_vote"],
+        learners_max=options["learners_max"],
+        strict_reconfig_check=options["strict_reconfig_check"],
+        early_elections=True,
+        reusable_ids=policy.reusable_ids,
+        quorum_timeout_ticks=policy.quorum_timeout_s * 1000 / tick_ms,
+    )
+    return EngineConfig(
+        driver=DriverConfig(
+            core=core,
+            bootstrap=Configuration()
+            if join
+            else Configuration.initial(members, options["contexts"]),
+            snapshot_entries=options["snapshot_entries"],
+            catch_up_entries=min(policy.catch_up_entries, options["snapshot_entries"]),
+            log_bytes_max=options["log_bytes_max"],
+            force_new_cluster=options["force_new_cluster"],
+            fixed_members=policy.fixed_members,
+        ),
+        transport=TransportConfig(
+            node_id=node_id,
+            cluster=options["cluster"],
+            listen=listen,
+            address=members[node_id],
+            feature_level=options["feature_level"],
+            tls_server=options["tls_server"],
+            tls_client=options["tls_client"],
+            network=options["network"],
+            shared_port=options["shared_port"],
+            election_timeout_s=options["election_timeout_ms"] / 1000,
+        ),
+        directory=directory,
+        addresses=dict(members),
+        dial=dict(options["dial"] or {}),
+        founders=founders,
+        origin="" if join else origin or founders,
+        tick_s=tick_ms / 1000,
+        oldest_feature_level=options["oldest_feature_level"],
+        command_bytes_max=options["command_bytes_max"],
+    )
+
+
+def _check_numbers(options: EngineOptions) -> None:
+    heartbeat_ms, election_ms = options["heartbeat_interval_ms"], options["election_timeout_ms"]
+    if heartbeat_ms < 1:
+        raise ConfigError(f"heartbeat interval {heartbeat_ms} ms must be at least 1")
+    if election_ms < ELECTION_HEARTBEATS_MIN * heartbeat_ms:
+        raise ConfigError(
+            f"election timeout {election_ms} ms must be at least "
+            f"{ELECTION_HEARTBEATS_MIN} times the heartbeat interval ({heartbeat_ms} ms)"
+        )
+    if (entries := options["snapshot_entries"]) < 1:
+        raise ConfigError(f"snapshot_entries is {entries}; it must be at least 1")
+    if (size := options["log_bytes_max"]) < 0:
+        raise ConfigError(f"log_bytes_max is {size}; it must be at least 0")
+    if not 1 <= (size := options["command_bytes_max"]) <= COMMAND_BYTES_LIMIT:
+        raise ConfigError(
+            f"command_bytes_max is {size}; it must be from 1 to {COMMAND_BYTES_LIMIT}"
+        )

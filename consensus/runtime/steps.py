@@ -1,0 +1,39 @@
+"""Long work in short steps, between which the event loop runs."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from concurrent.futures import Future
+from typing import Any
+
+Step = Future[Any] | None
+"""What a step yields: the future that must be done before the next step, if there is one."""
+
+
+def is_waiting(step: Step) -> bool:
+    """Return whether the next step must wait."""
+    return step is not None and not step.done()
+
+
+def call_when_done(
+    future: Future[Any], loop: asyncio.AbstractEventLoop, callback: Callable[[], object]
+) -> None:
+    """Call ``callback`` on ``loop`` when another thread has finished ``future``."""
+
+    def notify(_: Future[Any]) -> None:
+        with contextlib.suppress(RuntimeError):  # the loop is closed
+            loop.call_soon_threadsafe(callback)
+
+    future.add_done_callback(notify)
+
+
+async def wait_step(step: Step) -> None:
+    """Wait until the next step may run. The future is not cancelled, and its error not raised."""
+    if step is None or step.done():
+        await asyncio.sleep(0)
+        return
+    done = asyncio.Event()
+    call_when_done(step, asyncio.get_running_loop(), done.set)
+    await done.wait()
