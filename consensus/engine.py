@@ -16,8 +16,7 @@ import attrs
 
 from consensus.errors import ConsensusError, SnapshotFailed, Unsupported
 from consensus.runtime.stats import EngineStats
-from consensus.runtime.steps import Step
-from consensus.statemachine import StateSnapshot
+from consensus.statemachine import StateSnapshot, Step
 from consensus.types import (
     Committed,
     EngineStatus,
@@ -85,6 +84,9 @@ class EngineHost(Protocol):
     def dropped(self, proposal: ProposalId, error: ConsensusError) -> None:
         """Fail a proposal that will not be committed (``ProposalDropped``), or perhaps not
         (``OutcomeUnknown``)."""
+
+    async def between_batches(self) -> None:
+        """Wait until ``snapshot`` does not block, which holds up to the caller's next await."""
 
     def snapshot(self) -> tuple[Position, StateSnapshot]:
         """Return a snapshot of the machine and the position of the last entry in it."""

@@ -108,6 +108,9 @@ class SimulatedHost:
             raise AssertionError(f"{error!r} is not an outcome")
         self._observer.dropped(proposal, error)
 
+    async def between_batches(self) -> None:
+        """Return at once: a batch is applied in one step."""
+
     def snapshot(self) -> tuple[Position, StateSnapshot]:
         return self.applied, _Snapshot(self.commands)
 

@@ -13,7 +13,8 @@ from typing import Final
 
 from consensus.engine import COMMAND_BYTES_MAX, Capabilities, Engine, EngineHost, Fault
 from consensus.errors import NotLeader, ReadFailed, SnapshotFailed, Stopped
-from consensus.runtime.steps import Step, call_when_done, is_waiting, wait_step
+from consensus.runtime.steps import call_when_done, is_waiting, wait_step
+from consensus.statemachine import Step
 from consensus.types import Committed, EngineStatus, Member, NodeId, Position, Proposal, Role
 
 DELIVER_BATCH_MAX: Final = 1_000
@@ -205,6 +206,8 @@ class LocalEngine(Engine):
 
     async def save_snapshot(self) -> None:
         """Take a snapshot, and keep the entries that other members have not applied yet."""
+        if self._host is not None:
+            await self._host.between_batches()
         if self._host is None or self._restore is not None:
             raise SnapshotFailed("the engine does not run, or is restoring a snapshot")
         applied = min(engine._next_index for engine in self._log.members.values()) - 1

@@ -1,4 +1,4 @@
-"""Long work in short steps, between which the event loop runs."""
+"""Lets an event loop wait for the futures that steps of long work yield (see ``Step``)."""
 
 from __future__ import annotations
 
@@ -8,11 +8,8 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any
 
-Step = Future[Any] | None
-"""What a step yields: the future that must be done before the next step, if there is one."""
 
-
-def is_waiting(step: Step) -> bool:
+def is_waiting(step: Future[Any] | None) -> bool:
     """Return whether the next step must wait."""
     return step is not None and not step.done()
 
@@ -29,7 +26,7 @@ def call_when_done(
     future.add_done_callback(notify)
 
 
-async def wait_step(step: Step) -> None:
+async def wait_step(step: Future[Any] | None) -> None:
     """Wait until the next step may run. The future is not cancelled, and its error not raised."""
     if step is None or step.done():
         await asyncio.sleep(0)

@@ -42,11 +42,16 @@ _NAME: Final = re.compile(r"^(\d{20})-(\d{20})\.snap$")
 
 @attrs.frozen(slots=True)
 class StoredMeta:
-    """Metadata of a snapshot: the last entry and command that it covers, and the log's clock."""
+    """Metadata of a snapshot: the last entry and command that it covers, and the log's clock.
+
+    A start restores a ``preferred`` snapshot even if the log is complete. Snapshots of release
+    0.1.0 are not preferred: they may lack a part of the state.
+    """
 
     raft: SnapshotMeta
     command_index: int
     clock_ms: int
+    preferred: bool = False
 
 
 class SnapshotWriter:
@@ -68,6 +73,8 @@ class SnapshotWriter:
             "clock_ms": meta.clock_ms,
             "configuration": meta.raft.configuration.encode().decode(),
         }
+        if meta.preferred:
+            fields["preferred"] = True
         encoded = json.dumps(fields, sort_keys=True).encode()
         header = _HEADER.pack(MAGIC, FORMAT_VERSION, group_id, len(encoded)) + encoded
         self.write(header + crc32c(header).to_bytes(_CHECKSUM_BYTES, "little"))
@@ -130,7 +137,7 @@ class SnapshotStore:
             raft = SnapshotMeta(fields["index"], fields["term"], configuration)
             if file_name(raft) != names[-1]:
                 raise ValueError(f"it is of index {raft.index} and term {raft.term}")
-        return StoredMeta(raft, fields["command_index"], fields["clock_ms"])
+        return StoredMeta(raft, fields["command_index"], fields["clock_ms"], "preferred" in fields)
 
     def verify(self, meta: SnapshotMeta) -> None:
         """Verify the checksum of a snapshot."""

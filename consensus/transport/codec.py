@@ -12,9 +12,8 @@ from __future__ import annotations
 import struct
 from typing import Final
 
-import google_crc32c
-
 from consensus.raft import messages as raft
+from consensus.runtime.checksums import crc32c
 from consensus.transport import wire_pb2 as wire
 from consensus.types import NodeId
 
@@ -55,7 +54,7 @@ class BadFrame(Exception):
 def pack(envelope: wire.Envelope) -> bytes:
     """Return an envelope as a frame."""
     payload = envelope.SerializeToString()
-    return _PREFIX.pack(len(payload), google_crc32c.value(payload)) + payload
+    return _PREFIX.pack(len(payload), crc32c(payload)) + payload
 
 
 def unpack_prefix(prefix: bytes) -> tuple[int, int]:
@@ -68,7 +67,7 @@ def unpack_prefix(prefix: bytes) -> tuple[int, int]:
 
 def unpack(payload: bytes, checksum: int) -> wire.Envelope:
     """Return the envelope in a frame; raise ``BadFrame`` if it is damaged."""
-    if google_crc32c.value(payload) != checksum:
+    if crc32c(payload) != checksum:
         raise BadFrame("a frame does not match its checksum")
     try:
         return wire.Envelope.FromString(payload)

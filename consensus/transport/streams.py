@@ -21,9 +21,8 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import Final, Protocol, TypeVar
 
-import google_crc32c
-
 from consensus.errors import ConsensusError, SnapshotRefused
+from consensus.runtime.checksums import extend_crc32c
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import (
     FRAME_BYTES_MAX,
@@ -99,7 +98,7 @@ async def send_snapshot(
     clock = time.monotonic  # uvloop's clock does not advance within a turn
     first = began = sent = clock()
     for chunk in _bounded(chunks):
-        checksum = google_crc32c.extend(checksum, chunk)
+        checksum = extend_crc32c(checksum, chunk)
         begins, size = size, size + len(chunk)
         new = chunk[max(0, received - begins) :]
         if new or clock() >= sent + KEEPALIVE_S:

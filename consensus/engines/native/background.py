@@ -83,8 +83,9 @@ class BackgroundTasks:
 
     async def _write_snapshot(self) -> None:
         try:
-            for _ in self._driver.take_snapshot():
-                await asyncio.sleep(0)
+            await self._host.between_batches()
+            for step in self._driver.take_snapshot():
+                await wait_step(step)
         except asyncio.CancelledError:
             self._failure = "the engine was stopped"
             raise

@@ -38,8 +38,8 @@ from consensus.raft.messages import (
 )
 from consensus.raft.ready import HardState, Ready
 from consensus.runtime import failpoints
-from consensus.runtime.steps import Step, is_waiting
-from consensus.statemachine import StateSnapshot
+from consensus.runtime.steps import is_waiting
+from consensus.statemachine import StateSnapshot, Step
 from consensus.storage.records import Record
 from consensus.storage.snapshots import SnapshotStore, StoredMeta
 from consensus.storage.wal import WriteAheadLog
@@ -232,12 +232,14 @@ class Driver:
 
     def take_snapshot(self) -> Iterator[None]:
         """Write a snapshot of the state machine to disk in steps, then compact the log."""
+        if self.restoring:
+            return  # from a snapshot that is on disk
         position, frozen = self._host.snapshot()
         if position.index <= self.command_index_at(self.core.log.snapshot.index):
             frozen.release()
             return
         try:
-            writer = self.snapshots.writer(self._meta_at(position))
+            writer = self.snapshots.writer(attrs.evolve(self._meta_at(position), preferred=True))
             try:
                 for chunk in frozen.chunks():
                     writer.write(chunk)

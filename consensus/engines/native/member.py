@@ -97,7 +97,7 @@ class RunningMember:
         self.background = BackgroundTasks(driver, host, services)
         self._long_transfers = LongTransfers(driver, self.transport)
         self._snapshots = SnapshotStreams(
-            driver.core, driver.incoming, driver.outgoing, self.transport, services
+            driver.core, host, driver.incoming, driver.outgoing, self.transport, services
         )
         self._repairing = driver.core.repairing
         self._published_status: tuple[object, ...] = ()

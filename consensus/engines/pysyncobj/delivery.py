@@ -16,8 +16,8 @@ from typing import Final
 from consensus.engine import EngineHost
 from consensus.engines.pysyncobj.frames import Frame
 from consensus.engines.pysyncobj.snapshot_file import SnapshotReader
-from consensus.runtime.steps import Step, is_waiting
-from consensus.statemachine import StateSnapshot
+from consensus.runtime.steps import is_waiting
+from consensus.statemachine import StateSnapshot, Step
 from consensus.types import Committed, Position
 
 DELIVER_BATCH_MAX: Final = 256  # maximum number of commands in one call of the host

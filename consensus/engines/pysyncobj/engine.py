@@ -231,8 +231,8 @@ class PySyncObjEngine(Engine):
             self._driver.compact()
 
     async def save_snapshot(self) -> None:
-        if self._driver is None:
-            raise SnapshotFailed("the engine was not started")
+        if self._driver is None or not self._driver.running:
+            raise SnapshotFailed("the engine is not running")
         await self._driver.save_snapshot()
 
     async def transfer_leadership(self, target: NodeId, timeout_s: float) -> None:

@@ -11,11 +11,11 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 import attrs
-import google_crc32c
 
 from consensus.errors import SnapshotRefused, StorageError
 from consensus.raft.core import Core
 from consensus.raft.messages import InstallSnapshot
+from consensus.runtime.checksums import extend_crc32c
 from consensus.storage.snapshots import SnapshotStore, SnapshotWriter, StoredMeta
 from consensus.types import NodeId
 
@@ -60,7 +60,7 @@ class SnapshotReceiver:
         with _storage_errors():
             self.writer.write(chunk)
         self.offset += len(chunk)
-        self.checksum = google_crc32c.extend(self.checksum, chunk)
+        self.checksum = extend_crc32c(self.checksum, chunk)
 
     def finish(self, size: int, checksum: int) -> None:
         """Install the snapshot if all data have arrived undamaged; otherwise discard it.

@@ -12,6 +12,7 @@ from typing import Final
 
 import attrs
 
+from consensus.engine import EngineHost
 from consensus.engines.native.config import Services
 from consensus.engines.native.snapshots.incoming import (
     IncomingSnapshots,
@@ -40,6 +41,7 @@ class SnapshotStreams:
     """Sends and receives the snapshots of one member."""
 
     _core: Core
+    _host: EngineHost
     _incoming: IncomingSnapshots
     _outgoing: OutgoingSnapshots
     _transport: TcpTransport
@@ -81,6 +83,7 @@ class SnapshotStreams:
 
     async def _transfer(self, peer: NodeId) -> bool:
         outgoing = self._outgoing
+        await self._host.between_batches()
         try:
             snapshot = outgoing.open(peer)
         except ConsensusError as error:

@@ -26,7 +26,7 @@ from consensus.raft.log import RaftLog
 from consensus.raft.membership import force_new_group
 from consensus.raft.messages import SnapshotMeta
 from consensus.raft.ready import HardState
-from consensus.runtime.steps import Step
+from consensus.statemachine import Step
 from consensus.storage.records import SnapshotRecord
 from consensus.storage.recovery import RecoveredLog
 from consensus.storage.snapshots import SnapshotStore, StoredMeta
@@ -144,7 +144,7 @@ class StartUp:
                 )
             self._snapshots.verify(stored.raft)
             position = self._begin_restore(stored)
-        elif not position.index and stored is not None:
+        elif not position.index and stored is not None and stored.preferred:
             with contextlib.suppress(DataDamaged):  # the log is complete, and is applied instead
                 self._snapshots.verify(stored.raft)
                 position = self._begin_restore(stored)

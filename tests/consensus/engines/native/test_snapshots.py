@@ -328,7 +328,9 @@ async def test_transfer_becomes_urgent_near_the_limit(
     monkeypatch.setattr(transport, "send_snapshot", send)
     driver = member.driver
     services = Services(lambda: None, spawn, pytest.fail)
-    SnapshotStreams(driver.core, driver.incoming, driver.outgoing, transport, services).send("c")
+    SnapshotStreams(
+        driver.core, driver._host, driver.incoming, driver.outgoing, transport, services
+    ).send("c")
     await asyncio.gather(*tasks)
     assert hurried == [False, True]
 
