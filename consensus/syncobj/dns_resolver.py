@@ -8,6 +8,8 @@ import socket
 from time import monotonic as monotonicTime
 from typing import Final
 
+from consensus.runtime.resolver import look_up
+
 _FAMILIES: Final = {"ipv4": socket.AF_INET, "ipv6": socket.AF_INET6}
 
 
@@ -37,13 +39,22 @@ class DnsCachingResolver:
         preferred = [entry for entry in found if entry[0] == self._family]
         return random.choice(preferred or found)[1] if found else None
 
+    def cached(self, hostname: str) -> list[str]:
+        """Return all addresses of a host that are in the cache."""
+        return [ip for _, ip in self._cache.get(hostname, (0.0, []))[1]]
+
+    def expire(self, hostname: str) -> None:
+        """Look a host up again at its next use: it did not answer, and may have moved."""
+        if hostname in self._cache:
+            self._cache[hostname] = -math.inf, self._cache[hostname][1]
+
 
 def _look_up(hostname: str) -> list[tuple[int, str]]:
     try:
-        found = socket.getaddrinfo(hostname, None, type=socket.SOCK_STREAM)
+        found = look_up(hostname)
     except (OSError, UnicodeError):
         return []
-    return [(family, str(address[0])) for family, _, _, _, address in found]
+    return [(socket.AF_INET6 if ":" in ip else socket.AF_INET, ip) for ip in found]
 
 
 _RESOLVER: Final = DnsCachingResolver(cacheTime=600.0, failCacheTime=30.0)

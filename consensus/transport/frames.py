@@ -17,26 +17,38 @@ import fcntl
 import os
 import sys
 import termios
+import time
 from collections.abc import Callable
+from typing import Final
 
 from consensus.runtime.stats import PeerTraffic
 from consensus.transport import wire_pb2 as wire
-from consensus.transport.codec import PREFIX_BYTES, BadFrame, unpack, unpack_prefix
+from consensus.transport.codec import PREFIX_BYTES, BadFrame, pack, unpack, unpack_prefix
 from consensus.types import NodeId
+
+RECEIPT: Final = pack(wire.Envelope())
+RECEIPT_INTERVAL_S: Final = 0.2
 
 
 class FrameReader(asyncio.Protocol):
-    """Splits received data into frames, and passes their messages to ``received``."""
+    """Splits received data into frames, and passes their messages to ``received``.
+
+    Args:
+        receipts: where to confirm that data arrives (see ``liveness``).
+    """
 
     def __init__(
         self,
         sender: NodeId,
         received: Callable[[NodeId, wire.Envelope], None],
         traffic: PeerTraffic,
+        receipts: asyncio.WriteTransport | None = None,
     ) -> None:
         self.traffic = traffic
         self.ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         """Done when the connection has ended."""
+        self._receipts = receipts
+        self._next_receipt_s = 0.0
         self._sender = sender
         self._received = received
         self._pieces: list[bytes] = []
@@ -53,6 +65,10 @@ class FrameReader(asyncio.Protocol):
         if self.ended.done():
             return
         self.traffic.received_bytes += len(data)
+        if self._receipts is not None and (now_s := time.monotonic()) >= self._next_receipt_s:
+            self._next_receipt_s = now_s + RECEIPT_INTERVAL_S
+            if not self._receipts.is_closing() and not self._receipts.get_write_buffer_size():
+                self._receipts.write(RECEIPT)
         if self._pieces or len(data) < self._needed:
             self._pieces.append(data)
             self._size += len(data)

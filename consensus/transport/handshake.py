@@ -113,7 +113,7 @@ def answer_hello(
             ]
         )
     refusal = registry.check_directory_id(hello.sender, hello.mark, hello.receiver_mark)
-    return wire.Welcome(refusal=refusal)
+    return wire.Welcome(refusal=refusal, receipts=hello.receipts)
 
 
 def _refusal(config: TransportConfig, envelope: wire.Envelope) -> str:

@@ -7,19 +7,23 @@ import contextlib
 import random
 import time
 from collections.abc import Sequence
-from typing import Final
+from functools import partial
+from typing import Final, NamedTuple
 
 from consensus import __version__
 from consensus.runtime import forksafety
 from consensus.runtime.logs import get_logger
 from consensus.runtime.stats import PeerTraffic
+from consensus.transport import liveness
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import WIRE_VERSION, BadFrame, pack
 from consensus.transport.dialling import (
+    ATTEMPT_DELAY_S,
     DIAL_TIMEOUT_S,
     UNREACHABLE_S,
     LogThrottle,
     connect,
+    first_success,
     unreachable_reason,
 )
 from consensus.transport.frames import SocketWriter
@@ -43,8 +47,6 @@ TLS_DIAL_TIMEOUT_S: Final = 3.0
 """Longer than without TLS, whose handshake needs computation."""
 RETRY_MIN_S: Final = 0.02
 RETRY_MAX_S: Final = 0.5
-PING_INTERVAL_S: Final = 5.0
-"""Time between two measurements of the round trip time."""
 STEADY_S: Final = 1.0
 """The loss of a connection is logged if it lasted this long."""
 UNREACHABLE: Final = "a peer cannot be reached"
@@ -54,8 +56,16 @@ DIAL_ERRORS: Final = (
 )
 
 
+class Dialled(NamedTuple):
+    """A connection after its handshake."""
+
+    reader: asyncio.StreamReader
+    writer: asyncio.StreamWriter
+    has_receipts: bool
+
+
 class PeerConnection:
-    """Connects to one other member, and connects again when the connection is lost.
+    """Connects to one other member, and connects again when the connection is lost or silent.
 
     ``address`` may be changed; the next connection uses it.
     """
@@ -78,7 +88,8 @@ class PeerConnection:
         self._failures = LogThrottle()
         self._lost = False
         self._endpoint = Endpoint(address, config.tls_client is not None)
-        """The endpoint of the latest attempt to connect."""
+        """The endpoint of the latest connection."""
+        self._silence_s = liveness.silence_s(config.election_timeout_s)
         self.task = asyncio.get_running_loop().create_task(self._run(), name=f"peer {peer}")
 
     def send(self, envelope: wire.Envelope) -> None:
@@ -106,11 +117,9 @@ class PeerConnection:
             self.writer.close()
             self.writer = None
 
-    async def dial(
-        self, purpose: wire.Hello.Purpose
-    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    async def dial(self, purpose: wire.Hello.Purpose, endpoint: Endpoint | None = None) -> Dialled:
         """Open a connection; raise one of ``DIAL_ERRORS`` if that fails."""
-        endpoint = self._endpoint
+        endpoint = endpoint or self._endpoint
         tls = self._config.tls_client if endpoint.tls else None
         if endpoint.tls and tls is None:
             raise OSError("its URL requires TLS, and this member has no --peer-cert-file")
@@ -132,6 +141,7 @@ class PeerConnection:
             feature_level=config.feature_level,
             tagged_values=True,
             release=__version__,
+            receipts=True,
             mark=self._registry.directory_id(config.node_id),
             receiver_mark=self._registry.directory_id(self._peer),
         )
@@ -146,7 +156,12 @@ class PeerConnection:
         except BaseException:
             writer.close()
             raise
-        return reader, writer
+        if config.shared_port is None:
+            # Releases before 0.2.0 send no receipts, so only TCP can detect their silence.
+            only_tcp = purpose == wire.Hello.MESSAGES and not welcome.receipts
+            silences = 2 if only_tcp else liveness.CLOSE_AFTER_SILENCES
+            liveness.set_tcp_timeout(writer.transport, silences * self._silence_s)
+        return Dialled(reader, writer, welcome.receipts)
 
     async def _run(self) -> None:
         while True:
@@ -157,63 +172,97 @@ class PeerConnection:
                 await asyncio.sleep(RETRY_MAX_S)
 
     async def _keep_connected(self) -> None:
-        pause_s = RETRY_MIN_S
-        unreachable_since = time.monotonic()
+        replacement = None
         while True:
-            streams = await self._dial_any(unreachable_since)
-            if streams is None:
-                await asyncio.sleep(pause_s * (1 + random.random() / 2))
-                pause_s = min(pause_s * 2, RETRY_MAX_S)
-                continue
-            reader, writer = streams
-            pause_s = RETRY_MIN_S
-            self.writer = SocketWriter(writer.transport)
+            connection = replacement or await self._connect()
+            self.writer = SocketWriter(connection.writer.transport)
             since = time.monotonic()
             if self._failures.clear() or self._lost:
                 log.info("peer reconnected", peer=self._peer, address=self.address)
             self._traffic.connected = True
-            self._ping_later()
             try:
                 self._registry.peer_connected(self._peer)
-                with contextlib.suppress(OSError):
-                    await reader.read()  # returns at the end of the connection: peers send nothing
+                replacement = await self._monitor(connection)
                 self._lost = time.monotonic() - since > STEADY_S
                 if self._lost:
                     log.info("lost a peer", peer=self._peer, address=self.address)
+                if replacement is not None:
+                    liveness.reset(connection.writer.transport)
             finally:
                 self.writer = None
                 self.queue.clear()
-                self._ping_timer.cancel()
                 self._traffic.connected = False
                 self._traffic.disconnects += 1
                 with contextlib.suppress(OSError):
-                    writer.close()
-            unreachable_since = time.monotonic()
+                    connection.writer.close()
 
-    def _ping_later(self) -> None:
-        self._ping_timer = asyncio.get_running_loop().call_later(PING_INTERVAL_S, self._ping)
+    async def _monitor(self, connection: Dialled) -> Dialled | None:
+        """Ping until a connection ends, or until it is silent and a new one can be returned."""
+        receipts = liveness.Receipts(connection.reader)
+        interval_s = self._silence_s / liveness.PINGS_PER_SILENCE
+        dialling: asyncio.Task[Dialled] | None = None
+        try:
+            while True:
+                awaited = [task for task in (receipts.ended, dialling) if task is not None]
+                await asyncio.wait(awaited, timeout=interval_s, return_when=asyncio.FIRST_COMPLETED)
+                if not receipts.is_silent:
+                    _abandon(dialling)
+                    dialling = None
+                elif dialling is not None and dialling.done():
+                    replacement, dialling = dialling.result(), None
+                    return replacement
+                if receipts.ended.done():
+                    return None
+                self.send(wire.Envelope(ping=time.monotonic()))
+                self.flush()
+                receipts.unanswered_pings += connection.has_receipts
+                if receipts.is_silent and dialling is None:
+                    dialling = asyncio.create_task(self._connect())
+        finally:
+            receipts.ended.cancel()
+            _abandon(dialling)
 
-    def _ping(self) -> None:
-        self.send(wire.Envelope(ping=time.monotonic()))
-        self.flush()
-        self._ping_later()
+    async def _connect(self) -> Dialled:
+        """Try to connect, at growing intervals, until the peer accepts this member."""
+        interval_s = RETRY_MIN_S
+        unreachable_since = began = time.monotonic()
+        while (connection := await self._dial_any(unreachable_since)) is None:
+            due = began + interval_s * (1 + random.random() / 2)
+            await asyncio.sleep(max(0.0, due - time.monotonic()))
+            interval_s, began = min(interval_s * 2, RETRY_MAX_S), time.monotonic()
+        return connection
 
-    async def _dial_any(
-        self, unreachable_since: float
-    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter] | None:
+    async def _dial_any(self, unreachable_since: float) -> Dialled | None:
         """Connect to the first endpoint that accepts this member; None if none does."""
-        streams, failures = None, []
-        for endpoint in self._endpoints():
-            self._endpoint = endpoint
-            try:
-                streams = await self.dial(wire.Hello.MESSAGES)
-                break
-            except DIAL_ERRORS as error:
-                self._log_failure(error, time.monotonic() - unreachable_since)
-                failures.append(f"{endpoint.address}: {self._describe(error)[1]}")
+        endpoints = self._endpoints()
+        failures: dict[Endpoint, str] = {}
+
+        async def attempt(endpoint: Endpoint) -> Dialled:
+            """Try an endpoint until all have failed: another one may hang for a long time."""
+            while True:
+                try:
+                    connection = await self.dial(wire.Hello.MESSAGES, endpoint)
+                except DIAL_ERRORS as error:
+                    self._log_failure(endpoint, error, time.monotonic() - unreachable_since)
+                    failures[endpoint] = f"{endpoint.address}: {self._describe(endpoint, error)[1]}"
+                    if failures.keys() == set(endpoints):
+                        raise
+                    await asyncio.sleep(RETRY_MAX_S)
+                else:
+                    self._endpoint = endpoint
+                    return connection
+
+        attempts = [partial(attempt, endpoint) for endpoint in endpoints]
+        try:
+            connection = await first_success(
+                attempts, ATTEMPT_DELAY_S, lambda unused: unused.writer.close()
+            )
+        except DIAL_ERRORS:
+            connection = None
         if self._config.network is not None:
-            self._config.network.dialled(self._peer, "" if streams else "; ".join(failures))
-        return streams
+            failure = "" if connection else "; ".join(failures.values())
+            self._config.network.dialled(self._peer, failure)
+        return connection
 
     def _endpoints(self) -> Sequence[Endpoint]:
         network = self._config.network
@@ -222,18 +271,24 @@ class PeerConnection:
         known = (member for member in self._registry.members if member.id == self._peer)
         return network.endpoints(next(known, Member(self._peer, self.address)))
 
-    def _describe(self, error: Exception) -> tuple[str, str]:
+    def _describe(self, endpoint: Endpoint, error: Exception) -> tuple[str, str]:
         """Return the log event and the reason for an error of ``dial``."""
         if isinstance(error, PeerRefused):
             return "a peer refuses this member", str(error)
-        if self._endpoint.tls and (reason := tls_error_reason(error)):
+        if endpoint.tls and (reason := tls_error_reason(error)):
             return "no TLS connection to a peer", reason
         return UNREACHABLE, unreachable_reason(error)
 
-    def _log_failure(self, error: Exception, unreachable_s: float) -> None:
-        event, reason = self._describe(error)
+    def _log_failure(self, endpoint: Endpoint, error: Exception, unreachable_s: float) -> None:
+        event, reason = self._describe(endpoint, error)
         if event == UNREACHABLE and unreachable_s < UNREACHABLE_S:
             return
-        address = self._endpoint.address
+        address = endpoint.address
         if self._failures.is_due((address, reason)):
             log.warning(event, peer=self._peer, address=address, reason=reason)
+
+
+def _abandon(dialling: asyncio.Task[Dialled] | None) -> None:
+    """Cancel an attempt to connect, or close its connection."""
+    if dialling is not None and not dialling.cancel() and not dialling.cancelled():
+        dialling.result().writer.close()

@@ -2,7 +2,8 @@
 
 Each member connects to each other one, and sends messages only on connections that it opened. The
 first message is a ``Hello`` (see ``handshake``). A lost connection is opened again after growing
-pauses. Messages that cannot be queued are dropped; Raft allows for that.
+pauses, and a silent one is replaced (see ``liveness``).
+Messages that cannot be queued are dropped; Raft allows for that.
 
 Handshakes and snapshots use asyncio's streams. All other messages use ``frames``, which is faster,
 and are written to the socket by ``flush``, before the log is synced. A snapshot has its own
@@ -12,7 +13,6 @@ connection (see ``streams``), so that it does not delay heartbeats.
 from __future__ import annotations
 
 import asyncio
-import os
 import socket
 import ssl
 import time
@@ -20,15 +20,14 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Protocol
 
-from consensus.errors import ConfigError
 from consensus.runtime import forksafety
 from consensus.runtime.logs import get_logger
-from consensus.runtime.sockets import UNSPECIFIED, client_host, listen
+from consensus.runtime.sockets import client_host
 from consensus.runtime.stats import PeerTraffic
 from consensus.runtime.verification import VerifyingContext
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import BadFrame, pack
-from consensus.transport.dialling import LogThrottle, split_address
+from consensus.transport.dialling import LogThrottle
 from consensus.transport.frames import FrameReader
 from consensus.transport.handshake import (
     HELLO_BYTES_MAX,
@@ -37,6 +36,8 @@ from consensus.transport.handshake import (
     TransportConfig,
     answer_hello,
 )
+from consensus.transport.listening import listen_for_peers
+from consensus.transport.liveness import CLOSE_AFTER_SILENCES, set_tcp_timeout, silence_s
 from consensus.transport.peer import PeerConnection
 from consensus.transport.streams import (
     SnapshotSink,
@@ -60,7 +61,7 @@ class Receiver(Protocol):
         """Handle a message of a peer, in the order of its connection."""
 
     def peer_gone(self, peer: NodeId) -> None:
-        """The connection on which a peer sent messages has ended."""
+        """The last connection on which a peer sent messages has ended."""
 
     def snapshot_incoming(self, sender: NodeId, term: int, header: wire.Snapshot) -> SnapshotSink:
         """Accept a snapshot of a peer; raise ``ConsensusError`` to refuse it."""
@@ -78,7 +79,7 @@ class TcpTransport:
         self._senders: dict[asyncio.Task[None], NodeId] = {}
         self.reads_tagged_values: dict[NodeId, bool] = {}  # of members that have connected
         self.releases: dict[NodeId, str] = {}  # likewise; empty before 0.2.0
-        self._readers: dict[NodeId, FrameReader] = {}
+        self._readers: dict[NodeId, list[FrameReader]] = {}
         self._ending: set[asyncio.Task[None]] = set()
         self._refusals = LogThrottle()
         self.traffic: dict[NodeId, PeerTraffic] = {}
@@ -92,36 +93,21 @@ class TcpTransport:
         if isinstance(tls, VerifyingContext):
             tls.on_refusal = partial(self._log_refusal, "")
         if network is None:
-            await self._listen_on_address()
+            for bound in await listen_for_peers(self._config.listen):
+                await self._accept(tls, bound)
             return
         for bound, secure in network.listen():
             assert tls is not None or not secure, "TLS endpoints need a context"
-            await self._accept(tls if secure else None, sock=bound)
+            await self._accept(tls if secure else None, bound)
 
-    async def _accept(self, tls: ssl.SSLContext | None, **where: Any) -> None:
-        is_unix = "sock" in where and where["sock"].family == socket.AF_UNIX
+    async def _accept(self, tls: ssl.SSLContext | None, bound: socket.socket) -> None:
+        is_unix = bound.family == socket.AF_UNIX
         start: Any = asyncio.start_unix_server if is_unix else asyncio.start_server
         timeout_s = HELLO_TIMEOUT_S if tls else None
-        server = await start(self._accepted, **where, ssl=tls, ssl_handshake_timeout=timeout_s)
+        server = await start(self._accepted, sock=bound, ssl=tls, ssl_handshake_timeout=timeout_s)
         self._servers.append(server)
-        for bound in server.sockets:
-            forksafety.close_in_children(bound.fileno())
-
-    async def _listen_on_address(self) -> None:
-        host, port = split_address(self._config.listen)
-        try:
-            # asyncio would listen on one address family only if the address is unspecified.
-            if host in UNSPECIFIED:
-                await self._accept(self._config.tls_server, sock=listen(host, port))
-            else:
-                await self._accept(self._config.tls_server, host=host, port=port)
-        except OSError as error:
-            # asyncio's text repeats the address.
-            reason = os.strerror(error.errno) if error.errno else str(error)
-            raise ConfigError(
-                f"cannot listen for peers on {self._config.listen}: {reason}; "
-                "is another member running with this address?"
-            ) from error
+        for listening in server.sockets:
+            forksafety.close_in_children(listening.fileno())
 
     async def stop(self) -> None:
         for server in self._servers:
@@ -186,8 +172,7 @@ class TcpTransport:
 
     def unfinished_bytes(self, peer: NodeId) -> int:
         """Length of the received part of an incomplete message of this peer."""
-        reader = self._readers.get(peer)
-        return 0 if reader is None else reader.unfinished_bytes
+        return sum(reader.unfinished_bytes for reader in self._readers.get(peer, ()))
 
     async def send_snapshot(
         self,
@@ -200,7 +185,7 @@ class TcpTransport:
         known = self._peers.get(peer)
         if known is None:
             raise OSError(f"{peer} is not a peer")
-        reader, writer = await known.dial(wire.Hello.SNAPSHOT)
+        reader, writer, _ = await known.dial(wire.Hello.SNAPSHOT)
         try:
             await send_snapshot(reader, writer, term, header, chunks, is_urgent)
         finally:
@@ -208,6 +193,9 @@ class TcpTransport:
 
     def _accepted(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         forksafety.close_connection_in_children(writer.transport)
+        if self._config.shared_port is None:
+            timeout_s = CLOSE_AFTER_SILENCES * silence_s(self._config.election_timeout_s)
+            set_tcp_timeout(writer.transport, timeout_s)
         task = asyncio.get_running_loop().create_task(self._serve(reader, writer))
         self._incoming.add(task)
         task.add_done_callback(self._incoming.discard)
@@ -233,7 +221,8 @@ class TcpTransport:
             welcome = answer_hello(self._config, self._receiver.peers, envelope)
         if not welcome.refusal and hello.purpose == wire.Hello.MESSAGES:
             # The peer sends nothing before the welcome, so the stream has no unread bytes.
-            messages = FrameReader(hello.sender, self._received, PeerTraffic())
+            receipts = writer.transport if hello.receipts else None
+            messages = FrameReader(hello.sender, self._received, PeerTraffic(), receipts)
             writer.transport.set_protocol(messages)
             writer.write(pack(wire.Envelope(welcome=welcome)))
             await self._receive_messages(hello, messages)
@@ -273,7 +262,8 @@ class TcpTransport:
         task = asyncio.current_task()
         assert task is not None, "connections are served in tasks"
         self._senders[task] = hello.sender
-        self._readers[hello.sender] = messages
+        readers = self._readers.setdefault(hello.sender, [])
+        readers.append(messages)
         self.reads_tagged_values[hello.sender] = hello.tagged_values
         self.releases[hello.sender] = hello.release
         try:
@@ -282,6 +272,8 @@ class TcpTransport:
             await messages.ended
         finally:
             del self._senders[task]
-            if self._readers.get(hello.sender) is messages:
+            readers.remove(messages)
+            if not readers:
                 del self._readers[hello.sender]
-        self._receiver.peer_gone(hello.sender)
+        if not readers:
+            self._receiver.peer_gone(hello.sender)

@@ -8,11 +8,11 @@ from collections.abc import Iterable
 from typing import Final
 
 import attrs
-from pysyncobj.dns_resolver import globalDnsResolver
 from pysyncobj.encryptor import HAS_CRYPTO
 from pysyncobj.node import TCPNode
 
 from consensus.errors import ConfigError
+from consensus.runtime.resolver import known_addresses
 from consensus.types import NodeId
 
 GROUP_ID: Final = 0
@@ -27,6 +27,7 @@ class PeerNode(TCPNode):  # type: ignore[misc]
         self.dial_address = dial or address
         self._dial_host, port = self.dial_address.rsplit(":", 1)
         self._dial_port = int(port)
+        self._attempts = 0
         self._hash = hash(address)  # computed once: nodes are keys in every table
 
     def __hash__(self) -> int:
@@ -34,8 +35,10 @@ class PeerNode(TCPNode):  # type: ignore[misc]
 
     @property
     def ip(self) -> str | None:
-        """Numeric address to connect to; None if the host name cannot be resolved."""
-        return globalDnsResolver().resolve(self._dial_host.strip("[]"))  # type: ignore[no-any-return]
+        """The IP address for the next attempt to connect; None while none is known."""
+        addresses = sorted(known_addresses(self._dial_host.strip("[]")))
+        self._attempts += 1
+        return addresses[self._attempts % len(addresses)] if addresses else None
 
     @property
     def port(self) -> int:

@@ -19,6 +19,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 import attrs
+from pysyncobj.monotonic import monotonic
 from pysyncobj.tcp_connection import CONNECTION_STATE
 from pysyncobj.transport import TCPTransport
 
@@ -33,8 +34,11 @@ from consensus.engines.pysyncobj.journal import SegmentJournal
 from consensus.engines.pysyncobj.poller import EpollPoller
 from consensus.engines.pysyncobj.raft import Raft
 from consensus.engines.pysyncobj.unreachable import UnreachablePeers
-from consensus.errors import ConfigError
 from consensus.runtime.logs import get_logger
+from consensus.runtime.resolver import look_up
+from consensus.transport.dialling import DIAL_TIMEOUT_S, split_address
+from consensus.transport.handshake import HELLO_TIMEOUT_S
+from consensus.transport.listening import listen_error, warn_of_loopback
 
 log = get_logger(__name__)
 
@@ -86,6 +90,7 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
         on_divergence: Callable[[LogDiverged], None],
     ) -> None:
         self._raft = raft
+        self._listen = config.listen
         self._poller = poller
         self._journal = journal
         self._on_message = on_message
@@ -130,17 +135,15 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
         if self._ready:  # type: ignore[has-type]
             return
         try:
+            warn_of_loopback(self._listen, look_up(split_address(self._listen)[0]))
             self._server.bind()
         except OSError as error:
-            address = self._syncObj.conf.bindAddress
             self._server.unbind()
-            raise ConfigError(
-                f"cannot listen for peers on {address}: {error.strerror}; "
-                "another process may use the port, or the address is not of this machine"
-            ) from None
+            raise listen_error(self._listen, error) from None
         self._ready = True
 
     def _connectIfNecessarySingle(self, node: PeerNode) -> bool:
+        self._end_silent_attempt(node)
         connected = bool(super()._connectIfNecessarySingle(node))
         connection = self._connections.get(node)
         if (
@@ -150,6 +153,18 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
         ):
             connection.disconnect()  # PySyncObj leaves the socket of a failed attempt open
         return connected
+
+    def _end_silent_attempt(self, node: PeerNode) -> None:
+        """Close a connection without a handshake: PySyncObj would wait for TCP's timeout."""
+        connection, began_s = self._connections.get(node), self._lastConnectAttempt.get(node)
+        if node in self._links or connection is None or began_s is None:
+            return
+        timeout_s = {
+            CONNECTION_STATE.CONNECTING: DIAL_TIMEOUT_S,
+            CONNECTION_STATE.CONNECTED: HELLO_TIMEOUT_S,
+        }.get(connection.state)
+        if timeout_s is not None and monotonic() - began_s > timeout_s:
+            connection.disconnect()
 
     def _onIncomingMessageReceived(self, conn: Any, message: Any) -> None:
         exchanging_keys = self._syncObj.encryptor and not conn.sendRandKey

@@ -15,16 +15,22 @@ import weakref
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
+import attrs
+
 from consensus.runtime import forksafety
+from consensus.runtime.resolver import resolve
 from consensus.runtime.sockets import listen
 from consensus.syncobj.config import SyncObjConf
+from consensus.syncobj.dns_resolver import globalDnsResolver
 from consensus.syncobj.errors import InvalidSetting
 from consensus.syncobj.net.channel import Channel
 from consensus.syncobj.net.credentials import Credentials, is_loopback
 from consensus.syncobj.node import TCPNode
+from consensus.transport.dialling import open_socket
 from consensus.transport.tls import tls_error_reason
 
 GREETING: Final = b"RYSYNC1"
+CONNECT_TIMEOUT_MAX_S: Final = 2.0
 HANDSHAKE_TIMEOUT_S: Final = 15.0
 """A handshake takes several ticks of both nodes, which may be rare."""
 
@@ -115,13 +121,19 @@ class Network:
         node = self._node_of(address)
         if self.may_connect(node) is False:
             raise OSError("the program's transport does not connect to it")
-        async with asyncio.timeout(self._conf.connectionTimeout) as timeout:
-            ip = await self._resolve(node)
-            loop = asyncio.get_running_loop()
-            transport, _ = await loop.create_connection(
-                lambda: _Paused(self._register), ip, node.port
+        try:
+            return await self._connect(node, await self._resolve(node), purpose)
+        except (OSError, asyncio.CancelledError):
+            globalDnsResolver().expire(node.host)
+            raise
+
+    async def _connect(self, node: TCPNode, addresses: list[str], purpose: Purpose) -> Streams:
+        timeout_s = min(self._conf.connectionTimeout, CONNECT_TIMEOUT_MAX_S)
+        connected = await open_socket(addresses, node.port, timeout_s)
+        async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
+            transport, _ = await asyncio.get_running_loop().create_connection(
+                lambda: _Paused(self._register), sock=connected
             )
-            timeout.reschedule(loop.time() + HANDSHAKE_TIMEOUT_S)
             try:
                 reader, writer = await self._secure(
                     transport, self.credentials.server_name or node.host
@@ -141,15 +153,15 @@ class Network:
                 raise
         return reader, writer
 
-    async def _resolve(self, node: TCPNode) -> str:
-        ip = node.host if is_loopback(node.host) else await asyncio.to_thread(lambda: node.ip)
-        if ip is None:
-            raise OSError(f"{node.host} cannot be resolved")
+    async def _resolve(self, node: TCPNode) -> list[str]:
+        if is_loopback(node.host):
+            return [node.host]
+        addresses = await resolve(node.host, _NodeLookUp(node))
         try:
-            self.credentials.check(node, ip)
+            self.credentials.check(node, addresses[0])
         except InvalidSetting as error:
             raise OSError(str(error)) from None
-        return ip
+        return [ip for ip in addresses if self.credentials.client or is_loopback(ip)]
 
     async def _secure(self, transport: Any, server_name: str | None) -> Streams:
         """Make streams of a paused connection; ``server_name`` is None on the server's side."""
@@ -212,6 +224,19 @@ class Network:
                 self._peer_accepted(reader, writer)
             elif purpose in self.handlers:
                 await self.handlers[purpose](Channel(reader, writer))
+
+
+@attrs.frozen
+class _NodeLookUp:
+    """Finds a node's addresses through ``TCPNode.ip``, which programs may override."""
+
+    node: TCPNode
+
+    def __call__(self, host: str) -> list[str]:
+        ip = self.node.ip
+        if ip is None:
+            raise OSError(f"{host} cannot be resolved")
+        return list(dict.fromkeys([ip, *globalDnsResolver().cached(host)]))
 
 
 class _Paused(asyncio.Protocol):

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import ipaddress
 import socket
+from functools import partial
 
 from cryptography import x509
+
+from consensus.runtime.resolver import resolve
+from consensus.transport.dialling import first_success
 
 
 def alternative_names(certificate: x509.Certificate) -> list[str]:
@@ -40,16 +43,24 @@ async def source_refusal(address: str, der: bytes) -> str:
         return f"the certificate cannot be read: {error}"
     if not names or is_valid_for(certificate, address):
         return ""
-    loop = asyncio.get_running_loop()
-    for name in names:
-        with contextlib.suppress(OSError, UnicodeError):
-            if name.startswith("*."):
-                host, _ = await loop.getnameinfo((address, 0), socket.NI_NAMEREQD)
-                if is_valid_for(certificate, host):
-                    return ""
-            elif any(found[4][0] == address for found in await loop.getaddrinfo(name, None)):
-                return ""
+
+    async def verify(name: str) -> None:
+        if name.startswith("*."):
+            matches = is_valid_for(certificate, (await resolve(address, _reverse_look_up))[0])
+        else:
+            matches = address in await resolve(name)
+        if not matches:
+            raise LookupError(name)
+
+    with contextlib.suppress(OSError, UnicodeError, LookupError):
+        # All names at once: a shared certificate also has those of members that are gone.
+        await first_success([partial(verify, name) for name in names], 0.01, lambda _: None)
+        return ""
     return (
         f"the connection comes from {address}, but its certificate is for {', '.join(names)} "
         "(--peer-skip-client-san-verification=false)"
     )
+
+
+def _reverse_look_up(address: str) -> list[str]:
+    return [socket.getnameinfo((address, 0), socket.NI_NAMEREQD)[0]]

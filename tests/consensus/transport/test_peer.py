@@ -13,7 +13,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from consensus.transport import dialling, peer
-from consensus.transport.dialling import LogThrottle, connect, unreachable_reason
+from consensus.transport.dialling import LogThrottle, unreachable_reason
 from consensus.transport.handshake import TransportConfig
 from tests.consensus.transport.test_tls import Party
 from tests.interop import free_ports
@@ -46,9 +46,9 @@ async def attempts(ann: Party, count: int) -> None:
     seen: list[object] = []
     log_failure = connection._log_failure
 
-    def counted(error: Exception, unreachable_s: float) -> None:
-        seen.append(error)
-        log_failure(error, unreachable_s)
+    def counted(*failure: Any) -> None:
+        seen.append(failure)
+        log_failure(*failure)
 
     connection._log_failure = counted  # type: ignore[method-assign]
     await wait_until(lambda: len(seen) >= count)
@@ -75,29 +75,18 @@ async def test_unreachable_peer_is_logged_once_and_when_it_returns(
 async def test_unresolved_host_name_is_logged(
     logs: list[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def fails(*_: object, **__: object) -> NoReturn:
+    def fails(*_: object, **__: object) -> NoReturn:
         raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
 
-    monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", fails)
     ann = party("ann", free_ports(1)[0])
     await ann.transport.start()
+    monkeypatch.setattr(socket, "getaddrinfo", fails)
     ann.transport.add_peer("bob", "bob.example:2380")
     await attempts(ann, 5)
     await ann.transport.stop()
     (line,) = [line for line in logs if line["event"] == UNREACHABLE]
     assert line["reason"] == "its host name cannot be resolved: Name or service not known"
     assert line["address"] == "bob.example:2380"
-
-
-async def test_resolver_timeout_is_named(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    async def hangs(*_: object, **__: object) -> None:
-        await asyncio.Event().wait()
-
-    monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", hangs)
-    with pytest.raises(TimeoutError, match=r"'bob\.example' was not resolved"):
-        await connect("bob.example:2380", None, 0.1)
 
 
 async def test_other_protocols_are_logged(logs: list[Any]) -> None:

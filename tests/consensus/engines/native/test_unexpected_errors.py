@@ -41,12 +41,12 @@ async def test_unexpected_error_does_not_separate_members(
     monkeypatch.setattr(peer, "RETRY_MAX_S", 0.05)
     dial, failures = peer.PeerConnection.dial, 0
 
-    async def fail_first(self: peer.PeerConnection, purpose: peer.wire.Hello.Purpose) -> object:
+    async def fail_first(self: peer.PeerConnection, *arguments) -> object:
         nonlocal failures
         if failures < 4:
             failures += 1
             raise RuntimeError("a defect")
-        return await dial(self, purpose)
+        return await dial(self, *arguments)
 
     monkeypatch.setattr(peer.PeerConnection, "dial", fail_first)
     members = {name: f"127.0.0.1:{port}" for name, port in zip("ab", free_ports(2), strict=True)}

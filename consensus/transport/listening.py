@@ -1,0 +1,86 @@
+"""Opens a member's peer port, and explains why its address cannot be used."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import ipaddress
+import os
+import socket
+from collections.abc import Sequence
+from typing import Final
+
+from consensus.errors import ConfigError
+from consensus.runtime.logs import get_logger
+from consensus.runtime.resolver import is_ip_address, resolve
+from consensus.runtime.sockets import NO_IPV6, UNSPECIFIED, listen
+from consensus.transport.dialling import split_address
+
+log = get_logger(__name__)
+
+LISTEN_EVERYWHERE: Final = 'set listen="0.0.0.0:{port}" (--listen-peer-urls)'
+
+
+async def listen_for_peers(address: str) -> list[socket.socket]:
+    """Listen on those IP addresses of "host:port" that this machine has.
+
+    Raises:
+        ConfigError: there are none, or the port cannot be used.
+    """
+    host, port = split_address(address)
+    try:
+        found = [host] if host in UNSPECIFIED else await resolve(host)
+        sockets = _listen_on_each(found, port)
+    except (OSError, UnicodeError, OverflowError) as error:
+        raise listen_error(address, error) from error
+    warn_of_loopback(address, found)
+    return sockets
+
+
+def _listen_on_each(hosts: Sequence[str], port: int) -> list[socket.socket]:
+    sockets: list[socket.socket] = []
+    with contextlib.ExitStack() as opened:
+        for host in hosts:
+            try:
+                sockets.append(opened.enter_context(listen(host, port)))
+            except OSError as error:
+                if error.errno not in NO_IPV6 or (host == hosts[-1] and not sockets):
+                    raise
+        opened.pop_all()
+    return sockets
+
+
+def listen_error(address: str, error: Exception) -> ConfigError:
+    """Return an error that names the cause and the remedy."""
+    host, port = split_address(address)
+    remedy = LISTEN_EVERYWHERE.format(port=port)
+    number = getattr(error, "errno", None)
+    if isinstance(error, socket.gaierror | TimeoutError | UnicodeError):
+        detail = getattr(error, "strerror", None) or error
+        reason = f"the host name cannot be resolved ({detail}); correct it, or {remedy}"
+    elif number == errno.EADDRNOTAVAIL:
+        reason = (
+            f"{host} is not an address of this machine. If other members reach this one through "
+            f"NAT or a load balancer, {remedy}"
+        )
+    elif number == errno.EADDRINUSE:
+        reason = f"{os.strerror(number)}; is another member running with this address?"
+    elif number == errno.EACCES:
+        reason = f"{os.strerror(number)}; ports below 1024 need privileges"
+    else:
+        reason = os.strerror(number) if number else str(error)
+    return ConfigError(f"cannot listen for peers on {address}: {reason}")
+
+
+def warn_of_loopback(address: str, found: Sequence[str]) -> None:
+    """Warn if a name has only loopback addresses, as a machine's own name has on Debian."""
+    host, port = split_address(address)
+    if not host or is_ip_address(host) or "localhost" in host.lower():
+        return
+    if all(ipaddress.ip_address(each).is_loopback for each in found):
+        log.warning(
+            "this member's host name resolves to a loopback address: other machines cannot connect",
+            address=address,
+            resolved=", ".join(found),
+            remedy=f"correct /etc/hosts, or {LISTEN_EVERYWHERE.format(port=port)}",
+        )

@@ -1,0 +1,81 @@
+"""Detects connections whose other end has disappeared without closing them.
+
+TCP alone takes 15 minutes to give up on a dead host, and after a partition it waits for up to two
+minutes before it sends again. So the receiver of messages returns receipts while data arrives, and
+the sender pings. Receipts also cover proxies, which acknowledge packets themselves, and long
+messages, behind which a ping would wait.
+
+A connection without receipts stays in use until a new one is open. Its peer may only be busy, and
+then no message is lost.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import socket
+import struct
+from typing import Final
+
+SILENCE_ELECTIONS: Final = 1.5
+"""Election timeouts without a receipt after which a connection is replaced."""
+
+SILENCE_MIN_S: Final = 1.0
+
+PINGS_PER_SILENCE: Final = 4
+
+CLOSE_AFTER_SILENCES: Final = 6
+"""The system closes a connection whose packets are not acknowledged for this multiple."""
+
+
+def silence_s(election_timeout_s: float) -> float:
+    """Return the time without receipts after which a connection is replaced."""
+    return max(SILENCE_MIN_S, SILENCE_ELECTIONS * election_timeout_s)
+
+
+class Receipts:
+    """Reads the receipts of an outgoing connection."""
+
+    def __init__(self, reader: asyncio.StreamReader) -> None:
+        self.unanswered_pings = 0
+        """Counted instead of time, so that a pause of this process does not count as silence."""
+        self.ended = asyncio.create_task(self._read(reader))
+        """Done when the connection has ended."""
+
+    @property
+    def is_silent(self) -> bool:
+        return self.unanswered_pings >= PINGS_PER_SILENCE
+
+    async def _read(self, reader: asyncio.StreamReader) -> None:
+        with contextlib.suppress(OSError):
+            while await reader.read(4096):
+                self.unanswered_pings = 0
+
+
+def set_tcp_timeout(transport: asyncio.BaseTransport, timeout_s: float) -> None:
+    """Let the system close a connection, also an idle one, whose other host does not answer."""
+    probe_s = math.ceil(timeout_s / 4)
+    _set_option(transport, socket.SOL_SOCKET, "SO_KEEPALIVE", 1)
+    for name, value in (
+        ("TCP_KEEPIDLE", probe_s),
+        ("TCP_KEEPINTVL", probe_s),
+        ("TCP_KEEPCNT", 3),
+        ("TCP_USER_TIMEOUT", int(timeout_s * 1000)),
+    ):
+        _set_option(transport, socket.IPPROTO_TCP, name, value)
+
+
+def reset(transport: asyncio.WriteTransport) -> None:
+    """Close a connection and discard its unsent data, which could arrive minutes later."""
+    if not transport.is_closing():
+        _set_option(transport, socket.SOL_SOCKET, "SO_LINGER", struct.pack("ii", 1, 0))
+        transport.abort()
+
+
+def _set_option(
+    transport: asyncio.BaseTransport, level: int, name: str, value: int | bytes
+) -> None:
+    # Unix sockets, closed sockets and some systems lack the options.
+    with contextlib.suppress(AttributeError, OSError, ValueError):
+        transport.get_extra_info("socket").setsockopt(level, getattr(socket, name), value)
