@@ -25,13 +25,13 @@ from chaos.cluster.links import (
     states_of,
 )
 from chaos.cluster.lossydisk import LossyDisk
-from chaos.cluster.ports import ReservedPorts, is_in_use
 from chaos.cluster.process import ManagedProcess
 from chaos.cluster.proxies import Proxies
 from chaos.cluster.proxyserver import ProxyServer
 from chaos.cluster.rpc import CallFailed, MemberStatus
 from chaos.cluster.targets.base import Control, Feature, Layout, MemberAddresses, Target
 from chaos.toxid.registry import LinkState
+from consensus.launcher.ports import ReservedPorts, is_in_use
 from consensus.runtime.clock import CLOCK_FILE, CLOCK_FILE_VARIABLE
 
 START_TIMEOUT_S: Final = 60.0

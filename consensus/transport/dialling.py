@@ -11,7 +11,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from consensus.errors import ConfigError
+from consensus.runtime.addresses import split_address
 from consensus.runtime.resolver import resolve
 from consensus.transport.codec import BadFrame
 
@@ -196,11 +196,3 @@ def check_address(address: str) -> None:
     """Raise ``ConfigError`` unless an address is "host:port" or "unix://PATH"."""
     if not address.startswith(UNIX_PREFIX) or address == UNIX_PREFIX:
         split_address(address)
-
-
-def split_address(address: str) -> tuple[str, int]:
-    """Return host and port of "host:port" or "[host]:port"; raise ``ConfigError`` for others."""
-    host, _, port = address.rpartition(":")
-    if not host or "/" in host or not port.isdigit():
-        raise ConfigError(f"{address!r} is not of the form host:port")
-    return host.strip("[]"), int(port)

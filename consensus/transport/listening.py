@@ -11,10 +11,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from consensus.errors import ConfigError
+from consensus.runtime.addresses import split_address
 from consensus.runtime.logs import get_logger
 from consensus.runtime.resolver import is_ip_address, resolve
 from consensus.runtime.sockets import NO_IPV6, UNSPECIFIED, listen
-from consensus.transport.dialling import split_address
 
 log = get_logger(__name__)
 
@@ -27,7 +27,7 @@ async def listen_for_peers(address: str) -> list[socket.socket]:
     Raises:
         ConfigError: there are none, or the port cannot be used.
     """
-    host, port = split_address(address)
+    host, port = split_address(address, listen=True)
     try:
         found = [host] if host in UNSPECIFIED else await resolve(host)
         sockets = _listen_on_each(found, port)
@@ -52,7 +52,7 @@ def _listen_on_each(hosts: Sequence[str], port: int) -> list[socket.socket]:
 
 def listen_error(address: str, error: Exception) -> ConfigError:
     """Return an error that names the cause and the remedy."""
-    host, port = split_address(address)
+    host, port = split_address(address, listen=True)
     remedy = LISTEN_EVERYWHERE.format(port=port)
     number = getattr(error, "errno", None)
     if isinstance(error, socket.gaierror | TimeoutError | UnicodeError):
@@ -74,7 +74,7 @@ def listen_error(address: str, error: Exception) -> ConfigError:
 
 def warn_of_loopback(address: str, found: Sequence[str]) -> None:
     """Warn if a name has only loopback addresses, as a machine's own name has on Debian."""
-    host, port = split_address(address)
+    host, port = split_address(address, listen=True)
     if not host or is_ip_address(host) or "localhost" in host.lower():
         return
     if all(ipaddress.ip_address(each).is_loopback for each in found):

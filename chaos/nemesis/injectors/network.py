@@ -13,6 +13,7 @@ from chaos.cluster.links import client_link, peer_link, peer_links, states_of
 from chaos.nemesis.injectors.base import Injector
 from chaos.nemesis.shapes import flows_of
 from chaos.toxid.registry import LinkState
+from consensus.runtime.addresses import split_address
 
 CONNECT_TIMEOUT_S: Final = 1.0
 CUT: Final = frozenset({"cut"})
@@ -59,10 +60,10 @@ class LinkInjector(Injector):
     async def refused(self, links: Iterable[str]) -> str:
         """Return evidence that one of these links refuses connections, or ""."""
         for link in links:
-            host, _, port = self.cluster.link_addresses[link].rpartition(":")
+            host, port = split_address(self.cluster.link_addresses[link])
             try:
                 _, writer = await asyncio.wait_for(
-                    asyncio.open_connection(host, int(port)), CONNECT_TIMEOUT_S
+                    asyncio.open_connection(host, port), CONNECT_TIMEOUT_S
                 )
             except ConnectionRefusedError:
                 return f"connections on {link} are refused"

@@ -12,6 +12,7 @@ from pysyncobj.encryptor import HAS_CRYPTO
 from pysyncobj.node import TCPNode
 
 from consensus.errors import ConfigError
+from consensus.runtime.addresses import split_address
 from consensus.runtime.resolver import known_addresses
 from consensus.types import NodeId
 
@@ -25,8 +26,7 @@ class PeerNode(TCPNode):  # type: ignore[misc]
         super().__init__(address)
         self.name = name
         self.dial_address = dial or address
-        self._dial_host, port = self.dial_address.rsplit(":", 1)
-        self._dial_port = int(port)
+        self._dial_host, self._dial_port = split_address(self.dial_address)
         self._attempts = 0
         self._hash = hash(address)  # computed once: nodes are keys in every table
 
@@ -36,7 +36,7 @@ class PeerNode(TCPNode):  # type: ignore[misc]
     @property
     def ip(self) -> str | None:
         """The IP address for the next attempt to connect; None while none is known."""
-        addresses = sorted(known_addresses(self._dial_host.strip("[]")))
+        addresses = sorted(known_addresses(self._dial_host))
         self._attempts += 1
         return addresses[self._attempts % len(addresses)] if addresses else None
 
@@ -80,10 +80,8 @@ class MemberConfig:
 def check_addresses(addresses: Iterable[str], password: str | None) -> None:
     """Raise ``ConfigError`` for invalid addresses, and for other hosts without a password."""
     for address in addresses:
-        host, colon, port = address.rpartition(":")
-        if not colon or not host or not port.isdigit() or not 0 < int(port) < 65536:
-            raise ConfigError(f"peer address {address!r} is not host:port")
-        if password is None and not _is_loopback(host.strip("[]")):
+        host, _ = split_address(address)
+        if password is None and not _is_loopback(host):
             raise ConfigError(
                 f"peer address {address} is not on the loopback interface, and there is no peer "
                 "password. PySyncObj's messages are pickles: without a password, whoever reaches "
