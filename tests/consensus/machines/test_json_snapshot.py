@@ -27,8 +27,7 @@ from consensus import (
 from consensus.engines.local import LocalEngine
 from consensus.engines.native import NativeEngine
 from consensus.errors import SnapshotFailed
-from consensus.machines.json_reader import read_steps
-from consensus.machines.json_snapshot import JsonSnapshot
+from consensus.machines.codec import JsonSnapshot, read_steps
 from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX
 from consensus.types import Entry
 from tests.interop import free_ports
@@ -100,7 +99,7 @@ def test_a_large_state_is_frozen_and_encoded_in_short_steps() -> None:
 def test_large_nested_items_are_split() -> None:
     heavy = {"history": [row(number) for number in range(3_000)]}
     state = {"users": {f"user{number}": [heavy] if number % 50 else [] for number in range(100)}}
-    snapshot = JsonSnapshot("M", state)
+    snapshot = JsonSnapshot("M", state, share=False)
     sizes = [len(chunk) for chunk in timed(snapshot.chunks())]
     assert sum(sizes) == len(plain(state)) and max(sizes) < 200_000
 

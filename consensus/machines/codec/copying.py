@@ -1,0 +1,132 @@
+"""Exact copies and comparisons of values.
+
+``pickle`` and ``copy.deepcopy`` call hooks such as ``__getstate__``, which may omit attributes.
+"""
+
+from __future__ import annotations
+
+import copy
+import enum
+from collections.abc import Callable
+from typing import Any
+
+from consensus.machines.codec import records, registry
+from consensus.machines.codec.batches import CONTAINERS, MAPPINGS
+from consensus.machines.codec.conversions import CONVERSIONS, FIRST_CONVERSIONS
+from consensus.machines.codec.values import SCALARS, SETS, ValueCodec
+
+_is_record = ValueCodec().is_record
+
+
+def survives_pickle(kind: Any) -> bool:
+    """Return whether ``pickle`` is known to copy instances of a class exactly."""
+    if kind in SCALARS or kind is list or kind in FIRST_CONVERSIONS or issubclass(kind, enum.Enum):
+        return True
+    if not _is_record(kind) or hasattr(kind, "__del__"):
+        return False
+    if (kind.__reduce__, kind.__reduce_ex__) != (object.__reduce__, object.__reduce_ex__):
+        return False
+    layout = records.layout_of(kind)
+    if kind.__getstate__ is object.__getstate__ and not hasattr(kind, "__setstate__"):
+        plain_slots = kind.__setattr__ is object.__setattr__ and not hasattr(kind, "__getattr__")
+        return plain_slots or not records.slots_of(kind)
+    if layout.other_slots:
+        return False
+    hooks = [getattr(kind, name, None) for name in ("__getstate__", "__setstate__")]
+    if layout.is_model:
+        return all(getattr(hook, "__module__", "") == "pydantic.main" for hook in hooks)
+    names = [getattr(hook, "__name__", "") for hook in hooks]
+    generated = (
+        ["slots_getstate", "slots_setstate"],
+        ["_dataclass_getstate", "_dataclass_setstate"],
+    )
+    return names in generated and "__getstate__" in vars(kind) and not kind.__dictoffset__
+
+
+class Copier:
+    """Copies values. An object that is in several places is copied once.
+
+    Args:
+        copy_other: returns the copy of an object of another type than containers and records. It
+            receives the object and the copies so far, like ``copy.deepcopy``.
+    """
+
+    def __init__(self, copy_other: Callable[[Any, dict[int, Any]], Any]) -> None:
+        self._copy_other = copy_other
+        self._originals: list[Any] = []  # kept, so that no other object gets their id
+        self.copies: dict[int, Any] = {}
+
+    def copy(self, value: Any) -> Any:
+        """Return the copy of a value."""
+        if type(value) in SCALARS:
+            return value
+        if id(value) not in self.copies:
+            self._originals.append(value)
+            self.copies[id(value)] = self._new_copy(value, type(value))
+        return self.copies[id(value)]
+
+    def _new_copy(self, value: Any, kind: Any) -> Any:
+        if kind in (tuple, bytearray, *SETS):
+            return kind(map(self.copy, value))
+        if kind in CONTAINERS:
+            new = self.copies[id(value)] = copy.copy(value)
+            values = value.values() if kind in MAPPINGS else ()
+            if not SCALARS.issuperset({*map(type, value), *map(type, values)}):
+                new.clear()
+                if kind in MAPPINGS:
+                    for key, item in value.items():
+                        new[self.copy(key)] = self.copy(item)
+                else:
+                    new.extend(map(self.copy, value))
+            return new
+        if kind in CONVERSIONS:
+            return value
+        if (content := _content_of(value)) is None:
+            return self._copy_other(value, self.copies)
+        if not _is_record(kind):
+            return registry.BY_TYPE[kind].decode(self.copy(content))
+        if issubclass(kind, tuple):
+            return records.instance_of(kind, self.copy(content))
+        new = self.copies[id(value)] = object.__new__(kind)
+        return records.fill(new, self.copy(content))
+
+
+def _content_of(value: Any) -> Any:
+    """Return the content of a record or of an object of a registered type; otherwise None."""
+    try:
+        if _is_record(type(value)):
+            return records.content_of(value)
+        return registry.BY_TYPE[type(value)].content_of(value)
+    except (TypeError, KeyError):
+        return None
+
+
+def is_same(first: Any, second: Any) -> bool:
+    """Return whether two values are equal, including their types and the order of their keys."""
+    pending, seen = [(first, second)], {}
+    while pending:
+        first, second = pair = pending.pop()
+        kind = type(first)
+        if first is second or (id(first), id(second)) in seen:
+            continue
+        seen[id(first), id(second)] = pair
+        if kind is not type(second):
+            return False
+        if kind in CONTAINERS and kind not in SETS:
+            if len(first) != len(second):
+                return False
+            pending += zip(first, second, strict=True)
+            if kind in MAPPINGS:
+                pending += zip(first.values(), second.values(), strict=True)
+        elif kind in SCALARS or kind in CONVERSIONS:
+            if first != second:
+                return False
+        elif (content := _content_of(first)) is None:
+            return False
+        else:
+            other = _content_of(second)
+            for name in records.layout_of(kind).caches if _is_record(kind) and other else ():
+                content.pop(name, None)
+                other.pop(name, None)
+            pending.append((content, other))
+    return True

@@ -1,0 +1,64 @@
+"""pydantic's models and value types. pydantic is used only if the program has imported it."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any, Final
+
+_GIVEN: Final = "__fields_set__"
+_EXTRA: Final = "__extra__"
+_PRIVATE: Final = "__private__"
+_SECRETS: Final = ("SecretStr", "SecretBytes")
+
+
+def is_model(kind: type) -> bool:
+    """Return whether ``kind`` is a model of pydantic 2."""
+    base = getattr(sys.modules.get("pydantic.main"), "BaseModel", None)
+    return base in kind.__mro__[1:] and hasattr(base, "model_construct")
+
+
+def generic_origin(kind: type) -> type | None:
+    """Return ``Page`` for the model ``Page[int]``."""
+    return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin")
+
+
+def bookkeeping_of(model: Any) -> dict[str, Any]:
+    """Return what a model holds besides its fields."""
+    content: dict[str, Any] = {_GIVEN: sorted(model.__pydantic_fields_set__)}
+    if model.__pydantic_extra__ is not None:
+        content[_EXTRA] = model.__pydantic_extra__
+    if model.__pydantic_private__ is not None:
+        content[_PRIVATE] = model.__pydantic_private__
+    return content
+
+
+def take_bookkeeping(model: Any, content: dict[str, Any]) -> None:
+    """Move the items of ``bookkeeping_of`` from ``content`` to a new model."""
+    object.__setattr__(model, "__pydantic_fields_set__", set(content.pop(_GIVEN, content)))
+    if not model.__pydantic_root_model__:
+        object.__setattr__(model, "__pydantic_extra__", content.pop(_EXTRA, None))
+    if _PRIVATE in content or not model.__pydantic_root_model__:
+        object.__setattr__(model, "__pydantic_private__", content.pop(_PRIVATE, None))
+
+
+def _is_wrapper_name(name: str) -> bool:
+    return name in _SECRETS or name.endswith(("Url", "Dsn"))
+
+
+def is_wrapper(kind: type) -> bool:
+    """Return whether ``kind`` is one of pydantic's URLs or secrets."""
+    return kind.__module__ in ("pydantic.networks", "pydantic.types") and _is_wrapper_name(
+        kind.__name__
+    )
+
+
+def unwrap(value: Any) -> Any:
+    """Return the text of a URL or secret."""
+    return value.get_secret_value() if type(value).__name__ in _SECRETS else str(value)
+
+
+def wrap(name: str, content: Any) -> Any:
+    """Return the URL or secret of a class name and a result of ``unwrap``."""
+    if not _is_wrapper_name(name) or "pydantic" not in sys.modules:
+        raise TypeError("it is not a known type of pydantic, or pydantic is not imported")
+    return getattr(sys.modules["pydantic"], name)(content)

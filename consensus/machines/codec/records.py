@@ -1,0 +1,205 @@
+"""Records: objects that are stored by their attributes and restored without their constructor."""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import dataclasses
+import enum
+import functools
+import types
+from collections import Counter, OrderedDict, deque
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+import attrs
+
+from consensus.machines.codec import models
+
+Default = Callable[[], Any] | None
+
+UNSET: Final = "__unset__"
+"""Key of the fields that have no value, which distinguishes them from fields of a later release."""
+UNCHANGED: Final = "__unchanged__"
+"""Key of a machine's unchanged class attributes to which other attributes may refer."""
+
+_HASH_CACHE: Final = "_attrs_cached_hash"
+_NOT_STATE: Final = (_HASH_CACHE, "__orig_class__")
+_CONSTANT_FACTORIES: Final = (list, dict, set, tuple, frozenset, deque, Counter, OrderedDict)
+
+
+@attrs.frozen
+class Layout:
+    """Where the instances of a record class keep their state."""
+
+    fields: Mapping[str, Default]
+    """Each with the function that returns its default."""
+    other_slots: Mapping[str, Any]
+    caches: frozenset[str]
+    is_model: bool
+    is_frozen: bool
+    """Whether instances are immutable and compared by value."""
+
+
+def is_value_class(kind: Any) -> bool:
+    """Return whether ``kind`` is a dataclass, attrs class, model, named tuple or enumeration."""
+    # Not isinstance, which would evaluate lazy objects such as the request of a web framework.
+    return issubclass(type(kind), type) and (
+        dataclasses.is_dataclass(kind)
+        or attrs.has(kind)
+        or issubclass(kind, enum.Enum)
+        or (issubclass(kind, tuple) and hasattr(kind, "_fields"))
+        or models.is_model(kind)
+    )
+
+
+def slots_of(kind: type) -> dict[str, Any]:
+    """Return the descriptors of the slots that hold state, by name."""
+    return {
+        name: slot
+        for base in reversed(kind.__mro__)
+        for name, slot in vars(base).items()
+        if type(slot) is types.MemberDescriptorType
+        and not name.startswith(("__", "_raftyard", _HASH_CACHE))
+    }
+
+
+def read_slots(value: Any, slots: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the slots that are set, without computing cached properties."""
+    found = {}
+    for name, slot in slots.items():
+        with contextlib.suppress(AttributeError):
+            found[name] = slot.__get__(value)
+    return found
+
+
+def caches_of(kind: type) -> frozenset[str]:
+    """Return the names of cached properties, which a query may fill on one member only."""
+    names: set[str] = set()
+    for base in kind.__mro__:
+        members = vars(base)
+        names.update(
+            name for name in members if issubclass(type(members[name]), functools.cached_property)
+        )
+        if "__attrs_attrs__" in members and "__getattr__" in members:
+            # attrs turns cached properties into slots that __getattr__ fills.
+            names.update(set(members.get("__slots__", ())) - fields_of(base).keys())
+    return frozenset(names)
+
+
+def fields_of(kind: Any) -> dict[str, Default]:
+    """Return the declared fields of a class, each with the function that returns its default."""
+    if dataclasses.is_dataclass(kind):
+        return {
+            field.name: _default(field.default, field.default_factory)
+            for field in dataclasses.fields(kind)
+        }
+    if attrs.has(kind):
+        return {
+            field.name: _default(field.default, getattr(field.default, "factory", None))
+            for field in attrs.fields(kind)
+        }
+    if models.is_model(kind):
+        return {
+            name: None if field.is_required() else _default(field.default, field.default_factory)
+            for name, field in kind.model_fields.items()
+        }
+    return dict.fromkeys(kind._fields) if issubclass(kind, tuple) else {}
+
+
+def _layout_of(kind: Any) -> Layout:
+    creator = next(base for base in kind.__mro__ if "__new__" in vars(base))
+    if creator is not object and "_fields" not in vars(creator):
+        raise TypeError(
+            f"{kind.__name__} has its own __new__ and cannot be replicated by its attributes; "
+            "call register_type with functions that encode and decode it"
+        )
+    fields, is_model = fields_of(kind), models.is_model(kind)
+    frozen = (
+        issubclass(kind, tuple)
+        or getattr(getattr(kind, "__dataclass_params__", None), "frozen", False)
+        or getattr(kind.__setattr__, "__name__", "") == "_frozen_setattrs"
+        or (is_model and kind.model_config.get("frozen", False))
+    )
+    slots = {name: slot for name, slot in slots_of(kind).items() if name not in fields}
+    return Layout(
+        fields, slots, caches_of(kind), is_model, frozen and kind.__eq__ is not object.__eq__
+    )
+
+
+layout_of: Final[Callable[[type], Layout]] = functools.cache(_layout_of)
+"""Return the layout of a class; raise ``TypeError`` if attributes are not all of its state."""
+
+
+def content_of(record: Any) -> dict[str, Any]:
+    """Return the fields of a record, and other attributes such as those of ``__post_init__``."""
+    layout = layout_of(type(record))
+    try:
+        content = {name: getattr(record, name) for name in layout.fields}
+    except AttributeError:
+        content = {name: getattr(record, name) for name in layout.fields if hasattr(record, name)}
+        content[UNSET] = [name for name in layout.fields if name not in content]
+    attributes = getattr(record, "__dict__", {})
+    content.update(attributes)
+    if not attributes.keys() <= layout.fields.keys():
+        for name in attributes:
+            if name in _NOT_STATE:
+                del content[name]
+            elif name.startswith("__"):
+                raise TypeError(f"the attribute {name} cannot be replicated: it begins with '__'")
+    if layout.other_slots:
+        content.update(read_slots(record, layout.other_slots))
+    if layout.is_model:
+        content.update(models.bookkeeping_of(record))
+    return content
+
+
+def instance_of(kind: Any, content: dict[str, Any]) -> Any:
+    """Return the record for a result of ``content_of``. Fields that are new get their defaults."""
+    if not issubclass(kind, tuple):
+        # Converters and __post_init__ have run when the original was created.
+        return fill(object.__new__(kind), content)
+    fields = layout_of(kind).fields
+    record = kind(**{name: content.pop(name) for name in fields if name in content})
+    for name, value in content.items():
+        if name.startswith("__") or not hasattr(record, "__dict__"):
+            raise TypeError(f"{kind.__name__} has no field {name!r}")
+        vars(record)[name] = value
+    return record
+
+
+def fill(record: Any, content: dict[str, Any]) -> Any:
+    """Give an empty record its content, and return it."""
+    kind = type(record)
+    layout = layout_of(kind)
+    unset = content.pop(UNSET, ())
+    if layout.is_model:
+        models.take_bookkeeping(record, content)
+    elif _HASH_CACHE in getattr(getattr(kind.__hash__, "__code__", None), "co_names", ()):
+        object.__setattr__(record, _HASH_CACHE, None)
+    for name, value in content.items():
+        if name.startswith("__"):
+            raise TypeError(f"{kind.__name__} has no field {name!r}")
+        try:
+            object.__setattr__(record, name, value)
+        except AttributeError:
+            if not isinstance(getattr(kind, name, None), property):  # a computed field
+                raise TypeError(f"{kind.__name__} has no field {name!r}") from None
+    for name, default in layout.fields.items():
+        if name not in content and name not in unset:
+            if default is None:
+                raise TypeError(
+                    f"a stored {kind.__name__} lacks {name!r}: give it a default "
+                    "that is constant or an empty collection"
+                )
+            object.__setattr__(record, name, default())
+    return record
+
+
+def _default(value: Any, factory: Any) -> Default:
+    if callable(factory):
+        # Other factories, such as uuid4, may return another value on each member.
+        return factory if factory in _CONSTANT_FACTORIES else None
+    if value is dataclasses.MISSING or value is attrs.NOTHING:
+        return None
+    return lambda: copy.deepcopy(value) if value.__hash__ is None else value

@@ -1,0 +1,92 @@
+"""Finds the objects that are in several places of a state and must be restored as one."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from sys import getrefcount
+from typing import Any, Final
+
+from consensus.machines.codec.batches import Group, children_of, grouped, has_children
+from consensus.machines.codec.records import layout_of
+from consensus.machines.codec.values import SCALARS, ValueCodec
+
+_STEP_OBJECTS: Final = 2_000
+
+
+def _reference_counts(objects: list[Any]) -> list[int]:
+    return list(map(getrefcount, objects))
+
+
+_ONE_PLACE: Final = _reference_counts([[]])[0] + 1
+"""The count of an object that only one container refers to. Such objects, which are the majority,
+need not be remembered."""
+
+
+def _children(group: Group, codec: ValueCodec) -> Iterable[Any]:
+    try:
+        return children_of(group, codec)
+    except TypeError:  # the encoder reports it, with the path
+        return ()
+
+
+def is_mutable(value: Any, codec: ValueCodec) -> bool:
+    """Return whether a value of supported types, or something in it, can change."""
+    pending, seen = [value], {}
+    while pending:
+        value = pending.pop()
+        kind = codec.stored_type(type(value))
+        if kind is bytearray:
+            return True
+        if not has_children(kind, codec) or id(value) in seen:
+            continue
+        seen[id(value)] = value
+        with contextlib.suppress(TypeError):
+            if kind not in (tuple, frozenset) and not (
+                codec.is_record(kind) and layout_of(kind).is_frozen
+            ):
+                return True
+        pending += _children(Group(kind, [value], []), codec)
+    return False
+
+
+def may_be_shared(holder: dict[str, Any], name: str, codec: ValueCodec) -> bool:
+    """Return whether anything else refers to ``holder[name]`` or to a mutable object in it."""
+    objects = [holder[name]]
+    while objects:
+        pairs = zip(_reference_counts(objects), objects, strict=True)
+        if any(count > _ONE_PLACE and is_mutable(each, codec) for count, each in pairs):
+            return True
+        groups = grouped(objects, list(map(type, objects)))
+        objects = [child for group in groups for child in _children(group, codec)]
+    return False
+
+
+def find_shared(state: Any, codec: ValueCodec, shared: dict[int, Any]) -> Iterator[int]:
+    """Add the shared mutable objects to ``shared``, by ``id``. Yield the size of each step."""
+    seen: dict[int, Any] = {}
+    constants: set[int] = set()
+    pending: list[Iterator[Any]] = [iter([state])]
+    while pending:
+        objects = list(islice(pending[-1], _STEP_OBJECTS))
+        if (visited := len(objects)) < _STEP_OBJECTS:
+            pending.pop()
+        stored = {kind: codec.stored_type(kind) for kind in set(map(type, objects)) - SCALARS}
+        wanted = {kind for kind in stored if kind is bytearray or has_children(stored[kind], codec)}
+        objects = [each for each in objects if type(each) in wanted] if wanted else []
+        new = []
+        for count, each in zip(_reference_counts(objects), objects, strict=True):
+            if count <= _ONE_PLACE:
+                new.append(each)
+            elif id(each) not in seen:
+                seen[id(each)] = each
+                new.append(each)
+            elif id(each) not in shared and id(each) not in constants:
+                if is_mutable(each, codec):
+                    shared[id(each)] = each
+                else:
+                    constants.add(id(each))
+        groups = grouped(new, list(map(stored.__getitem__, map(type, new))))
+        pending += (iter(_children(group, codec)) for group in groups)
+        yield visited

@@ -1,0 +1,310 @@
+"""Snapshots of a method machine's state, as JSON with tagged values (see ``values``).
+
+A snapshot is written in three stages, each in steps of a few milliseconds:
+
+1. The objects that are in several places are found.
+2. The state is frozen: copied with ``pickle``, a batch of items at a time. A batch that ``pickle``
+   would not copy exactly is encoded at once. The state must not change before this has ended.
+3. The batches are encoded as JSON while later commands are applied.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import heapq
+import pickle
+import traceback
+from collections.abc import Generator, Iterator
+from itertools import islice
+from operator import itemgetter
+from typing import Any, Final
+
+import attrs
+
+from consensus.errors import SnapshotFailed
+from consensus.machines.codec.batches import Batch, batches_of
+from consensus.machines.codec.copying import survives_pickle
+from consensus.machines.codec.errors import ENDLESS, ITEM, NeedsUpgrade, at_step, in_state
+from consensus.machines.codec.levels import TRAILERS, Level, level_of
+from consensus.machines.codec.reader import no_garbage_collection
+from consensus.machines.codec.records import slots_of
+from consensus.machines.codec.sharing import find_shared
+from consensus.machines.codec.values import (
+    SCALARS,
+    SETS,
+    References,
+    ValueCodec,
+    dumps_json,
+    tag_start,
+)
+from consensus.statemachine import StateSnapshot
+
+BATCH_BYTES: Final = 32 * 1024
+"""Approximate size of the text that one step produces."""
+SORTED_ITEMS_MAX: Final = 1_000
+CHUNK_CHARACTERS: Final = 128 * 1024
+DEPTH_MAX: Final = 350
+"""Deepest nesting of the text. The reader needs two frames of the stack for each level."""
+
+_Path = tuple[str, ...]
+
+
+@attrs.frozen(slots=True)
+class _Part:
+    """A part of the JSON text: either ``text``, or pickled items of a container."""
+
+    text: str = ""
+    items: bytes = b""
+    is_plain: bool = False
+    """Whether the items consist of JSON's types."""
+    path: _Path = ()
+    """Where in the state the items are, for error messages."""
+    visited: int = 0
+    """Approximate bytes of the state that were read for a part without text."""
+
+    @property
+    def size(self) -> int:
+        return len(self.text) + len(self.items)
+
+
+@contextlib.contextmanager
+def _errors_at(path: _Path) -> Iterator[None]:
+    try:
+        yield
+    except (TypeError, RecursionError):
+        with in_state(), contextlib.ExitStack() as steps:
+            for step in path:
+                steps.enter_context(at_step(step))
+            raise
+
+
+class _Encoder:
+    """Freezes one state and encodes its parts."""
+
+    def __init__(self, codec: ValueCodec) -> None:
+        self._codec = codec
+        self._references = References({})
+        self.level = Level.PLAIN
+        """What the parts that were encoded so far need."""
+
+    def encode(self, part: _Part) -> str:
+        """Return the JSON text of a part."""
+        text = part.text
+        if part.items:
+            items = pickle.loads(part.items)
+            if part.is_plain:
+                with contextlib.suppress(ValueError):  # an integer with too many digits
+                    return dumps_json(items)[1:-1]
+            text = self._items_text(items, part.path, None)
+        if self.level < (highest := max(self._codec.level, Level.TAGGED_1)):
+            self.level = max(self.level, min(level_of(text), highest))
+        return text
+
+    def freeze(self, state: Any, attributes: bool, share: bool) -> Iterator[_Part]:
+        """Freeze a state part by part. The texts of all parts together are its JSON."""
+        if share:
+            for count in find_shared(state, self._codec, self._references.shared):
+                yield _Part(visited=count)
+        # Earlier releases would load such a state without an error, but not correctly.
+        if self._codec.level < Level.TAGGED_2:
+            if self._references.shared:
+                raise NeedsUpgrade("a state with one object in several places")
+            if attributes and slots_of(self._codec.classes.machine):
+                raise NeedsUpgrade("a state in slots")
+        try:
+            yield from self._freeze(state, (), ".{}" if attributes else ITEM)
+        except RecursionError:
+            raise TypeError(f"in the state, {ENDLESS}") from None
+        finally:
+            self._references = References({})
+
+    def _freeze(self, value: Any, path: _Path, step: str = ITEM) -> Iterator[_Part]:
+        codec, references = self._codec, self._references
+        kind, is_shared = codec.stored_type(type(value)), id(value) in references.shared
+        with _errors_at(path):
+            if len(path) > DEPTH_MAX:
+                raise TypeError(ENDLESS)
+            reference = references.reference(value)
+        if reference:
+            yield _Part(reference)
+            return
+        if is_shared:
+            yield _Part(references.begin(value))
+            path = (*path, "")
+        if kind in SCALARS:
+            yield _Part(self._items_text([value], (*path, ""), None))
+        elif kind is list or (kind is dict and (yield from self._has_names(value))):
+            yield from self._freeze_container(value, path, step)
+        else:
+            with _errors_at(path):
+                tag, content = codec.split(value)
+            yield _Part(tag_start(tag))
+            if kind in SETS:
+                content = yield from self._sorted(content, path)
+            yield from self._freeze(content, (*path, ""), codec.step_into(kind))
+            yield _Part("}")
+        if is_shared:
+            yield _Part(references.end(value))
+
+    def _has_names(self, value: dict[Any, Any]) -> Generator[_Part, None, bool]:
+        keys = iter(value)
+        while batch := list(islice(keys, 20_000)):
+            if not self._codec.are_names(batch):
+                return False
+            yield _Part(visited=len(batch))
+        return True
+
+    def _freeze_container(self, value: Any, path: _Path, step: str) -> Iterator[_Part]:
+        is_object = isinstance(value, dict)
+        keys, comma = iter(value), ""
+        yield _Part("{" if is_object else "[")
+        values = value.values() if is_object else value
+        for items, batch in batches_of(values, self._codec, self._references.numbers):
+            if batch is None:
+                key = next(keys) if is_object else ""
+                yield _Part(f"{comma}{dumps_json(key)}:" if is_object else comma)
+                yield from self._freeze(items[0], (*path, step.format(key)))
+            else:
+                yield _Part(comma)
+                part = (
+                    dict(zip(islice(keys, len(items)), items, strict=True)) if is_object else items
+                )
+                yield self._freeze_items(part, batch, (*path, step))
+            comma = ","
+        yield _Part("}" if is_object else "]")
+
+    def _sorted(self, items: list[Any], path: _Path) -> Generator[_Part, None, list[Any]]:
+        """Return the items of a set in the order of their texts, with a merge sort in steps."""
+        runs = []
+        for start in range(0, len(items), SORTED_ITEMS_MAX):
+            run = items[start : start + SORTED_ITEMS_MAX]
+            with _errors_at((*path, ITEM)):
+                texts = list(map(self._codec.text, run))
+            order = sorted(range(len(run)), key=texts.__getitem__)
+            runs.append(zip([texts[at] for at in order], [run[at] for at in order], strict=True))
+            yield _Part(visited=sum(map(len, texts)))
+        merged = map(itemgetter(1), heapq.merge(*runs, key=itemgetter(0)))
+        items = []
+        while run := list(islice(merged, SORTED_ITEMS_MAX)):
+            items += run
+            yield _Part(visited=len(run))
+        return items
+
+    def _freeze_items(self, items: Any, batch: Batch, path: _Path) -> _Part:
+        """Freeze some items of a dictionary or list."""
+        if batch.has_skipped or batch.contains_any(self._references.shared):
+            return _Part(self._items_text(items, path, self._references))
+        if all(map(survives_pickle, batch.types)):
+            with contextlib.suppress(Exception):  # such as an instance of a local class
+                data = pickle.dumps(items, pickle.HIGHEST_PROTOCOL)
+                return _Part(items=data, is_plain=batch.is_plain(self._codec), path=path)
+        return _Part(self._items_text(items, path, None))
+
+    def _items_text(self, items: Any, path: _Path, references: References | None) -> str:
+        with _errors_at(path[:-1]):
+            return self._codec.container_text(items, references, path[-1])[1:-1]
+
+
+def snapshot_error(machine: str, error: Exception) -> SnapshotFailed:
+    """Return the error of a failed snapshot. It is logged, so it must not quote the state."""
+    frame = traceback.extract_tb(error.__traceback__)[-1]
+    detail = error if isinstance(error, TypeError | OSError) else f"{frame.filename}:{frame.lineno}"
+    return SnapshotFailed(f"{machine}.snapshot: {type(error).__name__}: {detail}")
+
+
+class JsonSnapshot(StateSnapshot):
+    """The state of one machine as JSON.
+
+    Args:
+        machine: the machine's name, for error messages.
+        state: the state. It must not change before ``is_frozen``.
+        codec: encodes the values.
+        attributes: the state's keys are names of attributes, which errors may mention.
+        share: False writes an object that is in several places as copies.
+    """
+
+    def __init__(
+        self,
+        machine: str,
+        state: Any,
+        codec: ValueCodec | None = None,
+        *,
+        attributes: bool = True,
+        share: bool = True,
+    ) -> None:
+        self._encoder = _Encoder(codec or ValueCodec(exact=False))
+        self._machine = machine
+        self._unfrozen: Iterator[_Part] | None = self._encoder.freeze(state, attributes, share)
+        self._parts: list[_Part] = []
+        self._error: Exception | None = None
+        self._work_bytes = 0
+
+    @property
+    def is_frozen(self) -> bool:
+        """Whether the state may change."""
+        return self._unfrozen is None
+
+    @property
+    def is_small(self) -> bool:
+        """Whether the work so far fits into one step."""
+        return self._work_bytes <= BATCH_BYTES
+
+    def freeze_steps(self) -> Iterator[None]:
+        """Freeze the rest of the state, one batch in each step."""
+        while self._freeze_next():
+            yield
+
+    def freeze(self) -> None:
+        """Freeze the rest of the state now."""
+        while self._freeze_next():
+            pass
+
+    def chunks(self) -> Iterator[bytes]:
+        """Yield the JSON text in chunks.
+
+        Raises:
+            SnapshotFailed: the state has an unsupported type.
+        """
+        try:
+            yield from self.checked_chunks()
+        except Exception as error:
+            raise snapshot_error(self._machine, error) from error
+
+    def checked_chunks(self) -> Iterator[bytes]:
+        """Yield the same as ``chunks``, but raise the original error."""
+        text, number = "", 0
+        while number < len(self._parts) or self._freeze_next():
+            if number < len(self._parts):
+                with no_garbage_collection():
+                    text += self._encoder.encode(self._parts[number])
+                number += 1
+            if len(text) >= BATCH_BYTES:
+                for start in range(0, len(text), CHUNK_CHARACTERS):
+                    yield text[start : start + CHUNK_CHARACTERS].encode()
+                text = ""
+        if self._error is not None:
+            raise self._error
+        text += TRAILERS[self._encoder.level]
+        if text:
+            yield text.encode()
+
+    def release(self) -> None:
+        """Free the copy of the state."""
+        self._unfrozen = None
+        self._parts = []
+
+    def _freeze_next(self) -> bool:
+        """Freeze the next part; return whether there was one."""
+        if self._unfrozen is None:
+            return False
+        try:
+            with no_garbage_collection():
+                part = next(self._unfrozen, None)
+        except Exception as error:  # raised by ``chunks``
+            self._error, part = error, None
+        if part is None:
+            self._unfrozen = None
+            return False
+        self._parts.append(part)
+        self._work_bytes += part.size + part.visited
+        return True

@@ -1,0 +1,348 @@
+"""Python values as JSON text, with their types.
+
+A value that JSON has is written as JSON. Any other is *tagged*: an object with its type and its
+content, both under the key ``$``, as in ``{"$":"tuple","$":[1,2]}``. No dictionary has a key twice,
+so data is never mistaken for a tag and needs no escaping; texts without tags keep their meaning.
+
+Equal values have equal texts in every process: sets are sorted, dictionaries keep their order.
+
+In a snapshot, an object that is in several places is written once, as ``{"$":"shared 0","$":[1]}``.
+Later places have ``{"$":"ref","$":0}``.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import enum
+import functools
+import json
+import marshal
+from collections import defaultdict, deque
+from collections.abc import Callable
+from datetime import datetime, time, timezone
+from itertools import repeat
+from typing import Any, Final
+
+from consensus.machines.codec import models, records, registry
+from consensus.machines.codec.classes import ClassTable
+from consensus.machines.codec.conversions import (
+    CONVERSIONS,
+    FACTORIES,
+    FIRST_FACTORIES,
+    is_fixed_zone,
+    own_name,
+)
+from consensus.machines.codec.errors import (
+    ENDLESS,
+    ITEM,
+    InvalidValue,
+    NeedsUpgrade,
+    add_path,
+    add_step,
+)
+from consensus.machines.codec.levels import TRAILERS, Level, level_of_tag
+
+SCALARS: Final = frozenset({bool, int, float, str, type(None)})
+SETS: Final = (set, frozenset)
+
+dumps_json: Final = json.JSONEncoder(separators=(",", ":")).encode
+
+_BY_TAG: Final = {kind.__name__: conversion for kind, conversion in CONVERSIONS.items()}
+_quote: Final = json.encoder.encode_basestring_ascii
+
+
+def dumps_scalar(value: Any) -> str:
+    """Return the same as ``dumps_json``, which creates an encoder for each number."""
+    return repr(value) if type(value) is int else dumps_json(value)
+
+
+def tag_start(tag: str) -> str:
+    """Return the text of a tagged value up to its content."""
+    return f'{{"$":{_quote(tag)},"$":'
+
+
+class References:
+    """Numbers the shared objects of one snapshot in the order in which they are written."""
+
+    def __init__(self, shared: dict[int, Any]) -> None:
+        self.shared = shared
+        """The objects by ``id``."""
+        self.numbers: dict[int, int] = {}
+        self._unfinished: set[int] = set()
+
+    def reference(self, value: Any) -> str | None:
+        """Return the text that refers to an object, or None if it has not been written."""
+        if id(value) in self._unfinished:
+            raise TypeError("a value contains itself; refer to the outer object by a key instead")
+        number = self.numbers.get(id(value))
+        return None if number is None else f"{tag_start('ref')}{number}}}"
+
+    def begin(self, value: Any) -> str:
+        """Return the text before the first occurrence of an object."""
+        self._unfinished.add(id(value))
+        return tag_start(f"shared {self.numbers.setdefault(id(value), len(self.numbers))}")
+
+    def end(self, value: Any) -> str:
+        """Return the text after the first occurrence of an object."""
+        self._unfinished.remove(id(value))
+        return "}"
+
+
+class ValueCodec:
+    """Encodes and decodes the values of one machine.
+
+    Args:
+        classes: the machine's records and enumerations.
+        exact: False writes subclasses of JSON's types, such as ``defaultdict`` and ``IntEnum``, as
+            their base types, which members of every release can read.
+        level: below ``TAGGED_2``, writing a value of that level raises ``NeedsUpgrade``.
+        canonical: for hashes; attributes are sorted, and cached properties are left out.
+    """
+
+    def __init__(
+        self,
+        classes: ClassTable | None = None,
+        *,
+        exact: bool = True,
+        level: Level = Level.TAGGED_2,
+        canonical: bool = False,
+    ) -> None:
+        self.classes = classes or ClassTable()
+        self.exact = exact
+        self.level = level
+        self.canonical = canonical
+        self._decoder = json.JSONDecoder(object_pairs_hook=self.object_of)
+
+    def at_level(self, level: Level) -> ValueCodec:
+        """Return the codec for a group whose oldest member reads ``level``."""
+        if level == self.level:
+            return self
+        return ValueCodec(self.classes, exact=self.exact and level > Level.PLAIN, level=level)
+
+    def dumps(self, value: Any) -> str:
+        """Return the text of a value.
+
+        Raises:
+            TypeError: it contains an object of an unsupported type, or itself.
+        """
+        if type(value) in SCALARS:
+            return self.text(value)
+        return self.plain_text(value) or self.tagged_text(value)
+
+    def loads(self, text: str) -> Any:
+        """Return the value of a text or snapshot, or raise ``ValueError`` or ``InvalidValue``."""
+        if text.endswith(TRAILERS[1:]):
+            return json.loads(text.rpartition("\n")[0], object_pairs_hook=self.snapshot_hook())
+        return self._decoder.decode(text)
+
+    def plain_text(self, value: Any) -> str | None:
+        """Return the text of a value if it is JSON without tags. Faster than ``tagged_text``."""
+        with contextlib.suppress(TypeError, ValueError, RecursionError):
+            if self.exact:
+                marshal.dumps(value)  # refuses instances of subclasses
+            text = dumps_json(value)
+            if json.loads(text) == value:
+                return text
+        return None
+
+    def tagged_text(self, value: Any) -> str:
+        """Return the text of any value; see ``dumps``."""
+        try:
+            return self.text(value)
+        except RecursionError:
+            raise TypeError(ENDLESS) from None
+        except TypeError as error:
+            add_path(error, in_state=False)
+            raise
+
+    def stored_type(self, kind: type) -> type:
+        """Return the type as which instances of ``kind`` are written."""
+        if not self.exact and kind not in SCALARS and kind not in registry.BY_TYPE:
+            for base in (dict, list, str, int, float):
+                if issubclass(kind, base):
+                    return base
+        return kind
+
+    def are_names(self, keys: Any) -> bool:
+        """Return whether all keys are text, as in a JSON object."""
+        return all(self.stored_type(kind) is str for kind in set(map(type, keys)))
+
+    def is_record(self, kind: type) -> bool:
+        """Return whether instances of ``kind`` are stored by their attributes."""
+        if kind in registry.BY_TYPE:
+            return registry.BY_TYPE[kind].encode is records.content_of
+        return _is_record_class(kind)
+
+    def attributes_of(self, record: Any) -> dict[str, Any]:
+        """Return the content of a record."""
+        content = records.content_of(record)
+        if self.canonical:
+            names = content.keys() - records.layout_of(type(record)).caches
+            return {name: content[name] for name in sorted(names)}
+        return content
+
+    def split(self, value: Any) -> tuple[str, Any]:
+        """Return the tag and the content of a value that JSON does not have."""
+        tag, content = self._split(value, self.stored_type(type(value)))
+        if self.level < Level.TAGGED_2:
+            if type(value) in (datetime, time):
+                del content[3:]  # level 1 has no names of time zones
+            elif tag == "zone":
+                return "timezone", content[0]
+            elif level_of_tag(tag) is Level.TAGGED_2:
+                raise NeedsUpgrade(f"this {type(value).__name__}")
+        return tag, content
+
+    def text(self, value: Any, references: References | None = None) -> str:
+        """Return the text of a part of a value. The caller adds the path to errors."""
+        kind = type(value)
+        if kind is str:
+            return _quote(value)
+        if not self.exact:
+            kind = self.stored_type(kind)
+        if kind in SCALARS:
+            try:
+                return dumps_scalar(value)
+            except ValueError:  # an integer with too many digits
+                pass
+        start = ""
+        if references and id(value) in references.shared:
+            if reference := references.reference(value):
+                return reference
+            start = references.begin(value)
+        if kind is list or (kind is dict and self.are_names(value)):
+            text = self.container_text(value, references, ITEM)
+        else:
+            tag, content = self.split(value)
+            if kind in SETS and not references:
+                text = f"[{','.join(sorted(map(self.text, content)))}]"
+            elif kind in SETS:
+                text = self.container_text(sorted(content, key=self.text), references, ITEM)
+            elif (step := self.step_into(kind)) == ITEM:
+                text = self.text(content, references)
+            else:
+                text = self.container_text(content, references, step)
+            text = f"{tag_start(tag)}{text}}}"
+        return f"{start}{text}{references.end(value)}" if references and start else text
+
+    def step_into(self, kind: type) -> str:
+        """Return how a path names the items in the content of a type: a format for their key."""
+        if kind in (dict, defaultdict, deque):
+            return ""  # the content is a list around the real container
+        return ".{}" if self.is_record(kind) else ITEM
+
+    def container_text(self, value: Any, references: References | None, step: str) -> str:
+        """Return the text of a list or of a dictionary of names; see ``step_into``."""
+        is_object = isinstance(value, dict)
+        if len(value) > 4 and SCALARS.issuperset(map(type, value.values() if is_object else value)):
+            with contextlib.suppress(ValueError):
+                return dumps_json(value)
+        key, texts = "", []
+        try:
+            if not is_object:
+                return f"[{','.join(map(self.text, value, repeat(references)))}]"
+            for key, item in value.items():
+                texts.append(f"{_quote(key)}:{self.text(item, references)}")
+        except TypeError as error:
+            add_step(error, step.format(key))
+            raise
+        return f"{{{','.join(texts)}}}"
+
+    def object_of(self, pairs: list[tuple[str, Any]], shared: dict[int, Any] | None = None) -> Any:
+        """Return the value of a JSON object: a dictionary, or a tagged value."""
+        if len(pairs) != 2 or not pairs[0][0] == pairs[1][0] == "$":
+            return dict(pairs)
+        (_, tag), (_, content) = pairs
+        try:
+            if tag in _BY_TAG:
+                return _BY_TAG[tag].value_of(content)
+            return self._join(tag, content, shared)
+        except MemoryError:
+            raise
+        except Exception as error:
+            # Messages of other errors quote the content, which must not reach the log.
+            reason = error if isinstance(error, TypeError) else type(error).__name__
+            raise InvalidValue(f"a value of {tag!s:.100} cannot be decoded: {reason}") from None
+
+    def snapshot_hook(self) -> Callable[[list[tuple[str, Any]]], Any]:
+        """Return ``object_of`` for one snapshot. Calls cannot contain references, with which a
+        short text could stand for a huge value."""
+        return functools.partial(self.object_of, shared={})
+
+    def _split(self, value: Any, kind: type) -> tuple[str, Any]:
+        if kind is defaultdict and value.default_factory not in FIRST_FACTORIES.values():
+            return "factory", [self.factory_name(value), dict(value)]
+        if is_fixed_zone(kind):
+            offset, name = value.utcoffset(None), own_name(value)
+            return ("timezone", offset) if name is None else ("zone", [offset, name])
+        if kind in CONVERSIONS:
+            return kind.__name__, CONVERSIONS[kind].content_of(value)
+        if registered := registry.BY_TYPE.get(kind):
+            encode = self.attributes_of if self.is_record(kind) else registered.content_of
+            return f"type {registered.name}", encode(value)
+        if issubclass(kind, enum.Enum):
+            return f"class {self.classes.name_of(kind)}", value.value
+        if _is_record_class(kind):
+            name, content = self.classes.name_of(kind), self.attributes_of(value)
+            beyond_level_1 = (
+                records.UNSET in content
+                or records.layout_of(kind).is_model
+                or (isinstance(value, tuple) and len(content) > len(value))
+            )
+            return f"{'record' if beyond_level_1 else 'class'} {name}", content
+        if models.is_wrapper(kind):
+            return f"pydantic {kind.__name__}", models.unwrap(value)
+        raise TypeError(
+            f"an object of type {kind.__name__} cannot be replicated; use a dataclass, "
+            "an enumeration, a date or a built-in type, or call register_type"
+        )
+
+    def factory_name(self, value: defaultdict[Any, Any]) -> str:
+        """Return the stored name of a dictionary's factory."""
+        factory: Any = value.default_factory
+        for name, known in FACTORIES.items():
+            if factory is known:
+                return name
+        if isinstance(factory, type) and factory in registry.BY_TYPE:
+            return f"type {registry.BY_TYPE[factory].name}"
+        if records.is_value_class(factory):
+            return f"class {self.classes.name_of(factory)}"
+        raise TypeError(
+            "the factory of a defaultdict must be a supported class, such as list or a dataclass"
+        )
+
+    def _join(self, tag: str, content: Any, shared: dict[int, Any] | None) -> Any:
+        family, _, name = tag.partition(" ")
+        match family:
+            case "shared" if shared is not None:
+                shared[int(name)] = content  # replaces that of an incomplete attempt of the reader
+                return content
+            case "ref" if shared is not None:
+                return shared[content]
+            case "type":
+                return _registered(name).decode(content)
+            case "zone":
+                return timezone(*content)
+            case "factory":
+                return defaultdict(self._factory(content[0]), content[1])
+            case "pydantic":
+                return models.wrap(name, content)
+        kind = self.classes.find(name if family in ("class", "record") else tag)
+        return kind(content) if issubclass(kind, enum.Enum) else records.instance_of(kind, content)
+
+    def _factory(self, stored: str) -> Any:
+        family, _, name = stored.partition(" ")
+        if not name:
+            return FACTORIES[stored]
+        return _registered(name).kind if family == "type" else self.classes.find(name)
+
+
+_is_record_class: Final[Callable[[type], bool]] = functools.cache(
+    lambda kind: records.is_value_class(kind) and not issubclass(kind, enum.Enum)
+)
+
+
+def _registered(name: str) -> registry.Registration:
+    if name not in registry.BY_NAME:
+        raise TypeError("call register_type for it in the machine's module")
+    return registry.BY_NAME[name]

@@ -1,0 +1,243 @@
+"""The state of a method machine: its attributes, wherever Python keeps them.
+
+- Attributes in ``__dict__`` and in slots are stored by name.
+- A mutable class attribute that methods use through ``self`` is copied to each instance. It is
+  stored while it differs from the class's value, so a constant can change in a new release.
+- A class attribute that methods use through the class stays there. It is stored as ``class.NAME``
+  while it differs from its first value.
+- Attributes that a new machine has and this one lacks are listed under ``__unset__``. Other missing
+  attributes are those of a later release, and get the values of a new machine.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import functools
+import weakref
+from collections.abc import Callable, Mapping
+from typing import Any, Final, NamedTuple
+
+from consensus.machines.codec.classes import own_bases
+from consensus.machines.codec.copying import Copier, is_same
+from consensus.machines.codec.records import (
+    UNCHANGED,
+    UNSET,
+    caches_of,
+    fields_of,
+    read_slots,
+    slots_of,
+)
+from consensus.machines.codec.sharing import is_mutable, may_be_shared
+from consensus.machines.codec.usage import usage_of
+from consensus.machines.codec.values import ValueCodec
+
+_CLASS_PREFIX: Final = "class."
+_NOT_STATE: Final = ("__", "_raftyard", "_abc_")
+
+_initial_names: Final[dict[int, set[str]]] = {}
+"""The attributes of each machine before its first command, by ``id``: it may be unhashable."""
+
+
+class _Places(NamedTuple):
+    """Where the machines of one class keep their state."""
+
+    slots: dict[str, Any]
+    declared: set[str]
+    """Attributes that new machines have, as far as the class shows it."""
+    copied: list[str]
+    """Class attributes that each instance gets a copy of."""
+    in_class: dict[str, Any]
+    """Class attributes that stay in the class, with their first values."""
+
+
+class StateCopy(NamedTuple):
+    """The result of ``copy_state``."""
+
+    attributes: dict[str, Any]
+    in_class: dict[str, Any]
+
+
+def _find_places(kind: type) -> _Places:
+    usage, slots, codec = usage_of(kind), slots_of(kind), ValueCodec()
+    declared = {*usage.initialized, *fields_of(kind), *slots} - caches_of(kind)
+    members = {
+        name: value for base in reversed(own_bases(kind)) for name, value in vars(base).items()
+    }
+    copied, in_class = [], {}
+    for name, value in members.items():
+        if name.startswith(_NOT_STATE) or name in slots:
+            continue
+        if hasattr(type(value), "__set__"):
+            declared.discard(name)  # a property
+        elif hasattr(type(value), "__get__"):
+            continue
+        elif name not in usage.through_class:
+            if is_mutable(value, codec):
+                copied.append(name)
+        elif name in usage.assigned or is_mutable(value, codec):
+            in_class[name] = value
+    declared = {name for name in declared if not name.startswith(_NOT_STATE)}
+    return _Places(slots, declared, copied, _copy_supported(in_class))
+
+
+_places_of: Final[Callable[[type], _Places]] = functools.cache(_find_places)
+
+
+def isolate_class_attributes(machine: Any) -> None:
+    """Give a machine its own copies of mutable class attributes, and note its attributes.
+
+    Call it before ``__init__``, which may change them, and again before the first command.
+    """
+    _copy_class_attributes(machine)
+    _note_initial_names(machine, _own_attributes(machine))
+
+
+def get_state(machine: Any) -> dict[str, Any]:
+    """Return the state of a machine. The values are not copied."""
+    places, state = _places_of(type(machine)), _own_attributes(machine)
+    initial = places.declared.union(_initial_names.get(id(machine), ()))
+    if unset := initial - state.keys():
+        state[UNSET] = sorted(unset)
+    for name in changed_class_attributes(machine):
+        state[_CLASS_PREFIX + name] = getattr(type(machine), name)
+    for name in places.copied:
+        codec, own = type(machine)._methods.codec, vars(machine)
+        if name in own and name not in state and may_be_shared(own, name, codec):
+            with contextlib.suppress(TypeError):  # a constant need not be storable
+                codec.dumps(own[name])
+                state.setdefault(UNCHANGED, {})[name] = own[name]
+    return state
+
+
+def set_state(machine: Any, state: Mapping[str, Any], fresh_machine: Any) -> None:
+    """Replace the state with a result of ``get_state``, perhaps of an earlier release.
+
+    Args:
+        machine: the machine to change.
+        state: the state, which the machine owns afterwards.
+        fresh_machine: a new machine, which supplies the attributes that the state does not mention.
+    """
+    kind, stored = type(machine), dict(state)
+    places, unset = _places_of(kind), stored.pop(UNSET, ())
+    for name, value in stored.pop(UNCHANGED, {}).items():
+        if name in places.copied and is_same(value, getattr(kind, name)):
+            stored.setdefault(name, value)
+    for name, first in places.in_class.items():
+        if _CLASS_PREFIX + name in stored:
+            _set_in_class(kind, name, stored.pop(_CLASS_PREFIX + name))
+        elif name in stored and name not in places.declared | usage_of(kind).assigned:
+            _set_in_class(kind, name, stored.pop(name))  # an earlier release used it through self
+        elif not is_same(getattr(kind, name), first):
+            _set_in_class(kind, name, _copy_supported(first))
+    defaults = _own_attributes(fresh_machine)
+    _note_initial_names(machine, defaults)
+    attributes = {name.removeprefix(_CLASS_PREFIX): value for name, value in stored.items()}
+    for name, value in defaults.items():
+        if name not in unset and name not in caches_of(kind):
+            attributes.setdefault(name, value)
+    _replace_attributes(machine, attributes)
+    _copy_class_attributes(machine)
+
+
+def changed_class_attributes(machine: Any) -> list[str]:
+    """Return the attributes that were changed in the class, which all its machines share."""
+    kind = type(machine)
+    first_values = _places_of(kind).in_class
+    return [name for name, first in first_values.items() if not is_same(getattr(kind, name), first)]
+
+
+def lost_slots(machine: Any, state: Any) -> list[str]:
+    """Return the machine's slots if ``state`` is from a release that did not store slots."""
+    places = _places_of(type(machine))
+    slots = places.declared.intersection(places.slots)
+    if not isinstance(state, dict) or not slots.isdisjoint([*state, *state.get(UNSET, ())]):
+        return []
+    return sorted(slots)
+
+
+def copy_state(machine: Any) -> StateCopy:
+    """Return a deep copy of a machine's attributes. Objects such as locks are not copied."""
+    kind, copier = type(machine), Copier(_copy_if_possible)
+    copier.copies[id(machine)] = machine
+    in_class = {name: getattr(kind, name) for name in changed_class_attributes(machine)}
+    # Unsupported objects in class attributes are kept, or the attributes would count as changed.
+    inherited = {name: getattr(machine, name) for name in _places_of(kind).copied}
+    keeper = Copier(lambda other, _: other)
+    keeper.copies = copier.copies
+    attributes = keeper.copy(inherited) | copier.copy(_own_attributes(machine))
+    return StateCopy(attributes, keeper.copy(in_class))
+
+
+def put_back(machine: Any, saved: StateCopy) -> None:
+    """Return a machine to the state of ``copy_state``. A copy can be put back once."""
+    kind = type(machine)
+    _replace_attributes(machine, saved.attributes)
+    saved.attributes.clear()
+    for name in changed_class_attributes(machine):
+        _set_in_class(kind, name, _copy_supported(_places_of(kind).in_class[name]))
+    for name, value in saved.in_class.items():
+        _set_in_class(kind, name, value)
+
+
+def _own_attributes(machine: Any) -> dict[str, Any]:
+    """Return the attributes of an instance, without unchanged copies of class attributes."""
+    kind = type(machine)
+    places = _places_of(kind)
+    found = {
+        name: value
+        for name, value in vars(machine).items()
+        if not name.startswith(("_raftyard", "__orig_class__"))
+    }
+    found.update(read_slots(machine, places.slots))
+    for name in places.copied:
+        is_initial = name in places.declared or name in _initial_names.get(id(machine), ())
+        if name in found and not is_initial and is_same(found[name], getattr(kind, name)):
+            del found[name]
+    return found
+
+
+def _replace_attributes(machine: Any, attributes: dict[str, Any]) -> None:
+    """Set attributes without ``__setattr__``, whose converters have run for the original."""
+    slots, own = _places_of(type(machine)).slots, vars(machine)
+    for name in [name for name in own if not name.startswith("_raftyard")]:
+        del own[name]
+    own.update({name: value for name, value in attributes.items() if name not in slots})
+    for name, slot in slots.items():
+        if name in attributes:
+            slot.__set__(machine, attributes[name])
+        else:
+            with contextlib.suppress(AttributeError):
+                slot.__delete__(machine)
+
+
+def _copy_class_attributes(machine: Any) -> None:
+    kind = type(machine)
+    if names := [name for name in _places_of(kind).copied if name not in vars(machine)]:
+        vars(machine).update(_copy_supported({name: getattr(kind, name) for name in names}))
+
+
+def _note_initial_names(machine: Any, attributes: dict[str, Any]) -> None:
+    if names := attributes.keys() - _places_of(type(machine)).declared:
+        if id(machine) not in _initial_names:
+            weakref.finalize(machine, _initial_names.pop, id(machine), None).atexit = False
+        _initial_names.setdefault(id(machine), set()).update(names)
+
+
+def _set_in_class(kind: type, name: str, value: Any) -> None:
+    setattr(next(base for base in kind.__mro__ if name in vars(base)), name, value)
+
+
+def _copy_supported(value: Any) -> Any:
+    """Return a deep copy that shares the objects of unsupported types with the original."""
+    return Copier(lambda other, _: other).copy(value)
+
+
+def _copy_if_possible(value: Any, copies: dict[int, Any]) -> Any:
+    count = len(copies)
+    try:
+        return value if type(value) is object else copy.deepcopy(value, copies)
+    except (TypeError, copy.Error):
+        while len(copies) > count:  # these copies are incomplete
+            copies.popitem()
+        return value

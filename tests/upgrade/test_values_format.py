@@ -1,0 +1,28 @@
+"""Stored values of each level stay readable, and their hashes stay the same.
+
+``values-2.txt`` is a snapshot of ``every_type()``. ``values-1.txt`` holds those of its values that
+commit 5603f06 supports, as that release wrote them.
+"""
+
+from pathlib import Path
+
+from consensus.machines.codec import Level
+from tests.consensus.machines.states import CODEC, describe, every_type, hashes, read, written
+
+STORED = Path(__file__).parent / "stored"
+
+
+def test_level_2_is_read():
+    values = read((STORED / "values-2.txt").read_bytes())["values"]
+    assert describe(values) == describe(every_type())
+    assert values[-1]["a"] is values[-2]["a"]
+
+
+def test_level_1_is_read_and_written_as_before():
+    data = (STORED / "values-1.txt").read_bytes()
+    assert written(read(data)) == written(read(data), CODEC.at_level(Level.TAGGED_1)) == data
+
+
+def test_hashes_are_equal_in_every_release_python_version_and_process():
+    values = [*every_type(), {str(number): {"a", number} for number in range(3_000)}]
+    assert hashes({"values": values})["values"].hex()[:32] == "0e08f4777472ff38ca959d2ffd275d1f"
