@@ -18,11 +18,8 @@ from chaos.cluster.targets.base import Control, Launch, Layout, Target
 from chaos.cluster.targets.kvstore import KvstoreTarget
 from chaos.cluster.targets.machine import MachineTarget
 from kvstore.client import AsyncClient, EtcdError
+from tests.upgrade.contents import PASSWORD, USER
 from tests.upgrade.releases import Release
-
-USER: Final = "root"
-PASSWORD: Final = "top"
-"""The user that every client of these tests has; it counts once authentication is on."""
 
 TREE_VARIABLE: Final = "RAFTYARD_TEST_TREE"
 """The directory in which a member's process starts, and so the release that it runs."""

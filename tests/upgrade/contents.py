@@ -18,8 +18,11 @@ from kvstore.client import (
     Put,
     mod_revision,
 )
-from tests.upgrade.cluster import PASSWORD, USER
 from tests.waiting import wait_until_sync
+
+USER: Final = "root"
+PASSWORD: Final = "top"
+"""The user that every client of these tests has; it counts once authentication is on."""
 
 READY_TIMEOUT_S: Final = 60.0
 FOREVER_S: Final = 1_000_000_000

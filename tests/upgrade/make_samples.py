@@ -1,6 +1,6 @@
-"""``python -m tests.upgrade.make_samples``: data directories and a backup of the first release.
+"""``python -m tests.upgrade.make_samples COMMIT``: data directories and a backup of a release.
 
-For each sample ``tests/upgrade/stored`` has an archive of the members' directories and a JSON file
+For each sample ``stored/COMMIT`` has an archive of the members' directories and a JSON file
 with what they contain, as the old release read it. The samples:
 
 - ``native``: a log without a snapshot, which ends within its segment; one member was killed early
@@ -16,12 +16,13 @@ from __future__ import annotations
 import asyncio
 import json
 import subprocess
+import sys
 import tempfile
 from pathlib import Path
 from typing import Any, Final
 
 from tests.upgrade import contents
-from tests.upgrade.releases import FIRST_COMMIT, Release, extract
+from tests.upgrade.releases import Release, extract
 from tests.upgrade.servers import MACHINE, SNAPSHOT_COUNT, Group
 
 STORED: Final = Path(__file__).resolve().parent / "stored"
@@ -29,10 +30,10 @@ NO_SNAPSHOT: Final = 10_000
 SIZE_MAX: Final = 512 * 1024
 
 
-def main() -> None:
+def main(commit: str) -> None:
     """Make all samples anew."""
-    old = extract(FIRST_COMMIT)
-    STORED.mkdir(exist_ok=True)
+    old = extract(commit)
+    (STORED / commit).mkdir(exist_ok=True)
     for engine in ("native", "pysyncobj"):
         for name, count in ((engine, NO_SNAPSHOT), (f"{engine}-snapshot", SNAPSHOT_COUNT)):
             asyncio.run(_make_store(name, engine, count, old))
@@ -50,7 +51,7 @@ async def _make_store(name: str, engine: str, snapshot_count: int, old: Release)
                 group.processes["m2"].kill()
             await contents.write_more(client, 30)
             if name == "native":
-                await client.snapshot(STORED / "backup.snap")
+                await client.snapshot(STORED / old.name / "backup.snap")
             told = await contents.read(client)
         told["hash"] = await contents.hash_at(endpoints[0], told["revision"])
     _keep(name, group, told)
@@ -73,7 +74,7 @@ def _directory(name: str) -> Path:
 
 def _keep(name: str, group: Group, told: dict[str, Any]) -> None:
     """Pack the members' directories. The zeros that logs reserve become holes."""
-    archive = STORED / f"{name}.tar.xz"
+    archive = STORED / group.release.name / f"{name}.tar.xz"
     for segment in group.directory.glob("**/*.wal"):
         subprocess.run(["fallocate", "--dig-holes", str(segment)], check=True)
     packing = ["tar", "--sparse", "--format=gnu", "--owner=0", "--group=0", "--sort=name"]
@@ -81,9 +82,9 @@ def _keep(name: str, group: Group, told: dict[str, Any]) -> None:
     subprocess.run(packing, check=True)
     assert archive.stat().st_size < SIZE_MAX, f"{archive} is too large for the repository"
     text = json.dumps(told, ensure_ascii=False, separators=(",", ":"), sort_keys=True)
-    (STORED / f"{name}.json").write_text(text + "\n")
+    (STORED / group.release.name / f"{name}.json").write_text(text + "\n")
     print(f"{archive.name}: {archive.stat().st_size} bytes, from {group.directory}")
 
 
 if __name__ == "__main__":
-    main()
+    main(sys.argv[1])

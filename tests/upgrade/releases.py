@@ -24,6 +24,9 @@ KEPT: Final = ROOT / ".setup" / "releases"
 PACKAGES: Final = ("consensus", "statemachines", "kvstore", "chaos")
 FIRST_COMMIT: Final = "c247021"
 """The first released version. Clusters and data of it can be upgraded."""
+SECOND_COMMIT: Final = "5603f06"
+COMMITS: Final = (FIRST_COMMIT, SECOND_COMMIT)
+"""All earlier releases. Both report the version 0.1.0."""
 
 
 @attrs.frozen(slots=True)
@@ -78,9 +81,19 @@ def extract(commit: str) -> Release:
     return Release(commit, tree)
 
 
-def first_release() -> Release:
-    """Return the first release, or skip (in CI: fail) the calling test without the history."""
+def released(commit: str) -> Release:
+    """Return an earlier release, or skip (in CI: fail) the calling test without the history."""
     try:
-        return extract(FIRST_COMMIT)
+        return extract(commit)
     except NoHistory as error:
         unavailable(str(error))
+
+
+def first_release() -> Release:
+    """See ``released``."""
+    return released(FIRST_COMMIT)
+
+
+def second_release() -> Release:
+    """See ``released``."""
+    return released(SECOND_COMMIT)

@@ -1,7 +1,7 @@
 """What programs that were written for a release rely on: names, arguments, commands, options.
 
 ``python -m tests.upgrade.surface`` prints it for the release that it runs in, as JSON.
-``tests/upgrade/stored/surface.json`` is that of the first release.
+``tests/upgrade/stored/COMMIT/surface.json`` is that of an earlier release.
 
 Names are those in ``__all__`` of the public modules, with the public members of classes. A
 parameter is written as in a signature: ``name``, ``name=`` if it may be left out, ``*name`` if it
@@ -31,6 +31,9 @@ MODULES: Final = (
     *("consensus", "consensus.client", "consensus.localgroup", "consensus.testing"),
     *("consensus.engines.local", "consensus.engines.native", "consensus.engines.pysyncobj"),
     *("statemachines", "kvstore.client", "chaos.api"),
+    *("consensus.errors", "consensus.handle", "consensus.methods", "consensus.proxies"),
+    *("consensus.replica", "consensus.sync", "consensus.syncobj", "consensus.syncobj.batteries"),
+    *("consensus.syncobj.transport", "consensus.syncobj.utility"),
 )
 PROGRAMS: Final = ("kvstore", "kvctl", "raftyard", "chaos")
 DEPTH_MAX: Final = 3

@@ -1,4 +1,4 @@
-"""Members of the first release and of the present one serve together while they are upgraded.
+"""Members of an earlier release and of the present one serve together while they are upgraded.
 
 ``python -m tests.upgrade`` makes longer upgrades.
 """
@@ -13,7 +13,7 @@ from random import Random
 
 import pytest
 
-from tests.upgrade.releases import first_release
+from tests.upgrade.releases import Release
 from tests.upgrade.rolling import (
     MIXED,
     draw_steps,
@@ -29,13 +29,12 @@ pytestmark = [
 ]
 
 
-async def test_kvstore_on_the_native_engine(tmp_path: Path) -> None:
-    assert await kvstore_native(tmp_path, first_release()) > 0
+async def test_kvstore_on_the_native_engine(tmp_path: Path, old: Release) -> None:
+    assert await kvstore_native(tmp_path, old) > 0
 
 
-async def test_kvstore_on_pysyncobj_and_a_custom_machine(tmp_path: Path) -> None:
+async def test_kvstore_on_pysyncobj_and_a_custom_machine(tmp_path: Path, old: Release) -> None:
     """Both clusters at once: each mostly waits for processes that start."""
-    old = first_release()
     async with asyncio.TaskGroup() as both:
         kvstore = both.create_task(kvstore_pysyncobj(tmp_path / "kvstore", old, MIXED))
         machine = both.create_task(served_machine(tmp_path / "machine", old, MIXED))
@@ -55,9 +54,8 @@ def test_longer_upgrades_end_with_every_member_upgraded() -> None:
         assert any(step.catches_up and step.upgraded for step in steps)
 
 
-def test_a_process_in_the_tree_of_a_release_runs_that_release() -> None:
+def test_a_process_in_the_tree_of_a_release_runs_that_release(old: Release) -> None:
     """The old tree comes before the installed packages on Python's path."""
-    old = first_release()
     words = [sys.executable, "-c", "import consensus, kvstore; print(kvstore.__file__)"]
     done = subprocess.run(words, cwd=old.tree, capture_output=True, text=True, timeout=60)
     assert Path(done.stdout.strip()).parent.parent == old.tree, done.stderr

@@ -1,4 +1,4 @@
-"""The same log leads to the same results and states in the first release and in the present one.
+"""The same log leads to the same results and states in an earlier release and in the present one.
 
 Members of both serve together during an upgrade, and each applies the commands that the others log.
 """
@@ -19,7 +19,7 @@ import pytest
 from tests.upgrade.apply_program import KVSTORE, SESSIONS, machine_class
 from tests.upgrade.cluster import MACHINES as USERS_MACHINES
 from tests.upgrade.logged import calls, session_commands, store_commands, times
-from tests.upgrade.releases import PRESENT, ROOT, Release, first_release
+from tests.upgrade.releases import PRESENT, ROOT, Release
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -52,9 +52,12 @@ def start(release: Release, directory: Path) -> subprocess.Popen[bytes]:
 
 
 def test_both_releases_come_to_the_same_state(
-    tmp_path: Path, record_property: Any, monkeypatch: pytest.MonkeyPatch, seed: int = 1
+    old: Release,
+    tmp_path: Path,
+    record_property: Any,
+    monkeypatch: pytest.MonkeyPatch,
+    seed: int = 1,
 ) -> None:
-    old = first_release()
     monkeypatch.syspath_prepend(USERS_MACHINES)
     logs: list[list[tuple[int, str]]] = []
     for name in MACHINES:

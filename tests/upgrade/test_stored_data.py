@@ -1,4 +1,4 @@
-"""Data of the first release, opened by the present one: nothing is missing, nothing has changed.
+"""Data of earlier releases, opened by the present one: nothing is missing, nothing has changed.
 
 ``tests/upgrade/make_samples.py`` made the samples and says what is in each.
 """
@@ -18,20 +18,19 @@ from kvstore.cli import server
 from kvstore.client import AsyncClient, EtcdError
 from tests.kvstore.cli.kvctl.running import kvctl
 from tests.upgrade import contents
-from tests.upgrade.make_samples import STORED
 from tests.upgrade.servers import MACHINE, Group
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 
-def unpack(name: str, directory: Path) -> Any:
+def unpack(samples: Path, name: str, directory: Path) -> Any:
     """Put the members' directories of a sample into ``directory``; return what they contain."""
-    with tarfile.open(STORED / f"{name}.tar.xz") as archive:
+    with tarfile.open(samples / f"{name}.tar.xz") as archive:
         if hasattr(tarfile, "data_filter"):
             archive.extractall(directory, filter="data")
         else:
             archive.extractall(directory)
-    return json.loads((STORED / f"{name}.json").read_text())
+    return json.loads((samples / f"{name}.json").read_text())
 
 
 async def check_store(group: Group, told: dict[str, Any]) -> None:
@@ -60,27 +59,27 @@ def tear_last_record(member: Path) -> None:
         file.write(bytes(3))
 
 
-async def test_a_log_that_ends_within_its_segment(tmp_path: Path) -> None:
+async def test_a_log_that_ends_within_its_segment(samples: Path, tmp_path: Path) -> None:
     """One of the members has only a part of it."""
-    told = unpack("native", tmp_path)
+    told = unpack(samples, "native", tmp_path)
     await check_store(Group(tmp_path), told)
 
 
-async def test_a_snapshot_with_entries_after_it(tmp_path: Path) -> None:
+async def test_a_snapshot_with_entries_after_it(samples: Path, tmp_path: Path) -> None:
     """The last record of one member is unfinished, too."""
-    told = unpack("native-snapshot", tmp_path)
+    told = unpack(samples, "native-snapshot", tmp_path)
     tear_last_record(tmp_path / "m0")
     await check_store(Group(tmp_path), told)
 
 
-async def test_data_of_pysyncobj(tmp_path: Path) -> None:
-    told = unpack("pysyncobj-snapshot", tmp_path)
+async def test_data_of_pysyncobj(samples: Path, tmp_path: Path) -> None:
+    told = unpack(samples, "pysyncobj-snapshot", tmp_path)
     await check_store(Group(tmp_path, "pysyncobj"), told)
 
 
 @pytest.mark.parametrize("name", ["pysyncobj", "pysyncobj-snapshot"])
-async def test_data_of_pysyncobj_are_converted(name: str, tmp_path: Path) -> None:
-    told = unpack(name, tmp_path)
+async def test_data_of_pysyncobj_are_converted(name: str, samples: Path, tmp_path: Path) -> None:
+    told = unpack(samples, name, tmp_path)
     group = Group(tmp_path, "native")
     for member in group.members:
         status, text = convert(group, member)
@@ -89,8 +88,8 @@ async def test_data_of_pysyncobj_are_converted(name: str, tmp_path: Path) -> Non
     await check_store(group, told)
 
 
-def test_data_of_the_native_engine_need_no_conversion(tmp_path: Path) -> None:
-    unpack("native", tmp_path)
+def test_data_of_the_native_engine_need_no_conversion(samples: Path, tmp_path: Path) -> None:
+    unpack(samples, "native", tmp_path)
     status, text = convert(Group(tmp_path), "m0")
     assert (status, "nothing was done" in text) == (0, True), text
 
@@ -104,18 +103,18 @@ def convert(group: Group, member: str) -> tuple[int, str]:
 
 
 @pytest.mark.parametrize("engine", ["native", "pysyncobj"])
-async def test_a_backup_is_restored(engine: str, tmp_path: Path) -> None:
-    told = json.loads((STORED / "native.json").read_text())
+async def test_a_backup_is_restored(engine: str, samples: Path, tmp_path: Path) -> None:
+    told = json.loads((samples / "native.json").read_text())
     group = Group(tmp_path, engine, members=("m0",), token="restored")
-    words = ("snapshot", "restore", str(STORED / "backup.snap"), "--engine", engine)
+    words = ("snapshot", "restore", str(samples / "backup.snap"), "--engine", engine)
     done = kvctl((*words, *group.identity_flags("m0")), {})
     assert (done.status, done.stderr) == (0, b"")
     await check_store(group, told)
 
 
 @pytest.mark.parametrize("engine", ["native", "pysyncobj"])
-def test_custom_machine(engine: str, tmp_path: Path) -> None:
-    told = unpack(f"machine-{engine}", tmp_path)
+def test_custom_machine(engine: str, samples: Path, tmp_path: Path) -> None:
+    told = unpack(samples, f"machine-{engine}", tmp_path)
     with Group(tmp_path, engine, MACHINE).running() as endpoints:
         for endpoint in endpoints:
             assert contents.read_stock([endpoint]) == told["stock"]

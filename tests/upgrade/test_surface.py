@@ -1,4 +1,4 @@
-"""Programs that were written for the first release still find all that they use."""
+"""Programs that were written for an earlier release still find all that they use."""
 
 from __future__ import annotations
 
@@ -7,12 +7,11 @@ import json
 import pytest
 
 from tests.upgrade import surface
-from tests.upgrade.make_samples import STORED
 
 
 @pytest.mark.slow
-def test_everything_that_the_first_release_offered_is_still_there() -> None:
-    old = json.loads((STORED / "surface.json").read_text())
+def test_everything_that_a_release_offered_is_still_there(samples) -> None:
+    old = json.loads((samples / "surface.json").read_text())
     assert len(old["names"]) > 1_000
     assert len(old["programs"]) > 50
     assert surface.missing(old) == []

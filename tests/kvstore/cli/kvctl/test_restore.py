@@ -296,7 +296,9 @@ def test_a_backup_without_its_hash(
 
 def test_damaged_rows_are_never_restored(tmp_path: Path) -> None:
     """In the format of release 0.1.0, each row has a checksum besides the hash of the file."""
-    content = bytearray((Path(__file__).parents[3] / "upgrade/stored/backup.snap").read_bytes())
+    content = bytearray(
+        (Path(__file__).parents[3] / "upgrade/stored/c247021/backup.snap").read_bytes()
+    )
     content[content.index(b"reader")] ^= 1
     path = tmp_path / "backup.db"
     path.write_bytes(content)

@@ -1,0 +1,18 @@
+"""Fixtures that repeat a test for each earlier release."""
+
+import pytest
+
+from tests.upgrade.make_samples import STORED
+from tests.upgrade.releases import COMMITS, released
+
+
+@pytest.fixture(params=COMMITS)
+def old(request):
+    """The programs of the release."""
+    return released(request.param)
+
+
+@pytest.fixture(params=COMMITS)
+def samples(request):
+    """The directory with the data and the public names of the release."""
+    return STORED / request.param
