@@ -44,7 +44,11 @@ def visit_pages(tab: Tab) -> Iterator[str]:
     yield "sign-in"
     tab.sign_in("root")
     tab.see("3 of 3 members")
+    tab.see("writes", ".tiles")
     yield "cluster"
+    tab.go("keys?prefix=/config/")
+    tab.see("billing", ".entries")
+    yield "folder"
     tab.go("keys?key=/config/checkout")
     tab.see("billing")
     tab.see("replicas")

@@ -14,7 +14,6 @@ from kvstore.console.arguments import Arguments, Json
 from kvstore.console.calls import UserCalls
 from kvstore.console.cluster import STATUS, ClusterOperations
 from kvstore.console.files import send_file
-from kvstore.console.remote import RemoteMembers
 from kvstore.console.security import API_HEADERS, is_same_origin
 from kvstore.console.snapshot import send_snapshot
 from kvstore.errors import (
@@ -66,7 +65,7 @@ class Console:
         registry: Registry,
         max_request_bytes: int,
         status_of: StatusOf,
-        remote: RemoteMembers,
+        cluster: ClusterOperations,
         *,
         read_only: bool,
     ) -> None:
@@ -76,7 +75,6 @@ class Console:
         self._read_only = read_only
         self._gateway = Gateway(registry, max_request_bytes, status_of)
         self._closed = asyncio.Event()
-        cluster = ClusterOperations(remote)
         self._operations: dict[str, Operation] = {
             "session": self._session,
             "members": cluster.members,

@@ -3,10 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from google.protobuf.json_format import MessageToDict
 
+from consensus import __version__
+from consensus.engine import Engine
+from kvstore.cluster.identity import to_node_id
+from kvstore.console.activity import count_requests
 from kvstore.console.arguments import UINT64, Arguments, Json
 from kvstore.console.calls import UserCalls
 from kvstore.console.remote import RemoteMembers, unavailable
@@ -21,21 +27,38 @@ MAINTENANCE_TIMEOUT_S: Final = 600.0
 class ClusterOperations:
     """Requests name members by ID. Only the client URLs in the member list are ever called."""
 
-    def __init__(self, remote: RemoteMembers) -> None:
+    def __init__(
+        self,
+        remote: RemoteMembers,
+        engine: Engine,
+        render_metrics: Callable[[], Awaitable[tuple[bytes, bytes]]],
+    ) -> None:
+        self._engine = engine
+        self._render_metrics = render_metrics
         self._remote = remote
 
     async def members(self, calls: UserCalls, _: Arguments) -> Json:
-        """Return each member with its "status" or an "error". This needs no quorum."""
+        """Return each member with its "status" or an "error". This needs no quorum.
+
+        Where they are known, it also has its "release" and its numbers of "requests".
+        """
         listed = await calls.unary("Cluster/MemberList")
+        releases = {**(self._engine.peer_releases() or {}), self._engine.node_id: __version__}
 
         async def describe(member: pb.Member) -> Json:
             entry = MessageToDict(member)
             entry["local"] = listed.header.member_id == member.ID
+            entry["release"] = releases.get(to_node_id(member.ID))
             try:
                 if entry["local"]:
                     status = await calls.unary(STATUS)
+                    page, _ = await self._render_metrics()
+                    entry["requests"] = count_requests(page.decode())
                 else:
-                    _, status = await self._reach(calls, member)
+                    url, status = await self._reach(calls, member)
+                    with contextlib.suppress(EtcdError):
+                        text = await self._remote.metrics(url, STATUS_TIMEOUT_S)
+                        entry["requests"] = count_requests(text)
                 entry["status"] = MessageToDict(status, preserving_proto_field_name=True)
             except EtcdError as error:
                 entry["error"] = {"code": error.status.code, "message": error.status.message}

@@ -49,6 +49,28 @@ class RemoteMembers:
     ) -> Any:
         """Like ``calls.unary``, on the member with this client URL."""
         method = calls.method(name)
+        request = json_format.MessageToDict(method.request(**fields))
+        response = await self._request(
+            "POST", url, PATHS[method.path], timeout_s, json=request, headers=calls.metadata
+        )
+        try:
+            body = response.json()
+            if response.is_success:
+                return json_format.ParseDict(body, method.response(), ignore_unknown_fields=True)
+            raise EtcdError(Status(Code(body["code"]), body["message"]))
+        except (ValueError, KeyError, TypeError, json_format.ParseError):
+            raise unavailable(url, "it does not serve the JSON gateway") from None
+
+    async def metrics(self, url: str, timeout_s: float) -> str:
+        """Return the metrics page of the member with this client URL."""
+        response = await self._request("GET", url, "/metrics", timeout_s)
+        if not response.is_success:
+            raise unavailable(url, "it does not serve /metrics")
+        return response.text
+
+    async def _request(
+        self, verb: str, url: str, path: str, timeout_s: float, **options: Any
+    ) -> httpx.Response:
         try:
             async with self._loading:
                 client = await asyncio.to_thread(self._client)
@@ -58,23 +80,13 @@ class RemoteMembers:
 
         try:
             async with client:
-                response = await client.post(
-                    url.rstrip("/") + PATHS[method.path],
-                    json=json_format.MessageToDict(method.request(**fields)),
-                    headers=calls.metadata,
-                    timeout=timeout_s,
+                return await client.request(
+                    verb, url.rstrip("/") + path, timeout=timeout_s, **options
                 )
         except httpx.TimeoutException as error:
             raise unavailable(url, f"no answer in {timeout_s:g} s") from error
         except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
             raise unavailable(url, _reason(error)) from error
-        try:
-            body = response.json()
-            if response.is_success:
-                return json_format.ParseDict(body, method.response(), ignore_unknown_fields=True)
-            raise EtcdError(Status(Code(body["code"]), body["message"]))
-        except (ValueError, KeyError, TypeError, json_format.ParseError):
-            raise unavailable(url, "it does not serve the JSON gateway") from None
 
     def _client(self) -> httpx.AsyncClient:
         """Return a client. Imports and certificates take too long for the event loop."""

@@ -8,6 +8,7 @@ from consensus.errors import DataDamaged
 from consensus.runtime.supervisor import TaskSupervisor
 from kvstore.auth.passwords import Passwords
 from kvstore.console.app import Console
+from kvstore.console.cluster import ClusterOperations
 from kvstore.console.remote import RemoteMembers
 from kvstore.errors import Status
 from kvstore.http2.stream import App
@@ -82,7 +83,11 @@ class Services:
             registry,
             config.max_request_bytes,
             self._status_of,
-            RemoteMembers(config.client_tls, [config.peer_tls.trusted_ca]),
+            ClusterOperations(
+                RemoteMembers(config.client_tls, [config.peer_tls.trusted_ca]),
+                context.node.engine,
+                self.metrics.render,
+            ),
             read_only=config.ui == "read-only",
         )
         if config.ui != "off":

@@ -17,6 +17,7 @@ export function fromText(text) {
 
 /** Returns null for bytes that are not UTF-8, or contain control characters besides white space. */
 export function toText(bytes) {
+  // eslint-disable-next-line no-control-regex
   if (/[\0-\x08\x0b\x0c\x0e-\x1f\x7f]/.test(bytes)) return null;
   if (ASCII.test(bytes)) return bytes;
   try {

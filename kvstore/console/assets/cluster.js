@@ -5,9 +5,11 @@ import { actions, badge, button, facts, h, heading, table } from "./dom.js";
 import { hexId, number, plural, size } from "./format.js";
 import { liveView } from "./live.js";
 import * as maintenance from "./maintenance.js";
+import { rateMeter } from "./rates.js";
 import { canAdminister, session, signInDialog } from "./session.js";
 
 const RENEWAL_INTERVAL_MS = 10000;
+const QUOTA_WARNING = 0.8;
 const ALARM_ADVICE = {
   NOSPACE:
     "The database has reached its quota. Compact the history, defragment each member, then disarm the alarm.",
@@ -21,6 +23,7 @@ const needsToken = ({ error }) => error && new ApiError(error).needsToken;
 export function clusterPage(_, signal) {
   let renewedAt = -Infinity;
   let revision = 1;
+  const ratesOf = rateMeter();
 
   async function loadMembers() {
     const { members } = await call("members", {}, signal);
@@ -38,6 +41,7 @@ export function clusterPage(_, signal) {
     const { status, error } = members.find((member) => member.local);
     if (error) throw new ApiError(error);
     revision = status.header.revision;
+    for (const member of members) member.rates = ratesOf(member);
     const alarms = alarmsOf(status);
     return [
       alarms.map((alarm) => alarmNotice(alarm, members, command)),
@@ -97,11 +101,36 @@ function summary(members, status, alarms) {
       number(status.header.revision),
       h("small", `Raft index ${number(status.raftIndex)}`),
     ],
-    Database: [
-      size(status.dbSize),
-      h("small", status.dbSizeQuota > 0 ? `Quota ${size(status.dbSizeQuota)}` : "No quota"),
-    ],
+    "Key requests": requestRates(members),
+    "Quota use": quotaUse(members),
   });
+}
+
+function requestRates(members) {
+  const known = members.filter(({ rates }) => rates);
+  if (!known.length) return "–";
+  const sum = (kind) => known.reduce((total, { rates }) => total + rates[kind], 0);
+  const rounded = (rate) => number(rate.toFixed(rate < 10 ? 1 : 0));
+  return [
+    `${rounded(sum("reads") + sum("writes"))}/s`,
+    h("small", `${rounded(sum("reads"))} reads, ${rounded(sum("writes"))} writes`),
+  ];
+}
+
+/** Shows the member that is closest to its quota: its alarm stops the writes of all members. */
+function quotaUse(members) {
+  const share = ({ dbSizeInUse = 0, dbSizeQuota }) => dbSizeInUse / dbSizeQuota;
+  const [fullest] = members
+    .map(({ status }) => status)
+    .filter((status) => status?.dbSizeQuota > 0)
+    .sort((a, b) => share(b) - share(a));
+  if (!fullest) return "No quota";
+  const value = share(fullest);
+  return [
+    h(value < QUOTA_WARNING ? "span" : "span.warn", `${number((100 * value).toFixed(1))}%`),
+    h("small", `${size(fullest.dbSizeInUse)} of ${size(fullest.dbSizeQuota)}`),
+    h("progress", { value, ariaLabel: "Quota use" }),
+  ];
 }
 
 function memberTable(members, leaderId, command) {
@@ -117,14 +146,17 @@ function memberTable(members, leaderId, command) {
         h("small.mono", hexId(member.ID)),
       ],
       role(member, leaderId, command),
+      member.release === "" ? "0.1.0" : (member.release ?? "–"),
       [clientURLs.map(consoleLink), peerURLs.map((url) => h("small", `Peer ${url}`))],
+      requestRates([member]),
       status ? number(Math.max(0, committed - (status.raftAppliedIndex ?? 0))) : "–",
       status ? [size(status.dbSize), h("small", `${size(status.dbSizeInUse)} in use`)] : "–",
       memberActions(member, leaderId, command),
     ];
   };
+  const last = canAdminister() && "Actions";
   return table(
-    ["Member", "Role", "URLs", "Lag", "Database", canAdminister() && "Actions"],
+    ["Member", "Role", "Release", "URLs", "Requests", "Lag", "Database", last],
     members.map(row),
   );
 }

@@ -34,8 +34,9 @@ function parseJson(buffer) {
   try {
     return JSON.parse(new TextDecoder(encoding, { fatal: true }).decode(buffer));
   } catch (error) {
-    if (error instanceof SyntaxError) throw new Error(`The file is not JSON: ${error.message}`);
-    throw new Error("The file is neither UTF-8 nor UTF-16.");
+    if (error instanceof SyntaxError)
+      throw new Error(`The file is not JSON: ${error.message}`, { cause: error });
+    throw new Error("The file is neither UTF-8 nor UTF-16.", { cause: error });
   }
 }
 

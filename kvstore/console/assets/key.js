@@ -1,6 +1,7 @@
 // One key: its current value, the editor, and its history.
 
-import { escapeBytes } from "./bytes.js";
+import { escapeBytes, toHex, toText } from "./bytes.js";
+import { copyButton } from "./clipboard.js";
 import { confirmDialog } from "./dialogs.js";
 import { diffView } from "./diff.js";
 import {
@@ -89,6 +90,8 @@ export function keyPanel(key, signal, onChange) {
     const editable = exists && canWrite(keyRange(key)) && !drafts.has(key);
     const title = heading(
       h("h2.mono", escapeBytes(key)),
+      copyButton("Copy key", "key", escapeBytes(key)),
+      exists && copyValueButton(pair.value),
       h("a.button", { href: href("watch", { key: escapeBytes(key) }) }, "Watch"),
       editable && [button("Edit", edit), button("Delete", remove, { tone: "danger" })],
     );
@@ -105,6 +108,13 @@ export function keyPanel(key, signal, onChange) {
   showSummary();
   repeat(signal, poll);
   return [summary, problem, tabs, body];
+}
+
+function copyValueButton(value) {
+  const text = toText(value);
+  return text === null
+    ? copyButton("Copy value", "value in hexadecimal", () => toHex(value))
+    : copyButton("Copy value", "value", text);
 }
 
 function metadata(pair) {

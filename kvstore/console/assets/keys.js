@@ -1,8 +1,10 @@
 // The page "Keys": the tree or search results, next to the selected key or prefix.
 
 import { escapeBytes, unescapeBytes } from "./bytes.js";
+import { copyButton } from "./clipboard.js";
 import { confirmDialog, formDialog } from "./dialogs.js";
 import { button, facts, field, fill, form, h, heading, href, toast } from "./dom.js";
+import { breadcrumbs, folderListing } from "./folder.js";
 import { number, parseLeaseId, plural } from "./format.js";
 import { keyPanel } from "./key.js";
 import { liveView } from "./live.js";
@@ -38,6 +40,7 @@ export function keysPage(parameters, signal) {
     const closed = AbortSignal.any([signal, shown.signal]);
     fill(
       detail,
+      key && breadcrumbs(key),
       folder ? prefixPanel(key, closed, reload) : keyPanel(key, closed, () => tree.reload()),
     );
   }
@@ -123,11 +126,12 @@ function prefixPanel(prefix, signal, onChange) {
   return [
     heading(
       prefix ? h("h2.mono", name) : h("h2", "All keys"),
+      prefix && copyButton("Copy prefix", "prefix", name),
       h("a.button", { href: href("watch", { prefix: name }) }, "Watch"),
       prefix && canWrite(prefixRange(prefix)) && button("Delete all", remove, { tone: "danger" }),
     ),
     liveView(signal, render, COUNT_INTERVAL_MS).element,
-    h("p.empty", "Select a key to see its value and history."),
+    folderListing(prefix, signal, COUNT_INTERVAL_MS),
   ];
 }
 

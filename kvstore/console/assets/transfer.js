@@ -9,6 +9,7 @@ import { number, plural, size } from "./format.js";
 import * as store from "./store.js";
 
 const FILE_BYTES_MAX = 256 * 1024 * 1024;
+const PREVIEW_KEYS = 5;
 const BATCH_KEYS = 100;
 const BATCH_BYTES = 512 * 1024;
 
@@ -50,6 +51,24 @@ export function importDialog() {
   const preview = h("div", { role: "status" });
   let parsed = null;
 
+  function showPreview({ target }) {
+    if (!parsed) return;
+    const prefix = unescapeBytes(target.form.elements.destination.value);
+    const count = parsed.pairs.length;
+    try {
+      const first = withPrefix(parsed, prefix).slice(0, PREVIEW_KEYS);
+      const lines = first.map(([key]) => escapeBytes(key));
+      if (count > first.length) lines.push(`… and ${number(count - first.length)} more`);
+      fill(
+        preview,
+        h("p.note", `The file has ${plural(count, "key")}.`, count > 0 && " Resulting names:"),
+        count > 0 && h("pre", lines.join("\n")),
+      );
+    } catch (error) {
+      fill(preview, errorBox(error));
+    }
+  }
+
   async function readFile({ target }) {
     const [file] = target.files;
     parsed = null;
@@ -60,7 +79,7 @@ export function importDialog() {
         throw new Error(`The file is larger than ${size(FILE_BYTES_MAX)}.`);
       parsed = parseFile(await file.arrayBuffer());
       target.form.elements.destination.value = escapeBytes(parsed.prefix);
-      fill(preview, h("p.note", `The file has ${plural(parsed.pairs.length, "key")}.`));
+      showPreview({ target });
     } catch (error) {
       fill(preview, errorBox(error));
     }
@@ -75,21 +94,34 @@ export function importDialog() {
         onchange: readFile,
         hint: "An export, or the output of kvctl get -w json.",
       }),
+      field("Prefix", {
+        name: "destination",
+        oninput: showPreview,
+        hint: "Replaces the prefix that was exported.",
+      }),
       preview,
-      field("Prefix", { name: "destination", hint: "Replaces the prefix that was exported." }),
       checkbox("Overwrite existing keys", { name: "overwrite" }),
     ],
     action: "Import",
     submit({ destination, overwrite }, task) {
       if (!parsed) throw new Error("Choose a valid file.");
-      const prefix = unescapeBytes(destination);
-      const pairs = parsed.pairs.map(([key, value]) => [
-        prefix + key.slice(parsed.prefix.length),
-        value,
-      ]);
-      return importKeys(pairs, overwrite, task);
+      return importKeys(withPrefix(parsed, unescapeBytes(destination)), overwrite, task);
     },
   });
+}
+
+/** Returns the pairs of a file under another prefix, without doubling the slash between both. */
+function withPrefix({ prefix: exported, pairs }, prefix) {
+  const joins = prefix.endsWith("/") && !exported.endsWith("/");
+  const renamed = new Map();
+  for (const [key, value] of pairs) {
+    const rest = key.slice(exported.length);
+    const name = prefix + (joins ? rest.replace(/^\//, "") : rest);
+    if (!name) throw new Error(`Without a prefix, ${escapeBytes(key)} would have an empty name.`);
+    if (renamed.has(name)) throw new Error(`Two keys would have the name ${escapeBytes(name)}.`);
+    renamed.set(name, value);
+  }
+  return [...renamed];
 }
 
 async function importKeys(pairs, overwrite, { signal, progress }) {
@@ -112,7 +144,9 @@ async function importKeys(pairs, overwrite, { signal, progress }) {
       if (batch.length > 1 && /too many operations|large/.test(error.message))
         limit = batch.length >> 1;
       else
-        throw new Error(`${sentence(error)} Stopped at ${escapeBytes(batch[0][0])}. ${outcome()}`);
+        throw new Error(`${sentence(error)} Stopped at ${escapeBytes(batch[0][0])}. ${outcome()}`, {
+          cause: error,
+        });
     }
   }
   toast(done < pairs.length ? `Canceled. ${outcome()}` : outcome());

@@ -91,7 +91,9 @@ export function valueEditor(bytes) {
     try {
       if (format === "JSON") JSON.parse(area.value);
     } catch (error) {
-      throw new Error(`The value is not JSON: ${error.message}. Select Text to save it as it is.`);
+      throw new Error(`The value is not JSON: ${error.message}. Select Text to save it as it is.`, {
+        cause: error,
+      });
     }
     return parse();
   }

@@ -9,6 +9,7 @@ import sys
 
 import pytest
 
+from consensus import __version__
 from tests.clusters import Member
 from tests.interop import free_ports
 from tests.kvstore.console.members import TIMEOUT_S, Members, b64
@@ -37,6 +38,21 @@ def make_leader(cluster, tab, member):
         tab.click(f"Make leader: {member.name}")
     tab.see(member.name, ".tiles")
     assert cluster.leader() is member
+
+
+def test_releases_rates_and_quota(cluster, tab):
+    tab.see_all("[data-label=Release]", [__version__] * 3)
+    tab.see("of 2 GiB", ".tiles")
+    idle = "0/s\n0 reads, 0 writes"
+    tab.see_all("[data-label=Requests]", [idle] * 3)
+    cluster.target = cluster.members[2]
+
+    def shows_the_writes():
+        cluster.put("key")
+        *others, written = tab.texts("[data-label=Requests]")
+        return others == [idle] * 2 and written != idle and "\n0 reads" in written
+
+    wait_until_sync(shows_the_writes, TIMEOUT_S)
 
 
 def test_members_stop_and_restart(cluster, tab):

@@ -7,6 +7,7 @@ import json
 import pytest
 
 from tests.kvstore.console.members import b64
+from tests.kvstore.console.tab import named
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("console-keys")]
 
@@ -139,6 +140,53 @@ def test_export_and_import(member, tab):
             tab.click("Overwrite existing keys")
         tab.confirm("Import")
         assert {k[4:]: v for k, v in member.pairs().items() if k.startswith(b"new/")} == expected
+
+
+def test_a_folder_lists_its_entries_below_breadcrumbs(member, tab):
+    member.put_all({f"/a/b/{n:03}": "" for n in range(401)} | {"/a/<i>": ""})
+    tab.open(member.url, "keys?prefix=/a/")
+    tab.see_all(".entries a", ["<i>", "b/"])
+    tab.see("401 keys", ".entries")
+    tab.click("b/", ".entries a")
+    for button, shown in (("Next", "200"), ("Next", "400"), ("Previous", "399")):
+        tab.click(f"{button} page")
+        tab.see(shown, ".entries")
+    tab.click("200", ".entries a")
+    tab.see_all(".breadcrumbs li", ["All keys", "/a/", "b/", "200"])
+    tab.click("/a/", ".breadcrumbs a")
+    tab.see_all(".entries a", ["<i>", "b/"])
+
+
+@pytest.mark.parametrize("secure", [True, False])
+def test_copy_buttons(member, tab, secure):
+    member.put("a/ä", "one\ntwo")
+    tab.page.call(
+        "Browser.grantPermissions", permissions=["clipboardReadWrite", "clipboardSanitizedWrite"]
+    )
+    tab.open(member.url, "keys?key=a/ä")
+    tab.page.evaluate("void (window.board = navigator.clipboard)")
+    if not secure:  # as with http:// on another host
+        tab.page.evaluate("delete Navigator.prototype.clipboard")
+    for what, text in (("key", "a/ä"), ("value", "one\ntwo")):
+        tab.see("Copy value")
+        click = named("button", f"Copy {what}") + ".click()"
+        tab.page.call("Runtime.evaluate", expression=click, userGesture=True)
+        tab.see(f"Copied the {what}")
+        assert tab.run("dom", "board.readText()") == text
+
+
+def test_import_previews_the_resulting_keys(member, tab, tmp_path):
+    tab.open(member.url, "keys")
+    tab.click("Import")
+    for other, shown in (("app/a", "Two keys would have"), ("b", "/staging/app/a\n/staging/b")):
+        file = tmp_path / other[0]
+        file.write_text(json.dumps({"keys": [{"key": k, "value": ""} for k in ("/app/a", other)]}))
+        tab.upload(file)
+        tab.see_all("dialog pre", [f"/app/a\n{other}"])
+        tab.type("Prefix", "/staging/")
+        tab.see(shown, "dialog")
+    tab.confirm("Import")
+    assert set(member.pairs()) == {b"/staging/app/a", b"/staging/b"}
 
 
 def test_import_checks_the_whole_file_first(member, tab, tmp_path):
