@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import pytest
+from tests.interop import unavailable
 
 
 @contextmanager
@@ -17,7 +17,7 @@ def small_disk(path: Path, size_bytes: int = 65536) -> Iterator[Path]:
     mount = ["mount", "-t", "tmpfs", "-o", f"size={size_bytes}", "tmpfs", str(path)]
     done = subprocess.run(mount, capture_output=True, text=True, timeout=10, check=False)
     if done.returncode:
-        pytest.skip(f"cannot mount a tmpfs: {done.stderr.strip()}")
+        unavailable(f"cannot mount a tmpfs: {done.stderr.strip()}")
     try:
         yield path
     finally:

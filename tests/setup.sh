@@ -111,6 +111,9 @@ install_etcd
 install_package chromium chromium chromium
 install_package fuse fusermount3 fuse3
 
+install_package iproute2 ip iproute2
+install_package nftables nft nftables
+
 install_package zsh zsh zsh
 install_package fish fish fish
 install_package mandoc mandoc mandoc
@@ -137,6 +140,7 @@ unpack_prometheus
 GO="$(find_go)"
 build_go interop tests/interop_go
 build_go load benchmarks/go
+build_go hashicorp benchmarks/hashicorp
 build_go h2spec tests/h2spec_go github.com/summerwind/h2spec/cmd/h2spec
 build_go etcd-3.7/etcd tests/etcd_go go.etcd.io/etcd/server/v3
 build_go etcd-3.7/etcdctl tests/etcd_go go.etcd.io/etcd/etcdctl/v3

@@ -15,7 +15,7 @@ from kvstore.client import Client
 from kvstore.mvcc.speedups import EXTENSION
 from tests.clusters import Cluster, Program
 from tests.examples.test_readme import ROOT, programs
-from tests.interop import free_ports
+from tests.interop import free_ports, unavailable
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.xdist_group("distributions")]
 
@@ -86,7 +86,7 @@ def test_the_extras_provide_the_command_and_the_other_engine(sources, tmp_path):
 @pytest.mark.parametrize("compiler", ["cc", "no-such-compiler"])
 def test_kvstore_installs_with_and_without_a_compiler(compiler, tmp_path, monkeypatch):
     if compiler == "cc" and EXTENSION is None:
-        pytest.skip("the C extension is not built here")
+        unavailable("the C extension is not built here")
     monkeypatch.setenv("CC", compiler)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path / "site"))
     run("git", "clone", ROOT, "clone", cwd=tmp_path)

@@ -42,7 +42,7 @@ def _headers(message: Message) -> None:
             for name in IDENTITY_FIELDS:
                 if getattr(value, name):
                     setattr(value, name, 1)
-        elif field.is_repeated:
+        elif is_repeated(field):
             if field.message_type.name == "ResponseOp":
                 for item in value:
                     _headers(item)
@@ -123,7 +123,7 @@ def _fields(path: str, expected: Message, actual: Message) -> list[Difference]:
     for field in expected.DESCRIPTOR.fields:
         where = f"{path}.{field.name}" if path else field.name
         left, right = getattr(expected, field.name), getattr(actual, field.name)
-        if field.is_repeated:
+        if is_repeated(field):
             if len(left) != len(right):
                 found.append(Difference(f"len({where})", len(left), len(right)))
             for number, (one, other) in enumerate(zip(left, right, strict=False)):
@@ -167,3 +167,10 @@ def answer_differences(expected: Answer, actual: Answer) -> list[Difference]:
     elif expected.message is not None:
         found += message_differences(expected.message, actual.message)
     return found
+
+
+def is_repeated(field) -> bool:
+    """Old releases of protobuf have only ``label``, and new ones only ``is_repeated``."""
+    if hasattr(field, "is_repeated"):
+        return field.is_repeated
+    return field.label == field.LABEL_REPEATED

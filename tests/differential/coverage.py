@@ -9,6 +9,7 @@ from typing import Any, Final
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
+from tests.differential.compare import is_repeated
 from tests.differential.operations import CLOSE, METHODS, Answer, Operation
 
 HITS_MIN: Final = 3
@@ -112,7 +113,7 @@ def _field_names(message: Message) -> Iterator[str]:
     """Every option set in ``message``: field names, enum values by name, nested ones too."""
     kind = message.DESCRIPTOR.name
     for field, value in message.ListFields():
-        values = value if field.is_repeated else [value]
+        values = value if is_repeated(field) else [value]
         yield f"{kind}.{field.name}"
         if field.type == FieldDescriptor.TYPE_ENUM:
             for number in values:
@@ -144,7 +145,7 @@ def required_options() -> list[str]:
             if field.type == FieldDescriptor.TYPE_ENUM:
                 # a zero is not on the wire unless repeated
                 values = [
-                    value for value in field.enum_type.values if value.number or field.is_repeated
+                    value for value in field.enum_type.values if value.number or is_repeated(field)
                 ]
                 names.update(f"{name}={value.name}" for value in values)
             elif field.type == FieldDescriptor.TYPE_MESSAGE:

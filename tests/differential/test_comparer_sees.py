@@ -15,6 +15,7 @@ from kvstore.pb import mvccpb_pb2
 from tests.differential.compare import (
     IDENTITY_FIELDS,
     answer_differences,
+    is_repeated,
     message_differences,
 )
 from tests.differential.coverage import NOT_SENT
@@ -66,7 +67,7 @@ def fill(message: Message, field: FieldDescriptor, depth: int) -> None:
         if depth > DEPTH_MAX:
             return
         value = filled(field.message_type._concrete_class, depth + 1)
-        if field.is_repeated:
+        if is_repeated(field):
             getattr(message, field.name).extend([value, value])
         else:
             getattr(message, field.name).CopyFrom(value)
@@ -76,7 +77,7 @@ def fill(message: Message, field: FieldDescriptor, depth: int) -> None:
         FieldDescriptor.TYPE_STRING: "http://127.0.0.1:1" if "URL" in field.name else "text",
         FieldDescriptor.TYPE_BYTES: b"bytes",
     }.get(field.type, 10_000 if "TTL" in field.name else 1)
-    if field.is_repeated:
+    if is_repeated(field):
         getattr(message, field.name).extend([value, value])
     else:
         setattr(message, field.name, value)
@@ -90,7 +91,7 @@ def altered(message: Message, path: str = "") -> Iterator[str]:
             continue
         where = f"{path}.{field.name}" if path else field.name
         before = type(message).FromString(message.SerializeToString())
-        if field.is_repeated:
+        if is_repeated(field):
             keep = 0 if field.name in NOT_COUNTED.get(message.DESCRIPTOR.name, ()) else 1
             del getattr(message, field.name)[keep:]
             yield f"{where}: cut to {keep}"

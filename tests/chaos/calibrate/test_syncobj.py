@@ -17,6 +17,7 @@ from chaos.cluster.lossydisk import CrashMode, unavailable_reason
 from chaos.cluster.targets.base import Feature
 from chaos.history.reader import read_history
 from chaos.history.recorder import Recorder
+from tests.interop import unavailable
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), pytest.mark.xdist_group("chaos-clusters")]
 
@@ -31,7 +32,7 @@ async def test_scenario_finds_nothing(name: str, tmp_path: Path) -> None:
 
 async def test_acknowledged_calls_survive_power_loss_of_all_members(tmp_path: Path) -> None:
     if reason := unavailable_reason():
-        pytest.skip(reason)
+        unavailable(reason)
     target = NativeSyncObjTarget("--compact-entries", "100")
     cluster = Cluster(target, tmp_path, ClusterOptions(nodes=3), frozenset({Feature.LOSSY_DISK}))
     async with cluster:

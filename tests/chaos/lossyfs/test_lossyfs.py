@@ -16,6 +16,7 @@ import pytest
 from chaos.cluster.lossydisk import LossyDisk, _try_mount, unavailable_reason
 from chaos.lossyfs.mounts import is_mounted
 from chaos.lossyfs.volatile import SECTOR_BYTES, CrashMode, VolatileDirectory
+from tests.interop import unavailable
 from tests.waiting import wait_until_sync
 
 
@@ -166,7 +167,7 @@ def test_oldest_writes_become_durable_beyond_the_limit(
 @pytest.fixture
 def disk(tmp_path: Path) -> Iterator[LossyDisk]:
     if unavailable_reason():
-        pytest.skip(unavailable_reason())
+        unavailable(unavailable_reason())
     found = LossyDisk("d", tmp_path / "store", tmp_path / "mnt", tmp_path / "log", seed=1)
     found.mount()
     yield found
@@ -177,7 +178,7 @@ def disk(tmp_path: Path) -> Iterator[LossyDisk]:
 def test_mount_with_relative_paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """libfuse changes into the root directory; a run's ``--out`` is often relative."""
     if unavailable_reason():
-        pytest.skip(unavailable_reason())
+        unavailable(unavailable_reason())
     monkeypatch.chdir(tmp_path)
     disk = LossyDisk("d", Path("here/store"), Path("here/mnt"), Path("here/log"), seed=1)
     disk.mount()
@@ -255,7 +256,7 @@ def test_errors_affect_only_selected_files_and_blocks(disk: LossyDisk) -> None:
 @pytest.mark.slow
 def test_mount_is_removed_when_the_harness_is_killed(tmp_path: Path) -> None:
     if unavailable_reason():
-        pytest.skip(unavailable_reason())
+        unavailable(unavailable_reason())
     mountpoint = tmp_path / "mnt"
     script = (
         "import sys, time; from pathlib import Path; from chaos.cluster.lossydisk import LossyDisk;"

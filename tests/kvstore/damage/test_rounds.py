@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from chaos.cluster.lossydisk import unavailable_reason
+from tests.interop import unavailable
 from tests.kvstore.damage.cells import CELLS, Cell
 from tests.kvstore.damage.world import SNAPSHOT_COUNT, problem_in
 from tests.kvstore.damage_rounds import markdown_of, rounds_of_damage, table_of
@@ -19,7 +20,7 @@ SAMPLE = (Cell("log", "bit flip", "while down"),)
 @pytest.mark.slow
 async def test_a_sample_of_damage_under_load(tmp_path: Path) -> None:
     if unavailable_reason():
-        pytest.skip(unavailable_reason())
+        unavailable(unavailable_reason())
     assert set(SAMPLE) <= set(CELLS)
     outcomes = await rounds_of_damage(tmp_path, 1, seed=7, cells=SAMPLE, still_puts=SNAPSHOT_COUNT)
     assert [each.problems for each in outcomes] == [[]], outcomes

@@ -17,6 +17,7 @@ from consensus.errors import DataDamaged, StorageError
 from kvstore.apply.machine import DATABASE_NAME, KVStateMachine
 from kvstore.mvcc import fileheader
 from kvstore.server.opening import open_machine
+from tests.interop import unavailable
 from tests.kvstore.damage.flips import Content
 from tests.kvstore.server.test_previous_run import settings
 
@@ -58,7 +59,7 @@ def sysconf(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a library that makes ``sysconf`` report another page size."""
     compiler = shutil.which("cc")
     if compiler is None:
-        pytest.skip("no C compiler to pretend another page size with")
+        unavailable("no C compiler to pretend another page size with")
     directory = tmp_path_factory.mktemp("sysconf")
     (directory / "sysconf.c").write_text(SYSCONF)
     library = directory / "sysconf.so"

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Sequence
+from collections.abc import MutableSequence, Sequence
 from typing import Any
 
 from google.protobuf.message import Message
@@ -35,16 +35,15 @@ def plain(message: Message) -> dict[str, Any]:
     present = {field.name: value for field, value in message.ListFields()}
     for field in message.DESCRIPTOR.fields:
         if field.name in present:
-            value = present[field.name]
-            fields[field.name] = (
-                [_plain(each) for each in value] if field.is_repeated else _plain(value)
-            )
+            fields[field.name] = _plain(present[field.name])
     return fields
 
 
 def _plain(value: Any) -> Any:
     if isinstance(value, Message):
         return plain(value)
+    if isinstance(value, MutableSequence):
+        return [_plain(each) for each in value]
     if isinstance(value, bytes):
         return base64.b64encode(value).decode()
     return value
