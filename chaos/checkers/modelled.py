@@ -48,22 +48,23 @@ def check_against(history: History, model: SequentialModel) -> CheckResult:
         if isinstance(operation.input, dict) and "method" in operation.input
     ]
 
-    def step(state: Any, operation: Operation) -> Any:
+    # States are wrapped in tuples: for the search, None means that an answer is impossible.
+    def step(state: tuple[Hashable], operation: Operation) -> tuple[Hashable] | None:
         call = operation.input
-        following, answer = model.step(state, call["method"], call["args"])
+        following, answer = model.step(state[0], call["method"], call["args"])
         if operation.outcome is Outcome.OK and _as_json(answer) != operation.output:
             return None
-        return following
+        return (following,)
 
-    def describe(state: Any, operation: Operation) -> str:
+    def describe(state: tuple[Hashable], operation: Operation) -> str:
         call = operation.input
-        _, expected = model.step(state, call["method"], call["args"])
+        _, expected = model.step(state[0], call["method"], call["args"])
         return (
             f"{describe_call(call)}, which was answered with {operation.output!r}; "
             f"the model expects {expected!r}"
         )
 
-    result = check_wgl(operations, model.initial(), step, model.per_key, STEPS_MAX, describe)
+    result = check_wgl(operations, (model.initial(),), step, model.per_key, STEPS_MAX, describe)
     findings = list(result.findings)
     if result.verdict is Verdict.UNKNOWN:
         findings.append(Finding(Kind.UNDECIDED, "the search for an order exceeded its limit"))

@@ -16,6 +16,7 @@ from typing import Final
 
 import attrs
 
+from chaos.cluster.hosts import Hosts, host_name
 from chaos.cluster.links import (
     Cuts,
     client_link,
@@ -36,6 +37,8 @@ from consensus.runtime.clock import CLOCK_FILE, CLOCK_FILE_VARIABLE
 
 START_TIMEOUT_S: Final = 60.0
 CONTROL_TIMEOUT_S: Final = 1.0
+PEER_PORT: Final = 2380
+"""On a member's own host."""
 POLL_S: Final = 0.05
 
 
@@ -69,7 +72,7 @@ class Cluster:
     members. All three change with the group (``chaos.cluster.membership``).
 
     Args:
-        wants: features that the faults use: lossy disks and clocks are set up only if wanted.
+        wants: features that the faults use: lossy disks, clocks and hosts exist only if wanted.
         newcomers: maximum number of members that may join later.
     """
 
@@ -95,6 +98,9 @@ class Cluster:
         self.processes: dict[str, ManagedProcess] = {}
         self.disks: dict[str, LossyDisk] = {}
         self.clocks: dict[str, Path] = {}
+        self.hosts: Hosts | None = None
+        self.start_s = 0.0
+        """How long the members took to start and serve."""
         self.port_conflicts: list[str] = []
         """After ``stop``: the cluster's addresses on which other programs listen."""
 
@@ -125,11 +131,16 @@ class Cluster:
         """
         self.directory.mkdir(parents=True, exist_ok=True)
         await asyncio.to_thread(self._server.start)
+        if Feature.HOSTS in self._wants:
+            self.hosts = Hosts(self.directory / "hosts")
+            await self.hosts.start()
         self._layout = await asyncio.to_thread(self._create_links)
         for member in self.members:
             await self._launch(member, self._layout)
             self.add_voter(member)
+        began_s = time.monotonic()
         await self.wait_serving(START_TIMEOUT_S)
+        self.start_s = time.monotonic() - began_s
 
     async def stop(self) -> None:
         """Stop all processes and the proxy server, and unmount the disks."""
@@ -140,6 +151,8 @@ class Cluster:
             *(asyncio.to_thread(process.kill) for process in self.processes.values())
         )
         await asyncio.to_thread(self._server.stop)
+        if self.hosts is not None:
+            await self.hosts.stop()
         addresses = (self._server.address, *self._ports.release())
         self.port_conflicts = list(filter(is_in_use, addresses))
         await asyncio.gather(*(asyncio.to_thread(disk.unmount) for disk in self.disks.values()))
@@ -157,7 +170,7 @@ class Cluster:
 
     def remove_data(self) -> None:
         """Delete the members' data; logs remain."""
-        for name in ("data", "disks", "clocks"):
+        for name in ("data", "disks", "clocks", "hosts"):
             shutil.rmtree(self.directory / name, ignore_errors=True)
 
     def data_directory(self, member: str) -> Path:
@@ -165,9 +178,14 @@ class Cluster:
 
     def _create_links(self) -> Layout:
         reserve = self._ports.reserve
-        addresses = {member: MemberAddresses(reserve(), reserve()) for member in self._names}
+        addresses = {
+            member: MemberAddresses(f"{host_name(member)}:{PEER_PORT}", reserve(), on_host=True)
+            if self.hosts
+            else MemberAddresses(reserve(), reserve())
+            for member in self._names
+        }
         dial = {}
-        for source, target in peer_links(self._names):
+        for source, target in () if self.hosts else peer_links(self._names):
             peer = addresses[target].peer
             listen = self.target.link_address(source, target, self._names.index(source) + 1, peer)
             if listen.endswith(":0"):
@@ -184,7 +202,9 @@ class Cluster:
 
     async def _launch(self, member: str, layout: Layout) -> None:
         launch = self.target.launch(member, layout)
-        environment = dict(launch.environment)
+        command, environment = launch.command, dict(launch.environment)
+        if self.hosts is not None:
+            command = (*await self.hosts.add(member, layout.members[member].client), *command)
         if Feature.LOSSY_DISK in self._wants:
             self.disks[member] = LossyDisk(
                 member,
@@ -201,7 +221,7 @@ class Cluster:
             self.clocks[member] = clock
             environment[CLOCK_FILE_VARIABLE] = str(clock)
         log_path = self.directory / "logs" / f"{member}.log"
-        self.processes[member] = ManagedProcess(member, launch.command, log_path, environment)
+        self.processes[member] = ManagedProcess(member, command, log_path, environment)
         self._control[member] = self.target.control(
             layout.members[member].client, CONTROL_TIMEOUT_S
         )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Final, TypeVar
 
 import attrs
@@ -68,12 +68,15 @@ class MemberClient:
     Args:
         address: "host:port".
         timeout_s: deadline of each call.
+        options: of the gRPC channel.
     """
 
-    def __init__(self, address: str, timeout_s: float) -> None:
+    def __init__(
+        self, address: str, timeout_s: float, options: Sequence[tuple[str, int]] = ()
+    ) -> None:
         self.address = address
         self.timeout_s = timeout_s
-        self._channel = grpc.aio.insecure_channel(address, options=_OPTIONS)
+        self._channel = grpc.aio.insecure_channel(address, options=(*_OPTIONS, *options))
 
     async def call(
         self, rpc: Rpc[_Request, _Response], request: _Request, timeout_s: float | None = None

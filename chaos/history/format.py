@@ -10,6 +10,7 @@ monotonic time in nanoseconds:
 ``fail``       the operation certainly had no effect
 ``info``       the outcome of the operation is unknown
 ``fault``      a fault starts, has an effect, or ends (``phase``)
+``available``  how soon members served during or after a fault
 ``status``     the role or term of a member changed
 ``watcher``    a client starts a watch; its id is this line's number
 ``notice``     a response of a watch
@@ -144,6 +145,33 @@ class FaultEvent:
     number: int = 0
 
 
+class Service(enum.StrEnum):
+    """What clients need from a member."""
+
+    READ = "read"
+    WRITE = "write"
+    LEASE = "lease"
+    WATCH = "watch"
+    FAILOVER = "failover"
+    """The connections of a hung member fail, so that its clients use another one."""
+
+
+@attrs.frozen(slots=True)
+class AvailabilityEvent:
+    """The result of waiting for members to serve.
+
+    Args:
+        when: "during" or "after", and the fault.
+        missing: by member, the service that it still lacked at the limit, and the last error.
+    """
+
+    when: str
+    served: tuple[str, ...]
+    seconds: float
+    limit_s: float
+    missing: dict[str, tuple[Service, str]] = attrs.field(factory=dict, hash=False)
+
+
 @attrs.define(slots=True)
 class Compaction:
     """A requested compaction.
@@ -273,6 +301,7 @@ class History:
     states: list[MemberState] = attrs.field(factory=list)
     administered: list[Compaction] = attrs.field(factory=list)
     footer: dict[str, Any] = attrs.field(factory=dict)
+    availability: list[AvailabilityEvent] = attrs.field(factory=list)
 
     @property
     def base_revision(self) -> int:

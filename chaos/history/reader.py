@@ -11,6 +11,7 @@ import attrs
 
 from chaos.history.format import (
     FORMAT_VERSION,
+    AvailabilityEvent,
     Compaction,
     FaultEvent,
     History,
@@ -20,6 +21,7 @@ from chaos.history.format import (
     Operation,
     Outcome,
     SeenEvent,
+    Service,
     StatusEvent,
     Watcher,
     WatchEvent,
@@ -99,6 +101,8 @@ def _add_line(
             optional = line.get("evidence", ""), line.get("effective", True), line.get("n", 0)
             fault = FaultEvent(line["t"], line["kind"], line["phase"], target, *optional)
             history.faults.append(fault)
+        case "available":
+            history.availability.append(_availability(line))
         case "compaction":
             history.administered.append(Compaction(line["i"], line["rev"], line["t"]))
         case "compacted":
@@ -113,6 +117,12 @@ def _add_line(
             history.footer = line
         case _:
             raise HistoryError(f"unknown event {e!r}")
+
+
+def _availability(line: dict[str, Any]) -> AvailabilityEvent:
+    missing = {member: (Service(name), error) for member, (name, error) in line["missing"].items()}
+    served = tuple(line["served"])
+    return AvailabilityEvent(line["when"], served, line["seconds"], line["limit_s"], missing)
 
 
 def _add_response(history: History, line: dict[str, Any]) -> None:

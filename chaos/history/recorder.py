@@ -13,6 +13,7 @@ import attrs
 
 from chaos.history.format import (
     FORMAT_VERSION,
+    AvailabilityEvent,
     Compaction,
     FaultEvent,
     MemberState,
@@ -94,6 +95,9 @@ class Recorder:
         fields = attrs.asdict(event, filter=attrs.filters.exclude("t", "number"))
         now = self._write("fault", {**fields, "n": number})
         self.fault_events.append(attrs.evolve(event, t=now))
+
+    def availability(self, event: AvailabilityEvent) -> None:
+        self._write("available", attrs.asdict(event))
 
     def compaction(self, revision: int) -> Compaction:
         """Record that the administrator is about to request a compaction."""

@@ -6,6 +6,7 @@ has a control cell without faults, which runs first.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from random import Random
 from typing import Any, Final
@@ -13,12 +14,16 @@ from typing import Any, Final
 import attrs
 
 from chaos.cluster.targets import target_of
-from chaos.cluster.targets.base import Api, Target
+from chaos.cluster.targets.base import Api, Feature, Target
 from chaos.nemesis.packages import PACKAGES
 from chaos.workloads.base import Workload
 from chaos.workloads.registry import WORKLOADS, find_workload
 
-ENGINES: Final = ("native", "pysyncobj", "etcd")
+WORKERS: Final = "native-workers"
+"""kvstore on the native engine, with two worker processes in each member."""
+
+ENGINES: Final = ("native", WORKERS, "pysyncobj", "etcd")
+_ONLY_API: Final = {WORKERS: Api.KV, "etcd": Api.KV}
 CONTROL: Final = "control"
 """Package name of the cells without faults."""
 
@@ -27,9 +32,12 @@ SMOKE: Final = (
     ("pysyncobj", "register", CONTROL),
     ("native", "register", "storm"),
     ("native", "register", "partition"),
+    (WORKERS, "watch", "kill-workers"),
+    ("native", "register", "dead-hosts"),
+    ("native", "lease", "slow-disk"),
     ("native", "append", "kill-all"),
     ("native", "set", "majorities-ring"),
-    ("native", "bank", "kill"),
+    (WORKERS, "bank", "kill"),
     ("native", "counter", "pause"),
     ("native", "queue", "restarts"),
     ("native", "watch", "one-way"),
@@ -43,7 +51,7 @@ SMOKE: Final = (
 )
 """The fixed cells of the smoke matrix: (engine, workload, package)."""
 
-SMOKE_ROTATING: Final = 8
+SMOKE_ROTATING: Final = 5
 """Number of cells that the smoke matrix draws from the full one."""
 
 
@@ -68,8 +76,16 @@ class MatrixCell:
         return find_workload(self.workload)
 
     def target(self) -> Target:
+        if self.engine == WORKERS:
+            return target_of("kvstore", "native", workers=2)
         name = "etcd" if self.engine == "etcd" else "kvstore"
         return target_of(name, self.engine, self.kind.machine)
+
+    @property
+    def applies(self) -> bool:
+        """Whether the target has the features that the workload and the faults need."""
+        wanted = self.kind.wants.union(*(PACKAGES[name].wants for name in self.faults))
+        return wanted <= self.target().provides | {Feature.TOXID, Feature.LOSSY_DISK}
 
 
 class NoSuchCell(ValueError):
@@ -99,12 +115,12 @@ def full(
     workloads: Sequence[str] | None = None,
     packages: Sequence[str] | None = None,
 ) -> list[MatrixCell]:
-    """Return all combinations, with control cells; etcd serves no state machines."""
+    """Return all combinations, with control cells, of engines and workloads of one API."""
     return [
         MatrixCell(engine, workload, package)
         for engine in engines
         for workload in (list(WORKLOADS) if workloads is None else workloads)
-        if engine != "etcd" or find_workload(workload).api is Api.KV
+        if _ONLY_API.get(engine) in (None, find_workload(workload).api)
         for package in (CONTROL, *(list(PACKAGES) if packages is None else packages))
     ]
 
@@ -112,9 +128,24 @@ def full(
 def smoke(commit: str) -> list[MatrixCell]:
     """Return the cells of a short run: ``SMOKE``, and random others that depend on ``commit``."""
     fixed = [MatrixCell(*names) for names in SMOKE]
-    others = [cell for cell in full(("native",)) if cell not in set(fixed)]
+    others = [cell for cell in full(("native", WORKERS)) if cell not in fixed and cell.applies]
     drawn = Random(f"matrix {commit}").sample(others, min(SMOKE_ROTATING, len(others)))
     return [*fixed, *sorted(drawn)]
+
+
+def sample(cells: Sequence[MatrixCell], count: int, seed: int) -> list[MatrixCell]:
+    """Keep ``count`` workloads for each engine and package, and use all workloads equally often."""
+    rows: dict[tuple[str, str], list[MatrixCell]] = {}
+    for cell in Random(seed).sample(cells, len(cells)):
+        if cell.applies:
+            rows.setdefault((cell.engine, cell.package), []).append(cell)
+    used: Counter[tuple[str, str]] = Counter()
+    kept: set[MatrixCell] = set()
+    for row in rows.values():
+        chosen = sorted(row, key=lambda cell: used[cell.engine, cell.workload])[:count]
+        used.update((cell.engine, cell.workload) for cell in chosen)
+        kept.update(chosen)
+    return [cell for cell in cells if cell in kept]
 
 
 def controls_first(cells: Iterable[MatrixCell]) -> list[MatrixCell]:

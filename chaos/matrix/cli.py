@@ -19,7 +19,16 @@ from rich.table import Table
 
 from chaos.checkers.achieved import MIN_SHARE
 from chaos.checkers.verdict import Verdict
-from chaos.matrix.cells import ENGINES, MatrixCell, NoSuchCell, choose, controls_first, full, smoke
+from chaos.matrix.cells import (
+    ENGINES,
+    MatrixCell,
+    NoSuchCell,
+    choose,
+    controls_first,
+    full,
+    sample,
+    smoke,
+)
 from chaos.matrix.page import JSON_NAME, write_pages
 from chaos.matrix.results import CellRecord, CellStatus, MatrixResult
 from chaos.matrix.runner import MatrixOptions, run_matrix
@@ -102,12 +111,18 @@ class _Screen:
 @click.option("--engines", default="native", help=f"{', '.join(ENGINES)}, or all.")
 @click.option("--workloads", default="all", help=f"{', '.join(WORKLOADS)}, or all.")
 @click.option("--packages", default="all", help=f"{', '.join(PACKAGES)}, or all.")
+@click.option(
+    "--sample",
+    "sample_size",
+    type=click.IntRange(min=1),
+    help="Run each package with only this many of the workloads.",
+)
 @click.option("--controls", is_flag=True, help="Run only the cells without faults.")
 @click.option(
     "--smoke",
     "is_smoke",
     is_flag=True,
-    help="Run a short selection on native and pysyncobj instead.",
+    help="Run a short selection of cells instead.",
 )
 @click.option(
     "--rotate",
@@ -158,6 +173,7 @@ def matrix(
     engines: str,
     workloads: str,
     packages: str,
+    sample_size: int | None,
     controls: bool,
     is_smoke: bool,
     rotate: str,
@@ -198,7 +214,9 @@ def matrix(
     except NoSuchCell as error:
         raise click.UsageError(str(error)) from error
     if not chosen:
-        raise click.UsageError("etcd serves no state machines: choose other workloads for it")
+        raise click.UsageError(
+            "no workload fits these engines: etcd serves no state machines, nor does native-workers"
+        )
     before = _earlier(out) if resume and out is not None else None
     if seed is None:
         seed = _seed_of(before) if before is not None else secrets.randbelow(2**31)
@@ -208,6 +226,9 @@ def matrix(
         "load": f"{seconds:g} s in each cell, {jobs} cells at the same time",
         "date": f"{datetime.now():%Y-%m-%d}",
     }
+    if sample_size is not None:
+        chosen = sample(chosen, sample_size, seed)
+        about["sample"] = f"each package with {sample_size} of the workloads"
     if min_share is None:
         min_share = 0.0 if is_smoke else MIN_SHARE / jobs
     options = MatrixOptions(out, seconds, seed, jobs, time_limit, at_least, about, min_share)

@@ -223,7 +223,7 @@ def _record(cell: MatrixCell, answer: dict[str, Any]) -> CellRecord:
     status = CellStatus(result["verdict"])
     reason = ""
     if status is CellStatus.VIOLATED:
-        declared = expected_reason(cell.engine, cell.kind.unsafe, result["unexpected"])
+        declared = expected_reason(cell.target().engine, cell.kind.unsafe, result["unexpected"])
         reason = "; ".join(f"{kind} × {number}" for kind, number in result["counts"].items())
         if declared:
             status, reason = CellStatus.EXPECTED, f"{declared} ({reason})"

@@ -109,6 +109,8 @@ _FRAMES: Final = frozenset({Feature.TOXID, Feature.FRAMES})
 _LOSSY_DISK: Final = frozenset({Feature.LOSSY_DISK})
 _CLOCK: Final = frozenset({Feature.CLOCK})
 _MEMBERSHIP: Final = frozenset({Feature.MEMBERSHIP})
+_HOSTS: Final = frozenset({Feature.HOSTS})
+_WORKERS: Final = frozenset({Feature.WORKERS})
 _BY_MS: Final = Option(60_000, "error in milliseconds, negative for the past", low=-(10**12))
 _FILES: Final = Option("log", "affected files", choices=("log", "database", "any"))
 
@@ -219,6 +221,58 @@ _TYPES: Final = (
         "Bits of messages between members are flipped.",
         _FRAMES,
         rate=Option(0.01, "probability for each read of up to 32 KiB", high=1),
+    ),
+    _fault(
+        "host.partition",
+        "All packets between each target and the other members are dropped.",
+        _ANY,
+        Fault.PARTITION,
+        _HOSTS,
+    ),
+    _fault(
+        "host.crash",
+        "The target's host fails without closing its connections, and restarts at the end.",
+        _ANY,
+        _CRASH,
+        _HOSTS,
+    ),
+    _fault(
+        "host.move",
+        "The target's host fails; at the end the member starts on a host with another IP address.",
+        _ANY,
+        _CRASH,
+        _HOSTS,
+    ),
+    _fault(
+        "dns.slow",
+        "The name server answers late, and the target is restarted.",
+        _ANY,
+        _CRASH,
+        _HOSTS,
+        delay_ms=Option(1500, "delay of each answer, milliseconds", high=4000),
+    ),
+    _fault(
+        "dns.dead_address",
+        "The first address of each name drops all packets, and the target is restarted.",
+        _ANY,
+        _CRASH,
+        _HOSTS,
+    ),
+    _fault(
+        "dns.hang",
+        "The target is down, lookups of its name get no answer, and another member is restarted.",
+        _ONE,
+        _CRASH | Fault.PROCESS_CRASH_ALL,
+        _HOSTS,
+    ),
+    _fault("worker.kill", "The target's workers are killed (SIGKILL).", _ANY, wants=_WORKERS),
+    _fault("worker.hang", "The target's workers are frozen (SIGSTOP).", _ANY, wants=_WORKERS),
+    _fault(
+        "worker.main_hang",
+        "The target's main process is frozen (SIGSTOP) while its workers run.",
+        _ONE,
+        Fault.PAUSE,
+        _WORKERS,
     ),
     _fault(
         "proc.kill", "The process is killed (SIGKILL), and restarted at the end.", ROLES, _CRASH

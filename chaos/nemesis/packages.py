@@ -41,6 +41,7 @@ class Variant:
     kind: str
     targets: tuple[str, ...] = ("leader", "follower")
     values: Mapping[str, tuple[Value, ...]] = attrs.field(factory=dict)
+    duration_s: tuple[float, float] = DURATION_S
 
     @property
     def wants(self) -> frozenset[Feature]:
@@ -61,7 +62,7 @@ class Variant:
         table: dict[str, Any] = {
             "kind": self.kind,
             "at": round(at_s, 3),
-            "for": round(rng.uniform(*DURATION_S), 3),
+            "for": round(rng.uniform(*self.duration_s), 3),
             "target": target,
             "when": "serving" if when_serving else "",
         }
@@ -172,6 +173,32 @@ _PACKAGES: Final = (
         "messages between members are lost, duplicated, reordered or damaged",
         *(Variant(f"net.{name}", _ALL) for name in ("drop", "duplicate", "reorder", "corrupt")),
     ),
+    _package(
+        "dropped-packets",
+        "a long partition in which packets are dropped",
+        # TCP retransmits after about 13 s, and then only after 26 s.
+        Variant("host.partition", (*_ONE, "all"), duration_s=(14.0, 14.0)),
+    ),
+    _package(
+        "dead-hosts",
+        "a host fails silently, and returns with another address or the same",
+        Variant("host.move"),
+        Variant("host.crash"),
+    ),
+    _package(
+        "bad-dns",
+        "slow lookups, and names with a dead address",
+        Variant("dns.slow"),
+        Variant("dns.dead_address"),
+    ),
+    _package(
+        "hanging-dns",
+        "lookups of a dead member's name hang while another member restarts",
+        Variant("dns.hang", duration_s=(12.0, 12.0)),
+    ),
+    _package("kill-workers", "SIGKILL of a member's workers", Variant("worker.kill")),
+    _package("hung-workers", "SIGSTOP of a member's workers", Variant("worker.hang")),
+    _package("hung-main", "SIGSTOP of a member but not its workers", Variant("worker.main_hang")),
     _package(
         "failpoints",
         "crashes, errors and delays before and after each step",

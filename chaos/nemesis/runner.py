@@ -15,6 +15,7 @@ from typing import Final
 
 from chaos.cluster.cluster import Cluster, ClusterFailed
 from chaos.history.recorder import Recorder
+from chaos.nemesis.availability import AvailabilityMonitor
 from chaos.nemesis.injectors import INJECTORS
 from chaos.nemesis.injectors.base import Injector
 from chaos.nemesis.packages import PAUSE_S
@@ -36,15 +37,22 @@ class Nemesis:
         seconds: duration of the load. Faults that wait for the cluster to serve may be delayed; if
             one would not end in time, it and all later ones are skipped, except for the first.
             None: no fault is skipped.
+        availability: checks the members during and after each fault, which may prolong it.
     """
 
     def __init__(
-        self, cluster: Cluster, plan: Plan, recorder: Recorder, seconds: float | None
+        self,
+        cluster: Cluster,
+        plan: Plan,
+        recorder: Recorder,
+        seconds: float | None,
+        availability: AvailabilityMonitor | None = None,
     ) -> None:
         self._cluster = cluster
         self._plan = plan
         self._recorder = recorder
         self._seconds = seconds
+        self._availability = availability
         self.active: list[PlannedFault] = []
 
     async def run(self) -> None:
@@ -85,6 +93,8 @@ class Nemesis:
         rng = Random(f"{self._plan.seed}/fault/{number}")
         record = self._recorder.fault
         self.active.append(fault)
+        if self._availability is not None:
+            self._availability.fault_starts()
         try:
             try:
                 targets = await self._choose_targets(fault, rng)
@@ -99,6 +109,8 @@ class Nemesis:
                 evidence = await _wait_for_evidence(injector, began)
                 text = f"{fault.target}: {evidence or 'no effect was observed'}"
                 record(fault.kind, "effect", targets, text, bool(evidence), number)
+                if self._availability is not None:
+                    await self._availability.check_during(fault, targets)
                 await asyncio.sleep(max(0.0, began + fault.for_s - time.monotonic()))
                 await injector.stop()
             finally:
@@ -106,6 +118,8 @@ class Nemesis:
             record(fault.kind, "end", targets, number=number)
         finally:
             self.active.remove(fault)
+        if self._availability is not None and not self.active:
+            await self._availability.check_after(fault)
 
     async def _choose_targets(self, fault: PlannedFault, rng: Random) -> list[str]:
         members = list(self._cluster.members)

@@ -14,6 +14,7 @@ from chaos.checkers.assumptions import (
     check_recovery,
     was_changed,
 )
+from chaos.checkers.availability import check_availability
 from chaos.checkers.verdict import CheckResult, Finding, Kind, Verdict, worst
 from chaos.history.format import History
 from chaos.workloads.register import RegisterWorkload
@@ -78,4 +79,6 @@ def check_history(history: History, floor: LoadFloor | None = None) -> Report:
     if was_changed(history):
         results.append(check_membership(history))
     results += [check(history) for check in workload.checks()]
+    if history.availability:
+        results.append(check_availability(history))
     return Report(worst(result.verdict for result in results), tuple(results))

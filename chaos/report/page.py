@@ -89,6 +89,7 @@ def page(history: History, report: Report, source: str) -> str:
         guarantee_of=guarantee_of,
         causes=CAUSES,
         faults=data["faults"],
+        availability=history.availability[:FINDINGS_SHOWN_MAX],
         fault_types=FAULT_TYPES,
         achieved_faults=achieved_faults(history),
         states=[state for state in history.states if state.parts],

@@ -16,8 +16,8 @@ from chaos.checkers.achieved import MIN_SHARE
 from chaos.checkers.assumptions import LoadFloor
 from chaos.checkers.expectations import split_expected
 from chaos.checkers.verdict import Kind, Verdict
+from chaos.cluster import lossydisk, namespaces
 from chaos.cluster.cluster import Cluster, ClusterFailed, ClusterOptions
-from chaos.cluster.lossydisk import unavailable_reason
 from chaos.cluster.membership import check_removed_members
 from chaos.cluster.observer import observe_members
 from chaos.cluster.process import ProcessFailed
@@ -26,6 +26,7 @@ from chaos.cluster.targets.base import Feature, Target, TargetUnavailable
 from chaos.history.format import HEAL, Outcome
 from chaos.history.reader import read_history
 from chaos.history.recorder import Recorder
+from chaos.nemesis.availability import AVAILABLE_WITHIN_S, AvailabilityMonitor
 from chaos.nemesis.packages import PACKAGES, draw_plan
 from chaos.nemesis.plan import Plan
 from chaos.nemesis.runner import Nemesis
@@ -44,6 +45,10 @@ SETTLE_TIME_S: Final = 0.5
 """How long the load continues after that."""
 
 
+class NoNamespaces(TargetUnavailable):
+    """A cell needs network namespaces, and this process cannot create them."""
+
+
 @attrs.frozen(slots=True)
 class CellOptions:
     """Options of one cell.
@@ -57,6 +62,7 @@ class CellOptions:
         replay: command that repeats this cell, for its report.
         given_plan: plan to carry out completely, instead of one drawn from ``faults`` and ``seed``.
         min_share: share of the requested load and faults below which the cell is inconclusive.
+        available_within_s: time in which members must serve during and after a fault; 0: unchecked.
     """
 
     target: Target
@@ -71,6 +77,7 @@ class CellOptions:
     replay: str = ""
     given_plan: Plan | None = None
     min_share: float = 0.0
+    available_within_s: float = AVAILABLE_WITHIN_S
 
     @property
     def name(self) -> str:
@@ -95,7 +102,7 @@ class CellOptions:
             wanted = self.given_plan.wants
         else:
             wanted = frozenset[Feature]().union(*(PACKAGES[name].wants for name in self.faults))
-        no_disks = unavailable_reason() if Feature.LOSSY_DISK in wanted else ""
+        no_disks = lossydisk.unavailable_reason() if Feature.LOSSY_DISK in wanted else ""
         if not no_disks:
             lacking -= {Feature.LOSSY_DISK}
         plan = self.given_plan or draw_plan(self.faults, self.seconds, self.seed, lacking)
@@ -105,7 +112,20 @@ class CellOptions:
             names = ", and ".join(sorted(feature.value for feature in missing))
             reason = f" ({no_disks})" if Feature.LOSSY_DISK in missing else ""
             raise TargetUnavailable(f"{self.name} on {self.target.name} needs {names}{reason}")
+        if Feature.HOSTS in needed:
+            _check_hosts(self.name, plan)
         return plan
+
+
+def _check_hosts(name: str, plan: Plan) -> None:
+    for fault in plan.faults:
+        if fault.kind.startswith("net.") and "clients" not in fault.options.values():
+            raise TargetUnavailable(
+                f"{name}: {fault.kind} needs proxies between the members, but with faults of "
+                "hosts and DNS they connect directly; use separate cells, or host.partition"
+            )
+    if reason := namespaces.unavailable_reason():
+        raise NoNamespaces(f"{name} needs network namespaces ({reason})")
 
 
 def run_command(options: CellOptions, faults: str) -> str:
@@ -117,11 +137,13 @@ def run_command(options: CellOptions, faults: str) -> str:
     load = options.load or find_workload(options.workload).defaults
     model = f"--model {options.model} " if options.model else ""
     share = "" if options.min_share == MIN_SHARE else f" --min-share {options.min_share:g}"
+    limit_s = options.available_within_s
+    limit = "" if limit_s == AVAILABLE_WITHIN_S else f" --available-within {limit_s:g}"
     proxy = "toxid" if options.cluster.proxy_program is None else "toxiproxy"
     return (
         f"chaos run {options.target.run_options} --workload {options.workload} {model}{faults} "
         f"--seconds {options.seconds:g} --seed {options.seed} --nodes {options.cluster.nodes} "
-        f"--clients {load.clients} --rate {load.rate:g} --proxy {proxy}{share}"
+        f"--clients {load.clients} --rate {load.rate:g} --proxy {proxy}{share}{limit}"
     )
 
 
@@ -224,6 +246,8 @@ async def _record(
         header = {
             "target": options.target.name,
             "target_version": options.target.version(),
+            "target_settings": options.target.settings,
+            "available_within_s": options.available_within_s,
             "engine": options.target.engine,
             "machine": options.target.machine,
             "proxies": "toxid" if cluster.is_toxid else "toxiproxy",
@@ -252,25 +276,37 @@ async def _record(
                 header,
             )
             workload = kind(setting)
+            monitor = None
+            if plan.faults and options.available_within_s:
+                monitor = AvailabilityMonitor(cluster, recorder, options.available_within_s)
             try:
+                if monitor is not None:
+                    await monitor.start()
                 await workload.setup()
-                await _run_load(cluster, workload, options, plan, progress)
+                await _run_load(cluster, workload, options, plan, progress, monitor)
                 progress("reading the data of all members")
                 await workload.collect()
             finally:
                 await workload.close()
+                if monitor is not None:
+                    await monitor.close()
             outcomes = {outcome.value: n for outcome, n in recorder.outcomes.items()}
             recorder.close({"outcomes": outcomes})
     return outcomes
 
 
 async def _run_load(
-    cluster: Cluster, workload: Workload[Any], options: CellOptions, plan: Plan, progress: Progress
+    cluster: Cluster,
+    workload: Workload[Any],
+    options: CellOptions,
+    plan: Plan,
+    progress: Progress,
+    monitor: AvailabilityMonitor | None,
 ) -> None:
     """Run the clients, inject the faults, and wait for the recovery."""
     recorder = workload.setting.recorder
     complete = options.given_plan is not None
-    nemesis = Nemesis(cluster, plan, recorder, None if complete else options.seconds)
+    nemesis = Nemesis(cluster, plan, recorder, None if complete else options.seconds, monitor)
     clients = asyncio.create_task(workload.run())
     faults = asyncio.create_task(nemesis.run())
     observer = asyncio.create_task(observe_members(cluster, recorder))

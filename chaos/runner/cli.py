@@ -25,10 +25,11 @@ from chaos.cluster.targets import TARGETS, target_of
 from chaos.cluster.targets.base import Api, Target, TargetUnavailable
 from chaos.history.format import HistoryError
 from chaos.history.reader import read_history
+from chaos.nemesis.availability import AVAILABLE_WITHIN_S
 from chaos.nemesis.packages import PACKAGES
 from chaos.nemesis.plan import PlanError, read_plan
 from chaos.report.checks import check_history
-from chaos.runner.cell import CellOptions, CellResult, run_cell, run_command
+from chaos.runner.cell import CellOptions, CellResult, NoNamespaces, run_cell, run_command
 from chaos.runner.console import Console
 from chaos.workloads.base import Workload, WorkloadFailed
 from chaos.workloads.registry import WORKLOADS, find_workload
@@ -64,7 +65,9 @@ def _errors_of(option: str) -> Iterator[None]:
         raise click.BadParameter(str(error), param_hint=option) from error
 
 
-def _find_target(name: str, engine: str, workload: type[Workload[Any]], machine: str) -> Target:
+def _find_target(
+    name: str, engine: str, workload: type[Workload[Any]], machine: str, **settings: Any
+) -> Target:
     """Return the target: a served state machine if the workload needs one, else a server."""
     if workload.api is Api.MACHINE:
         machine = machine or workload.machine
@@ -79,7 +82,10 @@ def _find_target(name: str, engine: str, workload: type[Workload[Any]], machine:
             "--workload for the machine (docs/CHAOS.md has an example)",
             param_hint="--machine",
         )
-    return target_of(name, engine, machine)
+    try:
+        return target_of(name, engine, machine, **settings)
+    except TargetUnavailable as error:
+        raise click.UsageError(str(error)) from error
 
 
 def _proxy_program(choice: str) -> str | None:
@@ -105,6 +111,18 @@ def _proxy_program(choice: str) -> str | None:
     type=click.Choice(["native", "pysyncobj"]),
     default="native",
     help="Replication engine of kvstore or of the machine; etcd has its own.",
+)
+@click.option(
+    "--workers",
+    type=click.IntRange(0, 16),
+    default=0,
+    help="Worker processes of each kvstore member.",
+)
+@click.option(
+    "--program",
+    default="",
+    show_default=False,
+    help="The kvstore command of another installation, to test that one.",
 )
 @click.option(
     "--workload",
@@ -156,6 +174,13 @@ def _proxy_program(choice: str) -> str | None:
     help="Share of the requested load and faults below which a cell is inconclusive.",
 )
 @click.option(
+    "--available-within",
+    type=click.FloatRange(min=0),
+    default=AVAILABLE_WITHIN_S,
+    metavar="SECONDS",
+    help="Time in which members must serve during and after a fault; 0 turns the check off.",
+)
+@click.option(
     "--proxy",
     type=click.Choice(["auto", "toxid", "toxiproxy"]),
     default="toxid",
@@ -170,6 +195,8 @@ def _proxy_program(choice: str) -> str | None:
 def run(
     target: str,
     engine: str,
+    workers: int,
+    program: str,
     workload: str,
     machine: str,
     model: str,
@@ -181,6 +208,7 @@ def run(
     clients: int | None,
     rate: float | None,
     min_share: float,
+    available_within: float,
     proxy: str,
     out: Path | None,
     as_json: bool,
@@ -197,7 +225,7 @@ def run(
     seed = secrets.randbelow(2**31) if seed is None else seed
     with _errors_of("--workload"):
         kind = find_workload(workload)
-    chosen = _find_target(target, engine, kind, machine)
+    chosen = _find_target(target, engine, kind, machine, workers=workers, program=program)
     load = attrs.evolve(
         kind.defaults,
         clients=kind.defaults.clients if clients is None else clients,
@@ -213,7 +241,16 @@ def run(
     cluster = ClusterOptions(nodes=nodes, seed=seed, proxy_program=_proxy_program(proxy))
     out = out or Path("runs") / f"{datetime.now():%Y%m%d-%H%M%S}"
     cell = CellOptions(
-        chosen, (), seconds, seed, cluster, workload, load, model, min_share=min_share
+        chosen,
+        (),
+        seconds,
+        seed,
+        cluster,
+        workload,
+        load,
+        model,
+        min_share=min_share,
+        available_within_s=available_within,
     )
     cells = [
         attrs.evolve(
@@ -231,8 +268,9 @@ def run(
     console.say(f"target {chosen.name} {chosen.version()}, seed {seed}, histories and logs: {out}")
     try:
         chosen.check()
-        for one in cells:
-            one.plan()
+        cells, skipped = _possible_cells(cells)
+        for reason in skipped:
+            console.say(f"skipped: {reason}")
         results = asyncio.run(_run_cells(cells, out, console))
     except (
         *(TargetUnavailable, ClusterFailed, ProcessFailed, ProxyServerError),
@@ -250,12 +288,28 @@ def run(
             "seed": seed,
             "verdict": verdict.value,
             "replay": replay,
+            "skipped": skipped,
             "cells": [result.as_json() for result in results],
         }
         click.echo(json.dumps(document, ensure_ascii=False, indent=2))
     else:
         console.summary(results, chosen.engine, verdict, replay)
     sys.exit(EXIT_CODES[verdict])
+
+
+def _possible_cells(cells: list[CellOptions]) -> tuple[list[CellOptions], list[str]]:
+    """Return the cells that can run with this process's privileges, and why others cannot."""
+    possible, skipped = [], []
+    for cell in cells:
+        try:
+            cell.plan()
+        except NoNamespaces as error:
+            skipped.append(str(error))
+        else:
+            possible.append(cell)
+    if skipped and all(cell.is_control for cell in possible):
+        raise NoNamespaces(skipped[0])
+    return possible, skipped
 
 
 async def _run_cells(cells: list[CellOptions], out: Path, console: Console) -> list[CellResult]:

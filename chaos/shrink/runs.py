@@ -76,7 +76,8 @@ def failed_run(path: Path) -> FailedRun:
     history = read_history(path)
     header = history.header
     try:
-        target = target_of(header["target"], header["engine"], header["machine"])
+        settings = header.get("target_settings", {})
+        target = target_of(header["target"], header["engine"], header["machine"], **settings)
         plan = plan_of(header["plan"])
         options = CellOptions(
             target=target,
@@ -89,6 +90,7 @@ def failed_run(path: Path) -> FailedRun:
             model=header["model"],
             floor=LoadFloor(**header["floor"]),
             given_plan=plan,
+            available_within_s=header.get("available_within_s", 0.0),
         )
     except (KeyError, TypeError, ValueError) as error:
         raise HistoryError(

@@ -13,18 +13,25 @@ TARGETS: Mapping[str, type[Target]] = {"kvstore": KvstoreTarget, "etcd": EtcdTar
 """Targets by their ``chaos run --target`` value."""
 
 
-def target_of(name: str, engine: str, machine: str = "") -> Target:
+def target_of(
+    name: str, engine: str, machine: str = "", *, workers: int = 0, program: str = ""
+) -> Target:
     """Return the target that the options of ``chaos run`` select.
 
     Args:
         engine: replication engine; etcd ignores it.
         machine: "module:Machine" to serve instead of ``name``.
+        workers, program: see ``KvstoreTarget``.
 
     Raises:
-        TargetUnavailable: no target has this name.
+        TargetUnavailable: no target has this name, or an option does not apply to it.
     """
+    if (workers or program) and (machine or name != KvstoreTarget.name):
+        raise TargetUnavailable("--workers and --program apply only to kvstore")
     if machine:
         return MachineTarget(machine, engine)
     if name not in TARGETS:
         raise TargetUnavailable(f"{name!r} is not a target; there are {', '.join(TARGETS)}")
-    return KvstoreTarget(engine) if name == KvstoreTarget.name else TARGETS[name]()
+    return (
+        KvstoreTarget(engine, workers, program) if name == KvstoreTarget.name else TARGETS[name]()
+    )

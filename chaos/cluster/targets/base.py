@@ -6,12 +6,13 @@ import abc
 import enum
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Protocol
+from typing import Any, Protocol
 
 import attrs
 
 from chaos.cluster.rpc import MemberClient, MemberStatus
 from consensus import __version__
+from consensus.runtime.addresses import split_address
 from consensus.transport.peerdial import PEER_DIAL_VARIABLE
 
 
@@ -36,6 +37,8 @@ class Feature(enum.Enum):
     ADMIN = "members with etcd's Maintenance API"
     TRANSFER = "members with etcd's MoveLeader"
     MEMBERSHIP = "membership changes (kvstore on the native engine, etcd)"
+    HOSTS = "members in network namespaces (the native engine, etcd)"
+    WORKERS = "kvstore with worker processes (--workers 2)"
 
 
 class Control(Protocol):
@@ -55,10 +58,16 @@ class Control(Protocol):
 
 @attrs.frozen(slots=True)
 class MemberAddresses:
-    """The "host:port" on which a member listens for its peers, and for clients."""
+    """The "host:port" on which a member is reached by its peers, and by clients."""
 
     peer: str
     client: str
+    on_host: bool = False
+    """Whether the member has its own host, whose name is in ``peer``."""
+
+    @property
+    def listen(self) -> str:
+        return f"0.0.0.0:{split_address(self.peer)[1]}" if self.on_host else self.peer
 
 
 @attrs.frozen(slots=True)
@@ -116,6 +125,11 @@ class Target(abc.ABC):
         """The options of ``chaos run`` that select this target."""
         return f"--target {self.name}"
 
+    @property
+    def settings(self) -> dict[str, Any]:
+        """The keyword arguments of ``target_of`` that select this target, for the history."""
+        return {}
+
     words = property(lambda self: self.run_options)  # its former name
 
     @property
@@ -126,6 +140,8 @@ class Target(abc.ABC):
             features.add(Feature.CLOCK)
         if self.engine == "native":
             features |= {Feature.FRAMES, Feature.FAILPOINTS}
+        if self.engine in ("native", "etcd"):
+            features.add(Feature.HOSTS)
         if self.api is Api.KV:
             features.add(Feature.ADMIN)
             if self.engine in ("native", "etcd"):
@@ -171,7 +187,7 @@ class Target(abc.ABC):
         return (
             *("--name", member),
             *("--data-dir", str(layout.data_directory(member))),
-            *("--listen-peer-urls", f"http://{own.peer}"),
+            *("--listen-peer-urls", f"http://{own.listen}"),
             *("--listen-client-urls", f"http://{own.client}"),
             *("--initial-cluster", cluster),
             *("--heartbeat-interval", str(layout.heartbeat_ms)),

@@ -14,7 +14,9 @@ import shutil
 import subprocess
 from typing import Final
 
+from chaos.cluster.hosts import host_name
 from chaos.cluster.targets.base import Launch, Layout, Target, TargetUnavailable
+from consensus.runtime.addresses import split_address
 
 PROGRAM: Final = "etcd"
 COMMAND_TIMEOUT_S: Final = 5.0
@@ -56,14 +58,15 @@ class EtcdTarget(Target):
 
     def link_address(self, source: str, target: str, number: int, peer: str) -> str:
         target_number = int("".join(filter(str.isdigit, target)))
-        return f"127.77.{number}.{target_number}:{peer.rpartition(':')[2]}"
+        return f"127.77.{number}.{target_number}:{split_address(peer)[1]}"
 
     def peer_url(self, member: str, layout: Layout) -> str:
-        return f"http://{member}.chaos.test:{layout.members[member].peer.rpartition(':')[2]}"
+        return f"http://{host_name(member)}:{split_address(layout.members[member].peer)[1]}"
 
     def launch(self, member: str, layout: Layout) -> Launch:
         options = (*self.etcd_options(member, layout), "--logger", "zap")
-        return Launch((*_with_hosts(member, layout), PROGRAM, *options))
+        prefix = () if layout.members[member].on_host else _with_hosts(member, layout)
+        return Launch((*prefix, PROGRAM, *options))
 
     def version(self) -> str:
         try:
@@ -77,9 +80,9 @@ class EtcdTarget(Target):
 
 def _with_hosts(member: str, layout: Layout) -> tuple[str, ...]:
     """Return the command prefix that maps host names to the member's own links."""
-    lines = ["127.0.0.1 localhost", f"127.0.0.1 {member}.chaos.test"]
+    lines = ["127.0.0.1 localhost", f"127.0.0.1 {host_name(member)}"]
     lines += [
-        f"{address.rpartition(':')[0]} {target}.chaos.test"
+        f"{split_address(address)[0]} {host_name(target)}"
         for (source, target), address in layout.dial.items()
         if source == member
     ]

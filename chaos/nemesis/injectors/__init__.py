@@ -10,6 +10,7 @@ from chaos.nemesis.injectors.admin import Compact, Defragment, Snapshot, Transfe
 from chaos.nemesis.injectors.base import Injector
 from chaos.nemesis.injectors.clocks import Skew, Strobe
 from chaos.nemesis.injectors.disks import Damage, FailingDisk, PowerLoss, Wipe
+from chaos.nemesis.injectors.hosts import BadAnswers, DeadHost, DroppedPackets, HangingName
 from chaos.nemesis.injectors.membership import AddMember, RemoveMember
 from chaos.nemesis.injectors.network import Flap, Partition, Stall, Toxic
 from chaos.nemesis.injectors.processes import (
@@ -20,11 +21,21 @@ from chaos.nemesis.injectors.processes import (
     RollingRestart,
     Starve,
 )
+from chaos.nemesis.injectors.workers import FailingWorkers
 
 _CLASSES: Final[Mapping[str, type[Injector]]] = {
     "net.partition": Partition,
     "net.stall": Stall,
     "net.flap": Flap,
+    "host.partition": DroppedPackets,
+    "host.crash": DeadHost,
+    "host.move": DeadHost,
+    "dns.slow": BadAnswers,
+    "dns.dead_address": BadAnswers,
+    "dns.hang": HangingName,
+    "worker.kill": FailingWorkers,
+    "worker.hang": FailingWorkers,
+    "worker.main_hang": Pause,
     "proc.kill": Kill,
     "proc.pause": Pause,
     "proc.starve": Starve,

@@ -51,6 +51,11 @@ class Injector(abc.ABC):
     async def stop(self) -> None:
         await self.end_loop()
 
+    @property
+    def others(self) -> list[str]:
+        """The members that are not targets."""
+        return [member for member in self.cluster.members if member not in self.targets]
+
     def option(self, name: str, kind: type[_T]) -> _T:
         """Return the value of an option, whose type the plan's reader has checked."""
         value = self.fault.options[name]

@@ -109,8 +109,7 @@ class Partition(LinkInjector):
     async def evidence(self) -> str:
         """The smaller side of a complete partition does not serve; others show on their links."""
         if self.option("shape", str) == "isolate" and self.option("direction", str) == "both":
-            others = [one for one in self.cluster.members if one not in self.targets]
-            return await self.not_serving(min(self.targets, others, key=len) or self.targets)
+            return await self.not_serving(min(self.targets, self.others, key=len) or self.targets)
         closed = [link for link, state in self._states.items() if state is LinkState.CLOSED]
         if closed:
             return await self.refused(closed)

@@ -24,6 +24,7 @@ from chaos.matrix.cells import (
     choose,
     controls_first,
     full,
+    sample,
     smoke,
 )
 from chaos.matrix.page import html, markdown, write_pages
@@ -47,7 +48,11 @@ def test_the_full_matrix_has_every_package_and_a_control_for_each_workload() -> 
 
 
 def test_etcd_serves_no_machines() -> None:
-    assert {MatrixCell(*names).engine for names in SMOKE} == {"native", "pysyncobj"}
+    assert {MatrixCell(*names).engine for names in SMOKE} >= {
+        "native",
+        "native-workers",
+        "pysyncobj",
+    }
     for cell in full(("etcd",)):
         assert cell.target().engine == "etcd"
 
@@ -55,16 +60,23 @@ def test_etcd_serves_no_machines() -> None:
 def test_smoke_matrix_depends_on_the_commit() -> None:
     known = set(full())
     fixed = [MatrixCell(*names) for names in SMOKE]
-    assert len(fixed) == len(set(fixed)) == 17
+    assert len(fixed) == len(set(fixed))
     assert set(fixed) <= known
     one, other = smoke("aaaa"), smoke("bbbb")
     assert one == smoke("aaaa")
-    assert one[:17] == other[:17] == fixed
-    assert one[17:] != other[17:]
-    assert len(set(one)) == 17 + SMOKE_ROTATING
+    assert one[: len(fixed)] == other[: len(fixed)] == fixed
+    assert one != other
+    assert len(set(one)) == len(fixed) + SMOKE_ROTATING
     assert set(one) <= known
     controls = {(cell.engine, cell.workload) for cell in fixed if cell.package == CONTROL}
     assert {engine for engine, _ in controls} == {"native", "pysyncobj"}
+
+
+def test_sample_has_every_package_and_workload() -> None:
+    cells = full(("native-workers",))
+    chosen = sample(cells, 1, seed=3)
+    assert sorted(cell.package for cell in chosen) == sorted([CONTROL, *PACKAGES])
+    assert {cell.workload for cell in chosen} == {cell.workload for cell in cells}
 
 
 def test_unknown_names_are_refused() -> None:

@@ -597,6 +597,7 @@ def test_every_fault_type_is_tested() -> None:
     import sys
 
     source = inspect.getsource(sys.modules[__name__])
+    source += Path(__file__).with_name("test_availability.py").read_text()
     untested = [
         kind for kind in FAULT_TYPES if f'"{kind}"' not in source and not kind.startswith("admin.")
     ]
