@@ -33,6 +33,7 @@ from tests.chaos.nemesis.pinging import (
     wait_for_evidence,
     wait_until_healthy,
 )
+from tests.interop import unavailable
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("chaos-faults")]
@@ -62,7 +63,7 @@ async def cluster(pingers: Cluster) -> AsyncIterator[Cluster]:
 @pytest.fixture
 def disks(cluster: Cluster) -> Cluster:
     if not cluster.disks:
-        pytest.skip(unavailable_reason())
+        unavailable(unavailable_reason())
     return cluster
 
 
