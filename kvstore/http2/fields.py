@@ -1,9 +1,6 @@
-"""HPACK decoding with a fast path for the usual forms of header fields (RFC 7541).
+"""HPACK decoding (RFC 7541) with the table and the Huffman code of the ``hpack`` library.
 
-Go's client adds every field to the dynamic table, so indexes change with each call and whole blocks
-cannot be cached. Nearly all fields are one-byte indexes, or short values with an indexed name. The
-fast path decodes those with the dynamic table of the ``hpack`` library, whose own decoder copies
-the block for each field. Everything after the first field of another form takes the general path.
+The library's own decoder copies the block for each field, and does not tell where a field is.
 """
 
 from __future__ import annotations
@@ -20,7 +17,6 @@ from hpack.exceptions import (
 )
 from hpack.hpack import decode_integer
 from hpack.huffman_table import decode_huffman
-from hpack.table import HeaderTable
 
 Field = tuple[bytes, bytes]
 
@@ -29,40 +25,38 @@ HEADER_LIST_BYTES_MAX: Final = 1024 * 1024 + 320
 to larger ones is 431, and the connection is closed."""
 FIELDS_MAX: Final = 5_000
 """Headers of a request, all of which are checked in one event loop iteration."""
-SHORT_BLOCK_BYTES: Final = 16 * 1024
-"""Size limit of blocks for the fast path, which checks the other limits only at the end."""
 FIELD_OVERHEAD_BYTES: Final = 32
 """Size of a field beyond its name and value (RFC 7541, section 4.1)."""
-FEW_FIELDS_MAX: Final = 15
-"""Number of fields that the fast path need not check: each has at most the 4 KiB of the table, or a
-name of that size and a value that is encoded in less than 127 bytes."""
-VALUES_CACHED_MAX: Final = 4_096
-"""Decoded Huffman values that are cached: the same few timeouts are sent again and again."""
+CACHED_STRING_BYTES_MAX: Final = 4_096
+"""Decoded Huffman strings up to this size are cached: most are sent again and again."""
+TIMEOUT: Final = b"grpc-timeout"
 
 INDEXED: Final = 0x80
 """First byte of an indexed field; the other bits are the index."""
-INDEX_LONG: Final = 0x7F
 LITERAL: Final = 0x40
 """First byte of a literal that is added to the table; the other bits are the index of its name."""
-NAME_LONG: Final = 0x3F
-CONTINUES: Final = 0x80
-"""Set in every byte of an integer except the last one."""
 SIZE_UPDATE: Final = 0x20
 SIZE_UPDATE_MASK: Final = 0xE0
 INTEGER_BYTES_MAX: Final = 11
 HUFFMAN: Final = 0x80
 LENGTH_MASK: Final = 0x7F
-STATIC: Final[Sequence[Field]] = HeaderTable.STATIC_TABLE
-STATIC_SIZE: Final = len(STATIC)
 
-decode_value = functools.lru_cache(maxsize=VALUES_CACHED_MAX)(decode_huffman)
+decode_cached = functools.lru_cache(maxsize=512)(decode_huffman)
 
 
 class FieldDecoder:
     """Decodes the header blocks of one connection."""
 
     def __init__(self) -> None:
+        self.stateless = False
+        """Whether the dynamic table had the size 0 before, during and after the last block."""
+        self.timeout_span: tuple[int, int] | None = None
+        """Start and end of the encoded value of the last block's first literal ``grpc-timeout``."""
         self._library = hpack.Decoder(max_header_list_size=HEADER_LIST_BYTES_MAX)
+
+    def forbid_table(self) -> None:
+        """Refuse table sizes above 0. A client that never sets a size keeps its table."""
+        self._library.max_allowed_table_size = 0
 
     def decode(self, block: bytes) -> Sequence[Field]:
         """Return the fields of a block, and update the dynamic table.
@@ -72,54 +66,9 @@ class FieldDecoder:
             OversizedHeaderListError: the fields exceed ``HEADER_LIST_BYTES_MAX`` or ``FIELDS_MAX``.
         """
         fields: list[Field] = []
-        table = self._library.header_table
-        dynamic = table.dynamic_entries
-        position, size = 0, len(block)
-        while position < size <= SHORT_BLOCK_BYTES:
-            first = block[position]
-            if first >= INDEXED:
-                index, end = first - INDEXED, position + 1
-                if index == INDEX_LONG and end < size and block[end] < CONTINUES:
-                    index += block[end]
-                    end += 1
-                elif index == INDEX_LONG or not index:
-                    break
-                if index <= STATIC_SIZE:
-                    fields.append(STATIC[index - 1])
-                elif index <= STATIC_SIZE + len(dynamic):
-                    fields.append(dynamic[index - STATIC_SIZE - 1])
-                else:
-                    break
-                position = end
-                continue
-            index, start = first - LITERAL, position + 1
-            if index == NAME_LONG and start < size and block[start] < CONTINUES:
-                index += block[start]
-                start += 1
-            elif index <= 0 or index == NAME_LONG:
-                break
-            if start >= size:
-                break
-            prefix = block[start]
-            length, start = prefix & LENGTH_MASK, start + 1
-            end = start + length
-            if length == LENGTH_MASK or end > size:
-                break
-            value = decode_value(block[start:end]) if prefix & HUFFMAN else block[start:end]
-            name = table.get_by_index(index)[0]
-            table.add(name, value)
-            fields.append((name, value))
-            position = end
-        if position < size:
-            self._decode_rest(block, position, fields)
-        elif len(fields) > FEW_FIELDS_MAX:
-            check_size(len(fields), list_bytes(fields))
-        return fields
-
-    def _decode_rest(self, block: bytes, position: int, fields: list[Field]) -> None:
-        """Append the fields from ``position`` on, in any form (RFC 7541, section 6)."""
         table, size = self._library.header_table, len(block)
-        total_bytes = list_bytes(fields)
+        position = total_bytes = 0
+        self.stateless, self.timeout_span = not table.maxsize, None
         while position < size:
             first = block[position]
             if first & SIZE_UPDATE_MASK == SIZE_UPDATE:
@@ -129,6 +78,7 @@ class FieldDecoder:
                 if table_bytes > self._library.max_allowed_table_size:
                     raise InvalidTableSizeError("the table is larger than allowed")
                 self._library.header_table_size = table_bytes
+                self.stateless = False
                 continue
             if first >= INDEXED:
                 index, position = read_integer(block, position, 7)
@@ -139,16 +89,23 @@ class FieldDecoder:
                     name = table.get_by_index(index)[0]
                 else:
                     name, position = read_string(block, position)
-                value, position = read_string(block, position)
+                start = position
+                value, position = read_string(block, start)
+                if name == TIMEOUT and self.timeout_span is None:
+                    self.timeout_span = start, position
                 if first >= LITERAL:
                     table.add(name, value)
             fields.append((name, value))
             total_bytes += len(name) + len(value) + FIELD_OVERHEAD_BYTES
             check_size(len(fields), total_bytes)
+        return fields
 
 
 def read_integer(block: bytes, position: int, prefix_bits: int) -> tuple[int, int]:
     """Return the integer at ``position`` and the position after it."""
+    mask = (1 << prefix_bits) - 1
+    if (value := block[position] & mask) < mask:
+        return value, position + 1
     value, consumed = decode_integer(block[position : position + INTEGER_BYTES_MAX], prefix_bits)
     return value, position + consumed
 
@@ -163,7 +120,9 @@ def read_string(block: bytes, position: int) -> tuple[bytes, int]:
     if end > len(block):
         raise HPACKDecodingError("a block ends inside a field")
     text = block[start:end]
-    return (decode_huffman(text) if huffman else text), end
+    if huffman:
+        text = decode_cached(text) if length <= CACHED_STRING_BYTES_MAX else decode_huffman(text)
+    return text, end
 
 
 def check_size(count: int, total_bytes: int) -> None:

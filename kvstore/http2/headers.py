@@ -2,6 +2,9 @@
 
 Clients send the same headers with every call, except for ``grpc-timeout``. So the ``Request`` that
 a list of fields stands for is cached, without its timeout.
+
+The server also asks clients not to use HPACK's dynamic table, whose indexes change with each call.
+Their blocks then differ only in the timeout, and are looked up without decoding them.
 """
 
 from __future__ import annotations
@@ -15,7 +18,16 @@ from urllib.parse import unquote
 import hpack
 from hpack.exceptions import HPACKError, OversizedHeaderListError
 
-from kvstore.http2.fields import FIELDS_MAX, HEADER_LIST_BYTES_MAX, Field, FieldDecoder, list_bytes
+from kvstore.http2.fields import (
+    FIELDS_MAX,
+    HEADER_LIST_BYTES_MAX,
+    LENGTH_MASK,
+    TIMEOUT,
+    Field,
+    FieldDecoder,
+    list_bytes,
+    read_string,
+)
 from kvstore.http2.frames import ErrorCode, Http2ConnectionError, Http2StreamError
 from kvstore.http2.unary import UnaryHandler
 
@@ -25,7 +37,7 @@ CACHED_MAX: Final = 256
 """Requests that are cached for a connection, and encoded responses that are cached for all."""
 CACHED_REQUEST_BYTES_MAX: Final = 2_048
 """Larger requests are not cached, so that a connection cannot claim much memory."""
-TIMEOUT: Final = b"grpc-timeout"
+MARKER_BYTES: Final = 8
 ANY_TIMEOUT: Final = (TIMEOUT, b"")
 LENGTH_DIGITS_MAX: Final = 18
 """Digits of a content-length: longer numbers exceed every size in use and are slow to parse."""
@@ -69,6 +81,27 @@ class HeaderDecoder:
         self._find_unary = find_unary
         self._decoder = FieldDecoder()
         self._requests: dict[tuple[Field, ...], Request] = {}
+        self._blocks: dict[bytes | tuple[bytes, bytes], Request] = {}
+        """Requests by their stateless block, or by its parts before and after the timeout."""
+        self._marker = TIMEOUT[-MARKER_BYTES:]
+        """The bytes before a timeout: the end of its name as this client encodes it."""
+        self._last_block = b""
+        """The block that was decoded last, if it may be cached."""
+
+    def forbid_table(self) -> None:
+        """See ``FieldDecoder.forbid_table``."""
+        self._decoder.forbid_table()
+
+    def cached_request(self, block: bytes) -> tuple[Request | None, bytes | None]:
+        """Return the request and the ``grpc-timeout`` of a block that need not be decoded."""
+        start = block.find(self._marker) + MARKER_BYTES
+        if not MARKER_BYTES <= start < len(block):
+            return self._blocks.get(block), None
+        end = start + 1 + (block[start] & LENGTH_MASK)
+        request = self._blocks.get((block[:start], block[end:]))
+        if request is None or (timeout := decode_timeout(block[start:end])) is None:
+            return None, None
+        return request, timeout
 
     def decode(self, block: bytes) -> Sequence[Field]:
         """Return the fields of the next header block.
@@ -78,16 +111,22 @@ class HeaderDecoder:
             Http2ConnectionError: the block is not valid HPACK.
         """
         try:
-            return self._decoder.decode(block)
+            fields = self._decoder.decode(block)
         except OversizedHeaderListError:
             raise HeadersTooLarge from None
         except HPACKError as error:
             # The message of ``error`` may quote the whole block.
             text = f"a header block cannot be decoded ({type(error).__name__})"
             raise Http2ConnectionError(ErrorCode.COMPRESSION_ERROR, text) from None
+        stateless = self._decoder.stateless
+        if not stateless:
+            self._blocks.clear()
+        small = list_bytes(fields) <= CACHED_REQUEST_BYTES_MAX
+        self._last_block = block if stateless and small else b""
+        return fields
 
     def request(self, fields: Sequence[Field]) -> tuple[Request, bytes | None]:
-        """Return the request that ``fields`` stand for, and its ``grpc-timeout``."""
+        """Return the request with the fields of the last block, and its ``grpc-timeout``."""
         position, timeout = -1, None
         for field in fields:
             if field[0] == TIMEOUT:
@@ -98,7 +137,20 @@ class HeaderDecoder:
                 fields[position] = ANY_TIMEOUT
                 break
         key = tuple(fields)
-        return self._requests.get(key) or self._parse(key, position), timeout
+        request = self._requests.get(key) or self._parse(key, position)
+        if self._last_block:
+            self._cache_block(self._last_block, request)
+        return request, timeout
+
+    def _cache_block(self, block: bytes, request: Request) -> None:
+        if len(self._blocks) >= CACHED_MAX:
+            self._blocks.clear()
+        if self._decoder.timeout_span is None:
+            self._blocks[block] = request
+        else:
+            start, end = self._decoder.timeout_span
+            self._marker = block[start - MARKER_BYTES : start]
+            self._blocks[block[:start], block[end:]] = request
 
     def _parse(self, fields: tuple[Field, ...], omitted: int) -> Request:
         """Return and cache the request without the field at index ``omitted`` (-1: none)."""
@@ -109,6 +161,16 @@ class HeaderDecoder:
                 self._requests.clear()
             self._requests[fields] = request
         return request
+
+
+@functools.lru_cache(maxsize=4096)
+def decode_timeout(encoded: bytes) -> bytes | None:
+    """Return the value of a string literal; None unless it consists of letters and digits."""
+    try:
+        timeout, _ = read_string(encoded, 0)
+    except HPACKError:
+        return None
+    return timeout if timeout.isalnum() else None
 
 
 class HeadersTooLarge(Http2ConnectionError):

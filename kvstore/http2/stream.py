@@ -16,7 +16,6 @@ import attrs
 
 from kvstore.http2.frames import END_STREAM, ErrorCode, Http2StreamError, window_update
 from kvstore.http2.headers import Request, encode_fields, encode_response, malformed
-from kvstore.http2.unary import UnaryHandler
 from kvstore.http2.writer import FrameWriter
 
 Message = dict[str, Any]
@@ -39,24 +38,25 @@ class Stream:
         send_window: the peer's flow control window for this stream, in bytes.
         missing_bytes: the request's content-length, if it has one.
         timeout: its ``grpc-timeout``.
-        unary: its handler, until the first DATA frame shows whether that can serve it.
+        received_s: when its headers arrived (``time.monotonic``); the timeout starts then.
     """
 
     _writer: FrameWriter
-    _close: Callable[[Stream, ErrorCode], None]
+    close: Callable[[Stream, ErrorCode], None]
     id: int
     request: Request
     send_window: int
     _missing_bytes: int | None
     timeout: bytes | None
-    unary: UnaryHandler | None
+    received_s: float
     on_abort: Callable[[], object] | None = None
     receive_window: int = STREAM_WINDOW
     remote_open: bool = True
     local_open: bool = True
     aborted: bool = False
     """Whether either side has reset the stream, or the connection is lost."""
-    _body: list[bytes] = attrs.field(factory=list)
+    body: list[bytes] = attrs.field(factory=list)
+    """Parts of the request's body that the application has not received."""
     _body_consumed: bool = False
     _reader: asyncio.Future[None] | None = None
     _uncredited: int = 0
@@ -94,7 +94,7 @@ class Stream:
             if self._missing_bytes < 0:
                 raise malformed("the body is longer than its content-length")
         if data:
-            self._body.append(data)
+            self.body.append(data)
         if end_stream:
             self.end_request()
         self._wake_reader()
@@ -116,7 +116,7 @@ class Stream:
         while True:
             if self.aborted or not self.local_open:
                 return DISCONNECT
-            body = self._body
+            body = self.body
             if body or not (self.remote_open or self._body_consumed):
                 data = body[0] if len(body) == 1 else b"".join(body)
                 body.clear()
@@ -140,14 +140,12 @@ class Stream:
         writer = self._writer
         if not trailers:
             writer.write_headers(self.id, head, end_stream=True)
-        elif len(body) <= self.send_window and writer.can_send(len(body)):
-            writer.write_response(self.id, head, body, trailers)
-        else:
+        elif len(body) > self.send_window or not writer.try_response(self.id, head, body, trailers):
             writer.write_headers(self.id, head, end_stream=False)
             self.on_abort = asyncio.create_task(self._respond_in_parts(body, trailers)).cancel
             return
         self.local_open = False
-        self._close(self, NO_ERROR)
+        self.close(self, NO_ERROR)
 
     async def _respond_in_parts(self, body: bytes, trailers: bytes) -> None:
         with contextlib.suppress(ConnectionResetError):
@@ -160,7 +158,7 @@ class Stream:
         if self.aborted:
             raise ConnectionResetError("the client has disconnected")
         if self._body_truncated:
-            self._close(self, ErrorCode.CANCEL)
+            self.close(self, ErrorCode.CANCEL)
             return
         kind = message["type"]
         if kind == "http.response.body":
@@ -264,4 +262,4 @@ class Stream:
     def _finish(self) -> None:
         self.local_open = False
         self._wake_reader()
-        self._close(self, NO_ERROR)
+        self.close(self, NO_ERROR)

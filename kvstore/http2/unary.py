@@ -1,7 +1,7 @@
 """The interface for requests that are served without a task and without ASGI messages.
 
-An application may offer it besides ASGI. The server uses it for a request whose body arrives in one
-DATA frame, and serves the same request through ASGI otherwise.
+An application may offer it besides ASGI. The server uses it for a request whose body is small and
+arrives without delay, and serves the same request through ASGI otherwise.
 """
 
 from __future__ import annotations
@@ -20,8 +20,9 @@ class Responder(Protocol):
         """Send encoded header blocks and a body; without trailers, only ``head`` is sent."""
 
 
-UnaryHandler = Callable[[Responder, bytes, bytes | None], None]
-"""Takes the request's body and its ``grpc-timeout``, and responds now or later."""
+UnaryHandler = Callable[[Responder, bytes, bytes | None, float], None]
+"""Takes the request's body, its ``grpc-timeout`` and the arrival of its headers
+(``time.monotonic``), and responds now or later."""
 
 
 @runtime_checkable

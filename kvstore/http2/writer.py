@@ -75,15 +75,19 @@ class FrameWriter:
                 body = body[limit:]
         self.write(frames.frame(frames.DATA, flags, stream_id, bytes(body)))
 
-    def write_response(self, stream_id: int, head: bytes, body: bytes, trailers: bytes) -> None:
-        """Send a whole response, whose body ``can_send`` allows."""
-        if self._table_update or len(head) + len(body) + len(trailers) > FRAME_BYTES_MIN:
+    def try_response(self, stream_id: int, head: bytes, body: bytes, trailers: bytes) -> bool:
+        """Send a whole response if ``can_send`` allows its body; return whether it did."""
+        size = len(body)
+        if not self.can_send(size):
+            return False
+        if self._table_update or len(head) + size + len(trailers) > FRAME_BYTES_MIN:
             self.write_headers(stream_id, head, end_stream=False)
             self.write_data(stream_id, body, 0)
             self.write_headers(stream_id, trailers, end_stream=True)
         else:
-            self._window -= len(body)
+            self._window -= size
             self.write(frames.response_frames(stream_id, head, body, trailers))
+        return True
 
     def flush(self) -> None:
         """Pass the buffered frames to the transport."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import functools
 import struct
+import time
 import zlib
 from collections.abc import Mapping
 from typing import Any, Final
@@ -118,6 +119,20 @@ def timeout_s(value: bytes) -> float:
             "digits and one of H, M, S, m, u, n)"
         )
     return int(digits) * unit
+
+
+def time_left_s(timeout: bytes, received_s: float | None) -> float:
+    """Return the rest of a ``grpc-timeout`` that began at ``received_s`` (None: now).
+
+    Raises:
+        EtcdError: the timeout is malformed or has expired.
+    """
+    left_s = timeout_s(timeout)
+    if received_s is not None:
+        left_s -= time.monotonic() - received_s
+    if left_s <= 0:
+        raise EtcdError(DEADLINE_EXCEEDED)
+    return left_s
 
 
 def status_headers(status: Status) -> HeaderList:

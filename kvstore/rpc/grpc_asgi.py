@@ -32,7 +32,7 @@ from kvstore.rpc.framing import (
     internal_error,
     is_plain_call,
     status_headers,
-    timeout_s,
+    time_left_s,
     too_large,
 )
 from kvstore.rpc.http import Receive, Send, client_host, respond
@@ -100,7 +100,8 @@ class GrpcCall:
         timeout = self.metadata.get(b"grpc-timeout")
         if timeout is not None:
             expire = partial(self.abort, DEADLINE_EXCEEDED)
-            self._deadline = deadlines.add(timeout_s(timeout), expire)
+            left_s = time_left_s(timeout, self._scope.get("received_s"))
+            self._deadline = deadlines.add(left_s, expire)
 
     def abort(self, status: Status) -> None:
         """Cancel the call's task, unless it is being canceled already, and report ``status``."""

@@ -24,7 +24,7 @@ from kvstore.rpc.framing import (
     Traffic,
     only_message,
     status_headers,
-    timeout_s,
+    time_left_s,
 )
 from kvstore.rpc.http import client_host
 from kvstore.rpc.registry import Metadata, Method
@@ -77,6 +77,7 @@ class UnaryCalls:
         responder: Responder,
         body: bytes,
         timeout: bytes | None,
+        received_s: float,
     ) -> None:
         stats = method.stats
         stats.started += 1
@@ -85,7 +86,7 @@ class UnaryCalls:
             _refuse(method, responder, SERVER_STOPPED)
             return
         try:
-            delay_s = None if timeout is None else timeout_s(timeout)
+            delay_s = None if timeout is None else time_left_s(timeout, received_s)
             payload = only_message(body, self._limit)
             stats.received += 1
             coroutine: Any = method.handler(method.decode(payload), info)
@@ -186,4 +187,9 @@ class UnaryCall:
 
 def _refuse(method: Method, responder: Responder, status: Status) -> None:
     method.stats.finish(status.code)
+    respond_with_status(responder, status)
+
+
+def respond_with_status(responder: Responder, status: Status) -> None:
+    """End a call without a message."""
     responder.respond(encode_response(200, (CONTENT_TYPE, *status_headers(status))), b"", b"")

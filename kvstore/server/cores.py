@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -13,17 +14,42 @@ CORES_PER_WORKER: Final = 4
 AUTO_WORKERS_MAX: Final = 2
 """Two workers forward more requests than the main process can serve."""
 WORKERS_MAX: Final = 64
-CPU_LIMIT_FILE: Final = Path("/sys/fs/cgroup/cpu.max")
+PROCESS: Final = Path("/proc/self")
+CGROUP_ROOT: Final = Path("/sys/fs/cgroup")
 
 
 def usable_cores() -> int:
-    """Return the number of cores, within the affinity mask and the CPU limit of a container."""
+    """Return the number of cores, within the affinity mask and all CPU quotas."""
     has_mask = hasattr(os, "sched_getaffinity")
     cores = len(os.sched_getaffinity(0)) if has_mask else os.cpu_count() or 1
-    with suppress(OSError, ValueError):  # Without a limit, the quota is "max".
-        quota, period = map(int, CPU_LIMIT_FILE.read_text().split())
-        return min(cores, quota // period)
+    for group in _cgroups():
+        for names in (["cpu.max"], ["cpu.cfs_quota_us", "cpu.cfs_period_us"]):  # v2, v1
+            with suppress(OSError, ValueError):  # Without a limit, the quota is "max" or -1.
+                text = " ".join((group / name).read_text() for name in names)
+                quota, period = map(int, text.split())
+                if quota > 0:
+                    cores = min(cores, quota // period)
     return cores
+
+
+def _cgroups() -> Iterator[Path]:
+    """Yield the directories of this process's cgroups and of their ancestors.
+
+    The quota of a systemd slice or of a pod is in an ancestor.
+    """
+    yield from (CGROUP_ROOT, CGROUP_ROOT / "cpu")  # A container's own, even if /proc differs.
+    with suppress(OSError, ValueError):
+        own = {}
+        for line in (PROCESS / "cgroup").read_text(errors="replace").splitlines():
+            _, controllers, path = line.split(":", 2)
+            if not controllers or "cpu" in controllers.split(","):
+                own["cgroup" if controllers else "cgroup2"] = Path(path)
+        for line in (PROCESS / "mountinfo").read_text(errors="replace").splitlines():
+            root, mount_point = line.split()[3:5]
+            group = own.get(line.partition(" - ")[2].partition(" ")[0])
+            if group is not None and group.is_relative_to(root):
+                below = group.relative_to(root)
+                yield from (mount_point / each for each in (below, *below.parents))
 
 
 def worker_count(setting: str) -> int:

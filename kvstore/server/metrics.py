@@ -8,14 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import os
-import resource
-from collections.abc import Awaitable, Callable, Iterable, Iterator
-from pathlib import Path
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Final
 
 import attrs
-from prometheus_client import CollectorRegistry, ProcessCollector
+from prometheus_client import CollectorRegistry
 from prometheus_client.core import (
     CounterMetricFamily,
     GaugeMetricFamily,
@@ -35,6 +32,7 @@ from kvstore.rpc.downgrade import cluster_version
 from kvstore.rpc.framing import Traffic
 from kvstore.rpc.registry import Registry
 from kvstore.server.loopmonitor import LoopMonitor
+from kvstore.server.metrics_processes import ProcessesCollector
 from kvstore.version import ETCD_VERSION
 from kvstore.watch import WatchHub
 
@@ -100,8 +98,6 @@ HELP: Final = {
         "The total number of bytes received from grpc clients."
     ),
     "etcd_network_client_grpc_sent_bytes": "The total number of bytes sent to grpc clients.",
-    "os_fd_used": "The number of used file descriptors.",
-    "os_fd_limit": "The file descriptor limit.",
     "raftyard_event_loop_gap_seconds": (
         "Longest time in the last 30 to 60 s that the event loop was blocked."
     ),
@@ -120,7 +116,6 @@ HELP: Final = {
 CODE_NAMES: Final = {code: code.name.title().replace("_", "") for code in Code} | {Code.OK: "OK"}
 SAMPLES_PER_ITERATION: Final = 200
 """Samples of a large metric that one event loop iteration formats."""
-FD_DIRECTORY: Final = Path("/proc/self/fd")
 
 
 class ServerCollector(Collector):
@@ -152,7 +147,7 @@ class ServerCollector(Collector):
         yield from self._store()
         yield from self._watch()
         yield from self._grpc()
-        yield from self._process()
+        yield from self._event_loop()
         yield from self._background()
 
     def _raft(self) -> Iterator[Metric]:
@@ -245,9 +240,7 @@ class ServerCollector(Collector):
         yield counter("etcd_network_client_grpc_received_bytes", self._traffic.received_bytes)
         yield counter("etcd_network_client_grpc_sent_bytes", self._traffic.sent_bytes)
 
-    def _process(self) -> Iterator[Metric]:
-        yield gauge("os_fd_used", len(os.listdir(FD_DIRECTORY)))
-        yield gauge("os_fd_limit", resource.getrlimit(resource.RLIMIT_NOFILE)[0])
+    def _event_loop(self) -> Iterator[Metric]:
         yield gauge("raftyard_event_loop_gap_seconds", self._monitor.gap_s)
         yield gauge("raftyard_event_loop_gap_max_seconds", self._monitor.gap_max_s)
 
@@ -317,11 +310,13 @@ class _Collected(Collector):
         return (self.metric,)
 
 
-def metrics_page(collector: Collector) -> Callable[[], Awaitable[tuple[bytes, bytes]]]:
+def metrics_page(
+    collector: Collector, worker_pids: Callable[[], Sequence[int]] = tuple
+) -> Callable[[], Awaitable[tuple[bytes, bytes]]]:
     """Return a function that returns the metrics page and its content type."""
     registry = CollectorRegistry(auto_describe=False)
     registry.register(collector)
-    ProcessCollector(registry=registry)
+    registry.register(ProcessesCollector(worker_pids))
 
     async def render() -> tuple[bytes, bytes]:
         page = []

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 from consensus.runtime.imports import import_in_thread
@@ -29,6 +29,7 @@ class MetricsPage:
         hub: WatchHub,
         tasks: TaskSupervisor,
     ) -> None:
+        self.worker_pids: Callable[[], Sequence[int]] = tuple
         self._sources = (context, registry, traffic, monitor, hub, tasks)
         self._render: Callable[[], Awaitable[tuple[bytes, bytes]]] | None = None
         self._leader: NodeId | None = None
@@ -47,5 +48,5 @@ class MetricsPage:
             from kvstore.server.metrics import ServerCollector, metrics_page
 
             collector = ServerCollector(*self._sources, lambda: self._leader_changes)
-            self._render = metrics_page(collector)
+            self._render = metrics_page(collector, self.worker_pids)
         return await self._render()

@@ -6,6 +6,7 @@ import asyncio
 import gc
 import logging
 import os
+import select
 import signal
 import socket
 import sys
@@ -23,7 +24,7 @@ from consensus.runtime.logs import get_logger, log_loop_error
 from consensus.runtime.tls import TlsFiles
 from kvstore.http2.listener import ALPN_PROTOCOLS
 from kvstore.server.listeners import Clients, Listeners
-from kvstore.server.workers.channel import WorkerConfig, read_authorities
+from kvstore.server.workers.channel import PING_INTERVAL_S, WorkerConfig, read_authorities
 from kvstore.server.workers.relay import Relay
 
 log = get_logger(__name__)
@@ -70,16 +71,32 @@ async def _exit_with_main_process(relay: Relay) -> None:
     os._exit(0)
 
 
+async def _hang_with_main_process(relay: Relay, channel: socket.socket) -> NoReturn:
+    """Block this process while the main process is silent.
+
+    A worker that answered the pings of clients would keep them from choosing another member.
+    """
+    poller = select.poll()
+    poller.register(channel, select.POLLIN)
+    while True:
+        relay.heard = False
+        await asyncio.sleep(2 * PING_INTERVAL_S)
+        if not relay.heard:
+            poller.poll()
+
+
 async def serve(channel: socket.socket, connections: socket.socket) -> None:
     """Serve connections until the main process stops this worker, or ends."""
     loop = asyncio.get_running_loop()
     loop.set_exception_handler(log_loop_error)
-    _, relay = await loop.create_unix_connection(Relay, sock=channel)
+    _, relay = await loop.create_unix_connection(Relay, sock=channel.dup())
     _forward_logs(relay)
     watching = loop.create_task(_exit_with_main_process(relay))
+    hanging = loop.create_task(_hang_with_main_process(relay, channel))
     try:
         await _serve_clients(relay, await relay.config, connections)
     except Exception as error:
+        hanging.cancel()
         relay.post("on_failure", str(error) if isinstance(error, ConfigError) else repr(error))
         await watching
 

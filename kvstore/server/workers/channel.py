@@ -2,6 +2,10 @@
 
 A message is a tuple: the name of the receiver's method, and its arguments. The messages of one
 event loop iteration are pickled and written together. No other process can reach the sockets.
+
+The write buffer is kept short, so that a probe or a watch event never waits long behind other
+messages. While it is ``full``, a worker reads no requests, and the main process holds large
+responses back (``outbox``).
 """
 
 from __future__ import annotations
@@ -9,14 +13,16 @@ from __future__ import annotations
 import asyncio
 import pickle
 import struct
+from collections.abc import Callable
 from typing import Any, Final, NamedTuple, cast
 
 from consensus.runtime.tls import TlsFiles
 
 BATCH_MESSAGES_MAX: Final = 128
 """Messages of one batch. The receiver handles about as many in one event loop iteration."""
-BACKLOG_BYTES_MAX: Final = 64 * 2**20
-"""Bytes that the other process has not read, above which no new requests are started."""
+WRITE_BUFFER_BYTES: Final = 512 * 1024
+"""Bytes that the other process has not read, above which the channel is full."""
+PING_INTERVAL_S: Final = 0.5
 SEND_WINDOW_BYTES: Final = 256 * 1024
 """Bytes of one response that may wait in a worker before the application waits."""
 MESSAGE_OVERHEAD_BYTES: Final = 256
@@ -50,7 +56,8 @@ class Channel(asyncio.Protocol):
 
     def __init__(self) -> None:
         self.closed = asyncio.Event()
-        self.paused = False
+        self.full = False
+        self._on_drained: list[Callable[[], None]] = []
         self._loop = asyncio.get_running_loop()
         self._transport = asyncio.Transport()
         self._unsent: list[tuple[Any, ...]] = []
@@ -58,10 +65,31 @@ class Channel(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        self._transport.set_write_buffer_limits(high=BACKLOG_BYTES_MAX)
+        self._transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
 
     def connection_lost(self, _: Exception | None) -> None:
         self.closed.set()
+
+    def pause_writing(self) -> None:
+        self.full = True
+
+    def resume_writing(self) -> None:
+        self.full = False
+        for callback in self._on_drained:
+            self._loop.call_soon(callback)
+        self._on_drained.clear()
+
+    def call_when_drained(self, callback: Callable[[], None]) -> None:
+        """Call ``callback`` once, in a later iteration, after the write buffer had room."""
+        if self.full:
+            self._on_drained.append(callback)
+        else:
+            self._loop.call_soon(callback)
+
+    @property
+    def unread_bytes(self) -> int:
+        """The size of the write buffer."""
+        return self._transport.get_write_buffer_size()
 
     def post(self, *message: Any) -> None:
         """Send a message at the end of this event loop iteration."""
@@ -87,10 +115,9 @@ class Channel(asyncio.Protocol):
             end = _LENGTH.size + _LENGTH.unpack_from(received)[0]
             if len(received) < end:
                 return
-            if handled >= BATCH_MESSAGES_MAX or self.paused:
+            if handled >= BATCH_MESSAGES_MAX:
                 self._transport.pause_reading()
-                if not self.paused:
-                    self._loop.call_soon(self._resume)
+                self._loop.call_soon(self._resume)
                 return
             batch = pickle.loads(memoryview(received)[_LENGTH.size : end])
             del received[:end]

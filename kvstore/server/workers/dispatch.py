@@ -9,14 +9,20 @@ from functools import partial
 from typing import Any, Final
 
 from consensus.runtime.logs import get_logger, without_message
+from kvstore.errors import TOO_MANY_REQUESTS
 from kvstore.http2.stream import Message
 from kvstore.http2.unary import UnaryHandler
 from kvstore.rpc.app import RequestRouter
+from kvstore.rpc.unary import respond_with_status
 from kvstore.server.workers.channel import SEND_WINDOW_BYTES, Channel, window_bytes
+from kvstore.server.workers.outbox import Outbox
 
 log = get_logger(__name__)
 
 CACHED_SCOPE_BYTES_MAX: Final = 4 * 2**20
+BACKLOG_BYTES_MAX: Final = 512 * 2**20
+"""Responses that a worker has not read, above which its unary calls are refused. Other responses
+are limited by their send windows."""
 
 
 class Dispatcher(Channel):
@@ -27,7 +33,8 @@ class Dispatcher(Channel):
         self.on_ready = on_ready
         self.calls: dict[int, _Call] = {}
         self.failure = ""
-        self._pings = 0
+        self.outbox = Outbox(self)
+        self.unanswered_pings = 0
         self._app = app
         self._requests: dict[int, _Request] = {}
         self._handlers: dict[bytes, UnaryHandler] = {}
@@ -38,22 +45,13 @@ class Dispatcher(Channel):
         for id in (*self.calls, *self._requests):
             self.on_abort(id)
 
-    def pause_writing(self) -> None:
-        """Start no requests while the worker is behind with reading responses."""
-        self.paused = True
-
-    def resume_writing(self) -> None:
-        self.paused = False
-        self._loop.call_soon(self._resume)
-
-    def ping(self) -> int:
-        """Send a ping; return the number of pings since the worker's last data."""
+    def ping(self) -> None:
+        """Show the worker that this process runs, and ask it to do the same."""
         self.post("on_ping")
-        self._pings += 1
-        return self._pings
+        self.unanswered_pings += 1
 
     def data_received(self, data: bytes) -> None:
-        self._pings = 0
+        self.unanswered_pings = 0
         super().data_received(data)
 
     def on_pong(self) -> None:
@@ -63,11 +61,16 @@ class Dispatcher(Channel):
         self.failure = reason
         self._transport.abort()
 
-    def on_call(self, id: int, scope: bytes, body: bytes, timeout: bytes | None) -> None:
+    def on_call(
+        self, id: int, scope: bytes, body: bytes, timeout: bytes | None, received_s: float
+    ) -> None:
         """Start a unary call; ``scope`` is pickled."""
         handler = self._handlers.get(scope) or self._add_handler(scope)
         call = self.calls[id] = _Call(self, id)
-        handler(call, body, timeout)
+        if self.outbox.queued_bytes + self.unread_bytes > BACKLOG_BYTES_MAX:
+            respond_with_status(call, TOO_MANY_REQUESTS)
+        else:
+            handler(call, body, timeout, received_s)
 
     def _add_handler(self, scope: bytes) -> UnaryHandler:
         handler = self._app.unary_handler(pickle.loads(scope))
@@ -84,7 +87,7 @@ class Dispatcher(Channel):
 
     def _end_request(self, id: int, task: asyncio.Task[None]) -> None:
         request = self._requests.pop(id)
-        self.post("on_send", id, None)
+        self.outbox.post(id, 0, "on_send", id, None)
         if not task.cancelled() and (error := task.exception()) and not request.aborted:
             log.error("request failed", exc_info=without_message(error))
 
@@ -97,6 +100,7 @@ class Dispatcher(Channel):
             self._requests[id].increase_window(size_bytes)
 
     def on_abort(self, id: int) -> None:
+        self.outbox.discard(id)
         call = self.calls.pop(id, None)
         if call is not None and call.on_abort is not None:
             call.on_abort()
@@ -118,17 +122,16 @@ class _Call:
         self.on_abort: Callable[[], object] | None = None
 
     def respond(self, head: bytes, body: bytes, trailers: bytes) -> None:
-        del self._dispatcher.calls[self._id]
-        self._dispatcher.post("on_response", self._id, head, body, trailers)
-        if len(body) > SEND_WINDOW_BYTES:
-            self._dispatcher.flush()
+        id = self._id
+        del self._dispatcher.calls[id]
+        self._dispatcher.outbox.post(id, len(body), "on_response", id, head, body, trailers)
 
 
 class _Request:
     """The task of an ASGI request, with its ``receive`` and ``send``."""
 
     def __init__(
-        self, channel: Channel, id: int, app: RequestRouter, scope: dict[str, Any]
+        self, channel: Dispatcher, id: int, app: RequestRouter, scope: dict[str, Any]
     ) -> None:
         self.events: asyncio.Queue[Message] = asyncio.Queue()
         self.aborted = False
@@ -158,8 +161,9 @@ class _Request:
         return event
 
     async def _send(self, message: Message) -> None:
-        self._channel.post("on_send", self._id, message)
-        self._window -= window_bytes(message)
+        size_bytes = window_bytes(message)
+        self._channel.outbox.post(self._id, size_bytes, "on_send", self._id, message)
+        self._window -= size_bytes
         while self._window < 0 and not self.aborted:
             self._window_changed.clear()
             await self._window_changed.wait()

@@ -11,21 +11,31 @@ import time
 from collections import deque
 from contextlib import AsyncExitStack, suppress
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from consensus.runtime.logs import get_logger
 from consensus.runtime.supervisor import RECOVERED_S, RESTART_MAX_S, RESTART_MIN_S, TaskSupervisor
 from kvstore.rpc.app import RequestRouter
 from kvstore.server.listeners import STOP_TIMEOUT_S, Clients
-from kvstore.server.workers.channel import WorkerConfig
+from kvstore.server.workers.channel import PING_INTERVAL_S, WorkerConfig
 from kvstore.server.workers.dispatch import Dispatcher
 
 log = get_logger(__name__)
 
 START_TIMEOUT_S: Final = 10.0
-PING_INTERVAL_S: Final = 1.0
-UNANSWERED_PINGS_MAX: Final = 15
-"""A worker that has not answered as many pings is replaced."""
+SUSPECT_PINGS: Final = 2
+"""A worker that has not answered as many pings gets no new connections."""
+UNANSWERED_PINGS_MAX: Final = 8
+"""A worker that has not answered as many pings is replaced, so that its clients reconnect."""
+STARTING_PINGS_MAX: Final = 120
+"""The same for a worker that is not ready yet."""
+
+
+class _Worker(NamedTuple):
+    pid: int
+    dispatcher: Dispatcher
+    connections: socket.socket
+    """Takes the descriptors of new connections."""
 
 
 class WorkerPool:
@@ -36,8 +46,7 @@ class WorkerPool:
         self._config = config
         self._started: list[asyncio.Event] = []
         self._dispatchers: set[Dispatcher] = set()
-        self._ready: deque[socket.socket] = deque()
-        """For each worker that can serve, the socket that takes its connections."""
+        self._ready: deque[_Worker] = deque()
         self._stopping = False
 
     def start(self, workers: int, tasks: TaskSupervisor) -> None:
@@ -50,12 +59,19 @@ class WorkerPool:
         """Wait until each worker is ready or has failed, at most ``START_TIMEOUT_S``."""
         await _wait_all(self._started, START_TIMEOUT_S)
 
+    def pids(self) -> list[int]:
+        """Return the process IDs of the workers that are ready."""
+        return [worker.pid for worker in self._ready]
+
     def hand_off(self, descriptor: int, clients: Clients) -> bool:
         """Pass a new connection to the next worker; return False if none takes it."""
         for _ in range(len(self._ready)):
             self._ready.rotate()
+            worker = self._ready[0]
+            if worker.dispatcher.unanswered_pings >= SUSPECT_PINGS:
+                continue
             with suppress(OSError):
-                socket.send_fds(self._ready[0], [bytes([clients])], [descriptor])
+                socket.send_fds(worker.connections, [bytes([clients])], [descriptor])
                 return True
         return False
 
@@ -94,10 +110,14 @@ class WorkerPool:
             cleanup.push_async_callback(asyncio.to_thread, process.wait)
             cleanup.callback(process.kill)
 
+            pings_max = STARTING_PINGS_MAX
+
             def on_ready() -> None:
+                nonlocal pings_max
+                pings_max = UNANSWERED_PINGS_MAX
                 log.info("a worker is ready", pid=process.pid)
-                self._ready.append(connections)
-                cleanup.callback(self._ready.remove, connections)
+                self._ready.append(_Worker(process.pid, dispatcher, connections))
+                cleanup.callback(self._ready.remove, self._ready[-1])
                 started.set()
 
             transport, dispatcher = await asyncio.get_running_loop().create_unix_connection(
@@ -108,8 +128,9 @@ class WorkerPool:
             cleanup.callback(self._dispatchers.remove, dispatcher)
             dispatcher.post("on_config", self._config)
             while not dispatcher.closed.is_set():
-                if dispatcher.ping() > UNANSWERED_PINGS_MAX:
+                if dispatcher.unanswered_pings >= pings_max:
                     return f"process {process.pid} does not respond"
+                dispatcher.ping()
                 await _wait_all([dispatcher.closed], PING_INTERVAL_S)
         return dispatcher.failure or f"process {process.pid} ended with status {process.returncode}"
 

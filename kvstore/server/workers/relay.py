@@ -9,32 +9,30 @@ from functools import partial
 from itertools import count
 from typing import Any
 
-from kvstore.errors import TOO_MANY_REQUESTS
-from kvstore.http2.headers import encode_response
 from kvstore.http2.stream import Message, Receive, Send
 from kvstore.http2.unary import Responder, UnaryHandler
-from kvstore.rpc.framing import CONTENT_TYPE, is_plain_call, status_headers
+from kvstore.rpc.framing import is_plain_call
 from kvstore.server.workers.channel import SEND_WINDOW_BYTES, Channel, WorkerConfig, window_bytes
 
 
 class Relay(Channel):
-    """The worker's end of the channel; an ASGI application and a ``UnaryApp``."""
+    """The worker's end of the channel; an ASGI application, a ``UnaryApp`` and a ``Backlog``."""
 
     def __init__(self) -> None:
         super().__init__()
         self.config: asyncio.Future[WorkerConfig] = self._loop.create_future()
         self.stopping = asyncio.Event()
+        self.heard = True
+        """Set whenever the main process sends anything."""
         self._ids = count()
-        self._overloaded = False
+        self._parts: dict[int, list[bytes]] = {}
         self._responders: dict[int, Responder] = {}
         self._responses: dict[int, asyncio.Queue[Message | None]] = {}
         self._wanted: dict[int, asyncio.Semaphore] = {}
 
-    def pause_writing(self) -> None:
-        self._overloaded = True
-
-    def resume_writing(self) -> None:
-        self._overloaded = False
+    def data_received(self, data: bytes) -> None:
+        self.heard = True
+        super().data_received(data)
 
     # -- requests of clients ---------------------------------------------------------------------
 
@@ -45,26 +43,25 @@ class Relay(Channel):
         return None
 
     def _forward_call(
-        self, scope: bytes, responder: Responder, body: bytes, timeout: bytes | None
+        self,
+        scope: bytes,
+        responder: Responder,
+        body: bytes,
+        timeout: bytes | None,
+        received_s: float,
     ) -> None:
-        if self._overloaded:
-            headers = (CONTENT_TYPE, *status_headers(TOO_MANY_REQUESTS))
-            responder.respond(encode_response(200, headers), b"", b"")
-            return
         id = next(self._ids)
         self._responders[id] = responder
         responder.on_abort = partial(self._abort_call, id)
-        self.post("on_call", id, scope, body, timeout)
+        self.post("on_call", id, scope, body, timeout, received_s)
 
     def _abort_call(self, id: int) -> None:
         del self._responders[id]
+        self._parts.pop(id, None)
         self.post("on_abort", id)
 
     async def __call__(self, scope: dict[str, Any], receive: Receive, send: Send) -> None:
         """Forward one request (an ASGI application)."""
-        if self._overloaded:
-            await _refuse(scope, send)
-            return
         id = next(self._ids)
         responses = self._responses[id] = asyncio.Queue()
         self._wanted[id] = asyncio.Semaphore(0)
@@ -85,6 +82,7 @@ class Relay(Channel):
         finally:
             receiving.cancel()
             del self._responses[id], self._wanted[id]
+            self._parts.pop(id, None)
 
     async def _forward_events(self, id: int, receive: Receive) -> None:
         """Keep one event of a request ready in the main process."""
@@ -118,10 +116,10 @@ class Relay(Channel):
         if id in self._responses:
             self._responses[id].put_nowait(message)
 
-
-async def _refuse(scope: dict[str, Any], send: Send) -> None:
-    if scope["type"] == "http":
-        await send({"type": "http.response.start", "status": 503})
-        await send({"type": "http.response.body", "body": TOO_MANY_REQUESTS.message.encode()})
-    else:
-        await send({"type": "websocket.close"})
+    def on_part(self, id: int, part: bytes, last: bool) -> None:
+        """Take the next part of a large message; see ``outbox``."""
+        if id in self._responders or id in self._responses:
+            self._parts.setdefault(id, []).append(part)
+            if last:
+                name, *arguments = pickle.loads(b"".join(self._parts.pop(id)))
+                getattr(self, name)(*arguments)

@@ -15,6 +15,7 @@ from kvstore.http2.frames import ErrorCode
 from kvstore.http2.listener import ProtocolListener
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.rpc.registry import Call, Kind
+from tests.kvstore.rpc import grpc_server
 from tests.kvstore.rpc.grpc_server import echo_method, serve
 from tests.waiting import wait_until
 
@@ -44,7 +45,9 @@ class Client:
     def call(self, stream_id: int, method: str = "Echo", authority: str = "localhost") -> None:
         self.send(self.head(stream_id, method, authority))
 
-    def head(self, stream_id: int, method: str = "Echo", authority: str = "localhost") -> bytes:
+    def head(
+        self, stream_id: int, method: str = "Echo", authority: str = "localhost", timeout: str = ""
+    ) -> bytes:
         """Return the headers of a call."""
         fields = [
             (":method", "POST"),
@@ -53,6 +56,7 @@ class Client:
             (":authority", authority),
             ("content-type", "application/grpc"),
             ("te", "trailers"),
+            *([("grpc-timeout", timeout)] if timeout else []),
         ]
         block = self._encoder.encode(fields)
         return frames.header_frames(stream_id, block, False, frames.FRAME_BYTES_MIN)
@@ -133,6 +137,22 @@ async def test_smaller_header_table_is_acknowledged(size: int) -> None:
             assert (await client.headers())[":status"] == "200"
             assert await client.headers() == {"grpc-status": "0"}
             client.shrink_table(size)
+        client.close()
+
+
+@pytest.mark.parametrize("mode", ["task", "no task", "worker"])
+async def test_the_deadline_begins_with_the_headers(monkeypatch, mode) -> None:
+    monkeypatch.setattr(grpc_server, "MODE", mode)
+    method = echo_method("Echo", Kind.UNARY, echo)
+    async with serve(method) as served:
+        client = await Client.connect(served.address)
+        client.send(GREETING + client.head(1, timeout="0n") + message(1))
+        assert (await client.headers())["grpc-status"] == "4"
+        client.send(client.head(3, timeout="10m"))
+        assert (await client.headers())["grpc-status"] == "4"
+        client.send(message(3) + client.head(5, timeout="1H") + message(5))
+        assert "grpc-status" not in await client.headers()
+        assert method.stats.received == 1
         client.close()
 
 

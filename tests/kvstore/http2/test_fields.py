@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import itertools
+
 import hpack
 import pytest
 from hpack.exceptions import HPACKError, OversizedHeaderListError
@@ -76,6 +78,38 @@ def test_invalid_blocks_are_refused_as_in_the_library(
         assert found == outcome(library, block)
         if found == "refused":
             return  # the connection is closed, and its tables are not used any more
+
+
+@pytest.mark.parametrize("huffman", [True, False])
+def test_blocks_without_a_table_are_not_decoded_again(huffman) -> None:
+    encoder, decoder = hpack.Encoder(), HeaderDecoder()
+    encoder.header_table_size = 0
+    for _ in range(2):
+        request, _ = decoder.request(decoder.decode(encoder.encode(call_of(b"5S"), huffman)))
+    block = encoder.encode(call_of(b"1234567u"), huffman)
+    assert decoder.cached_request(block) == (request, b"1234567u")
+    encoder.header_table_size = 4096
+    decoder.decode(encoder.encode(call_of(b"5S"), huffman))
+    assert decoder.cached_request(block) == (None, None), "now it would change the table"
+
+
+@pytest.mark.parametrize("huffman", [True, False])
+@pytest.mark.parametrize("count", [5, 6, 7])
+def test_changed_blocks_are_cache_misses_or_equal_to_their_decoding(huffman, count) -> None:
+    encoder, decoder = hpack.Encoder(), HeaderDecoder()
+    encoder.header_table_size = 0
+    for _ in range(2):
+        block = encoder.encode(call_of(b"999m")[:count], huffman)
+        decoder.request(decoder.decode(block))
+    hits = 0
+    for at, byte in itertools.product(range(len(block)), range(256)):
+        for changed in (block[:at] + bytes([byte]) + rest for rest in (b"", block[at + 1 :])):
+            if (found := decoder.cached_request(changed))[0] is not None:
+                hits += 1
+                if changed != block:
+                    fresh = HeaderDecoder()
+                    assert found == fresh.request(fresh.decode(changed))
+    assert hits >= len(block)
 
 
 def test_large_indexes() -> None:

@@ -4,7 +4,7 @@ import json
 import os
 import signal
 import socket
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import httpx
@@ -13,6 +13,7 @@ from websockets.sync.client import connect
 
 from consensus.errors import ConfigError
 from kvstore.client import Client, EtcdError, Tls
+from kvstore.http2 import frames
 from kvstore.server import cores
 from tests.certificates import Authority
 from tests.clusters import Cluster, Program
@@ -146,13 +147,56 @@ def test_a_client_that_half_closes_gets_its_response(member):
         assert connection.recv(1000).startswith(b"HTTP/1.1 200")
 
 
+def answers_ping(connection, timeout_s):
+    payload, received = os.urandom(8), b""
+    connection.settimeout(timeout_s)
+    connection.sendall(frames.frame(frames.PING, 0, 0, payload))
+    with suppress(TimeoutError):
+        while payload not in received:
+            data = connection.recv(4096)
+            assert data, "the connection was closed"
+            received += data
+    return payload in received
+
+
+@pytest.mark.slow
+def test_workers_are_silent_while_the_main_process_hangs(member):
+    with socket.create_connection(member.client.split(":")) as connection:
+        connection.sendall(frames.PREFACE + frames.settings({}))
+        assert answers_ping(connection, 60)
+        member.process.send_signal(signal.SIGSTOP)
+        try:
+            wait_until_sync(lambda: not answers_ping(connection, 2), 60)
+        finally:
+            member.process.send_signal(signal.SIGCONT)
+        assert answers_ping(connection, 60)
+
+
 @pytest.mark.parametrize(
-    ("count", "limit", "workers"),
-    [(2, "max 100", 0), (4, "max 100", 1), (64, "", 2), (64, "250 100", 0)],
+    ("count", "files", "workers"),
+    [
+        (2, {}, 0),
+        (4, {"cpu.max": "max 100"}, 1),
+        (64, {"cpu.max": ""}, 2),
+        (64, {"cpu.max": "250 100"}, 0),
+        (64, {"v2/slice/unit/cpu.max": "400 100"}, 1),
+        (64, {"v2/slice/unit/cpu.max": "900 100", "v2/slice/cpu.max": "50 100"}, 0),
+        (64, {"v2/other/cpu.max": "50 100"}, 2),
+        (64, {"v1/inner/cpu.cfs_quota_us": "50", "v1/inner/cpu.cfs_period_us": "100"}, 0),
+        (64, {"v1/cpu.cfs_quota_us": "-1", "v1/cpu.cfs_period_us": "100"}, 2),
+    ],
 )
-def test_the_default_follows_the_usable_cores(monkeypatch, tmp_path, count, limit, workers):
-    (tmp_path / "cpu.max").write_text(limit)
-    monkeypatch.setattr(cores, "CPU_LIMIT_FILE", tmp_path / "cpu.max")
+def test_the_default_follows_the_usable_cores(monkeypatch, tmp_path, count, files, workers):
+    process = {
+        "cgroup": "3:cpu,cpuacct:/pod/inner\n2:cpuset:/other\n0::/slice/unit\n",
+        "mountinfo": f"1 0 0:1 /pod {tmp_path}/v1 rw shared:1 - cgroup cgroup rw,cpu,cpuacct\n"
+        f"2 0 0:2 / {tmp_path}/v2 rw - cgroup2 cgroup2 rw\n",
+    }
+    for name, text in (process | files).items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    monkeypatch.setattr(cores, "PROCESS", tmp_path)
+    monkeypatch.setattr(cores, "CGROUP_ROOT", tmp_path)
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: range(count))
     assert cores.worker_count(" Auto") == workers
 
