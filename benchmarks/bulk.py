@@ -60,6 +60,7 @@ def tasks_for(keys: int) -> list[Task]:
         task("page", "first {} keys, with the count", 500),
         task("range", "range of {} keys", 500),
         task("range", "range of {} keys", 5000),
+        task("keys", "keys-only range of {} keys", 5000),
         task("old-range", "put, and range of {} keys 100 revisions back", 500),
         task("recent-range", "range of {} keys 100 revisions back, a put before every tenth", 500),
         task("list", "{} keys in pages of 500, during puts", 20_000),

@@ -329,6 +329,11 @@ def loop_gap(endpoint: str) -> float | None:
     The gauge of the last 30 to 60 s would do for a long round only: it cannot be reset, and a
     round is shorter than its window.
     """
+    return read_metric(endpoint, GAP_METRIC)
+
+
+def read_metric(endpoint: str, metric: str) -> float | None:
+    """Return the value of a member's metric without labels; None if it has no such metric."""
     try:
         with urllib.request.urlopen(f"http://{endpoint}/metrics", timeout=HTTP_TIMEOUT_S) as answer:
             page = answer.read().decode()
@@ -336,6 +341,6 @@ def loop_gap(endpoint: str) -> float | None:
         raise BenchmarkFailed(f"reading {endpoint}/metrics failed: {error}") from None
     for line in page.splitlines():
         name, _, value = line.partition(" ")
-        if name == GAP_METRIC:
+        if name == metric:
             return float(value)
     return None

@@ -25,7 +25,7 @@ from benchmarks.peers import DIRECTORIES, etcd_option, etcd_programs
 from benchmarks.rounds import BenchmarkFailed, Cell, Client, Measurement, Settings, run_rounds
 from benchmarks.summary import ETCD, as_json, summarize
 from benchmarks.tables import one_line, side_by_side
-from tests.clusters import Program
+from kvstore.launcher import Program
 
 CLIENTS: Final = ("python", "go")
 CALLERS: Final = "1,64,256"

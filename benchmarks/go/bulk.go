@@ -32,7 +32,7 @@ var tasks = map[string]func(bulk) int{
 	"old-range": bulk.oldRange, "list": bulk.list, "put": bulk.put, "get": bulk.get,
 	"mixed": bulk.mixed, "resume": bulk.resume, "renew": bulk.renew, "delete": bulk.delete,
 	"revoke": bulk.revoke, "compact": bulk.compact, "snapshot": bulk.snapshot,
-	"defragment": bulk.defragment, "recent-range": bulk.recentRange,
+	"defragment": bulk.defragment, "recent-range": bulk.recentRange, "keys": bulk.keysOnly,
 }
 
 func runTask(cli *clientv3.Client, name string, keys, size, value int, told func()) {
@@ -142,6 +142,12 @@ func (b bulk) page() int {
 
 func (b bulk) whole() int {
 	return b.repeat(func(int) { expect("keys", len(b.readRandom().Kvs), b.size) })
+}
+
+func (b bulk) keysOnly() int {
+	return b.repeat(func(int) {
+		expect("keys", len(b.readRandom(clientv3.WithKeysOnly()).Kvs), b.size)
+	})
 }
 
 func (b bulk) oldRange() int { return b.rangesDuringPuts(1) }

@@ -3,7 +3,7 @@
 // started it can look at the servers' CPU time; at the end one JSON object with the count, the time
 // and every quantile that the report needs. Requests of the warm-up are not in it.
 //
-// Usage: load -endpoints A,B,C -operation put|get|serializable -callers N -warmup S -seconds S
+// Usage: load -endpoints A,B,C -operation NAME -callers N -warmup S -seconds S
 //
 //	-keys K -value B
 //
@@ -41,7 +41,8 @@ type result struct {
 
 func main() {
 	endpoints := flag.String("endpoints", "127.0.0.1:2379", "client addresses")
-	operation := flag.String("operation", "put", "put, get, serializable or watch")
+	operation := flag.String("operation", "put", "put, get, serializable, mixed, txn, keepalive or watch")
+	writers := flag.Int("writers", 0, "further callers, which put and are not measured")
 	callers := flag.Int("callers", 1, "requests in flight")
 	warmup := flag.Float64("warmup", 0.5, "how long before measuring, in seconds")
 	seconds := flag.Float64("seconds", 5, "how long, in seconds")
@@ -80,6 +81,9 @@ func main() {
 		log.Fatal(err)
 	}
 
+	for number := range *writers {
+		go write(cli.Endpoints(), number, *keys, strings.Repeat("v", *value))
+	}
 	drive(call, *callers, *warmup)
 	told()
 	before := cpuSeconds()
@@ -89,6 +93,14 @@ func main() {
 	out.ClientCPUs = cpuSeconds() - before
 	out.measured(all)
 	report(out)
+}
+
+// write puts keys through its own connection to one member, until the process ends.
+func write(endpoints []string, number, keys int, value string) {
+	cli := must(clientv3.NewFromURL(endpoints[number%len(endpoints)]))
+	for random := rand.New(rand.NewSource(rand.Int63())); ; {
+		must(cli.Put(background, keyOf(random, keys), value))
+	}
 }
 
 // measured notes the times of all requests.
@@ -137,7 +149,7 @@ func drive(call func(*rand.Rand) error, callers int, seconds float64) ([]time.Du
 			if out.FirstError == "" {
 				out.FirstError = first
 			}
-		}(int64(number))
+		}(rand.Int63())
 	}
 	group.Wait()
 	return all, out
@@ -172,6 +184,27 @@ func caller(
 		return run(func(r *rand.Rand) clientv3.Op {
 			return clientv3.OpGet(keyOf(r, keys), clientv3.WithSerializable())
 		}), nil
+	case "mixed":
+		return run(func(r *rand.Rand) clientv3.Op {
+			if r.Intn(10) == 0 {
+				return clientv3.OpPut(keyOf(r, keys), value)
+			}
+			return clientv3.OpGet(keyOf(r, keys))
+		}), nil
+	case "txn": // The form of kube-apiserver's updates. All keys exist, so that each one writes.
+		return run(func(r *rand.Rand) clientv3.Op {
+			key := keyOf(r, keys)
+			return clientv3.OpTxn(
+				[]clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), ">", 0)},
+				[]clientv3.Op{clientv3.OpPut(key, value)}, []clientv3.Op{clientv3.OpGet(key)})
+		}), nil
+	case "keepalive": // KeepAliveOnce opens a stream for each call.
+		leases := make([]clientv3.LeaseID, 64)
+		parallel(len(leases), len(leases), func(n int) { leases[n] = must(cli.Grant(background, 3600)).ID })
+		return func(r *rand.Rand) error {
+			_, err := cli.KeepAliveOnce(background, leases[r.Intn(len(leases))])
+			return err
+		}, nil
 	}
 	return nil, fmt.Errorf("unknown operation %q", operation)
 }

@@ -1,0 +1,155 @@
+"""Writes the table and the chart of docs/PERFORMANCE.md: ``python -m benchmarks.report``."""
+
+from __future__ import annotations
+
+import statistics
+from collections.abc import Iterable
+from itertools import chain
+from pathlib import Path
+from typing import Final
+
+import attrs
+import click
+from rich.console import Console
+
+from benchmarks.chart import Spread, ratio_chart
+from benchmarks.figures import median
+from benchmarks.interrupts import end_on_signals
+from benchmarks.machine import describe, first_line
+from benchmarks.peers import etcd_programs
+from benchmarks.rounds import BenchmarkFailed, Client
+from benchmarks.tables import BESIDE, NOTHING, Sheet, number
+from benchmarks.workloads import STORE_KEYS, Run, Sample
+from kvstore.launcher import Program
+
+BEGIN: Final = "<!-- begin benchmarks.report -->\n"
+END: Final = "<!-- end benchmarks.report -->\n"
+PAGE: Final = "PERFORMANCE.md"
+CHART: Final = "images/performance.svg"
+HEADINGS: Final = ("load", "requests/s", "rate ratio", "p99 ms", "CPU µs", "CPU ratio")
+
+
+@attrs.define
+class Row:
+    """The samples of both systems, in the order of the rounds."""
+
+    ours: list[Sample] = attrs.field(factory=list)
+    theirs: list[Sample] = attrs.field(factory=list)
+
+    def ratio(self, field: str) -> Spread:
+        """Return kvstore's figure divided by etcd's figure of the same round."""
+        pairs = zip(self.ours, self.theirs, strict=True)
+        ratios = [getattr(ours, field) / getattr(theirs, field) for ours, theirs in pairs]
+        return Spread(statistics.median(ratios), min(ratios), max(ratios))
+
+    def medians(self, field: str) -> str:
+        """Return the medians of both systems as a cell of the table."""
+        both = [median(getattr(one, field) for one in side) for side in (self.ours, self.theirs)]
+        texts = [number(each, ",.0f" if each >= 10 else ".1f") for each in both if each]
+        return BESIDE.join(texts) or NOTHING
+
+
+Groups = dict[str, dict[str, Row]]
+
+
+def group_samples(samples: Iterable[Sample]) -> Groups:
+    """Return the rows by group and label."""
+    groups: Groups = {}
+    for one in samples:
+        row = groups.setdefault(one.group, {}).setdefault(one.label, Row())
+        (row.ours if one.system == "kvstore" else row.theirs).append(one)
+    return groups
+
+
+def table_of(groups: Groups) -> str:
+    """Return the Markdown table, followed by the row with the lowest rate ratio."""
+    lines: list[tuple[str, ...]] = []
+    ratios = []
+    for group, rows in groups.items():
+        lines.append((f"**{group}**", *[""] * (len(HEADINGS) - 1)))
+        for label, row in rows.items():
+            rate, p99, cpu = map(row.medians, ("rate", "p99_ms", "cpu_us"))
+            cpu_ratio = NOTHING if cpu == NOTHING else str(row.ratio("cpu_us"))
+            lines.append((label, rate, str(row.ratio("rate")), p99, cpu, cpu_ratio))
+            ratios.append((row.ratio("rate"), f"{label} ({group})"))
+    return Sheet(HEADINGS, tuple(lines), 1, (f"Lowest rate ratio: {min(ratios)[1]}.",)).markdown()
+
+
+def write_report(directory: Path, text: str, title: str, groups: Groups) -> None:
+    """Write the chart, and replace the marked part of the page."""
+    page, chart = directory / PAGE, directory / CHART
+    chart.parent.mkdir(parents=True, exist_ok=True)
+    ratios = {
+        group: {label: row.ratio("rate") for label, row in rows.items()}
+        for group, rows in groups.items()
+    }
+    chart.write_text(ratio_chart(title, ratios), "utf-8")
+    before, _, rest = (page.read_text("utf-8") if page.exists() else "").partition(BEGIN)
+    after = rest.partition(END)[2]
+    page.write_text(f"{before}{BEGIN}![{title}]({CHART})\n\n{text}{END}{after}", "utf-8")
+
+
+@click.command(context_settings={"help_option_names": ["-h", "--help"], "show_default": True})
+@click.option("--rounds", type=click.IntRange(min=1), default=5, help="Each has new clusters.")
+@click.option("--seconds", type=click.FloatRange(min=0.1), default=3.0, help="Of each load.")
+@click.option(
+    "--sync-ms",
+    "delays_ms",
+    type=click.FloatRange(0, 100),
+    multiple=True,
+    default=(0, 2, 8),
+    help="Delay before each sync.",
+)
+@click.option("--only", default="", help="Measure only the rows that contain this text.")
+@click.option(
+    "--large-store",
+    type=click.IntRange(min=STORE_KEYS + 1),
+    help="Also measure puts in a store with this number of keys.",
+)
+@click.option(
+    "--output",
+    type=click.Path(file_okay=False, path_type=Path),
+    help=f"Directory for {PAGE} and {CHART}.",
+)
+def main(
+    rounds: int,
+    seconds: float,
+    delays_ms: tuple[float, ...],
+    only: str,
+    large_store: int | None,
+    output: Path | None,
+) -> None:
+    """Compare kvstore with etcd 3.7 under many loads and sync times."""
+    end_on_signals()
+    client, peers = Client.go(), etcd_programs(["3.7"], Console(stderr=True))
+    if client is None or not peers:
+        raise click.ClickException("etcd 3.7 or the Go load generator is missing: run `make setup`")
+    run = Run([Program.kvstore(), *peers], client, rounds, seconds, only)
+    machine = describe(run.directory)
+    large = run.large_store(large_store) if large_store else ()
+    samples = []
+    try:
+        for one in chain(*map(run.three_members, delays_ms), run.one_member(), large):
+            click.echo(f"{one.system:8} {one.rate:9,.1f}/s  {one.group}: {one.label}", err=True)
+            samples.append(one)
+    except BenchmarkFailed as error:
+        raise click.ClickException(str(error)) from None
+    if not samples:
+        raise click.UsageError(f"no row contains {only!r}")
+    etcd = first_line(*peers[0].command, "--version").replace(" Version:", "")
+    groups = group_samples(samples)
+    text = (
+        f"`python -m benchmarks.report --rounds {rounds} --seconds {seconds:g}` on "
+        f"{machine['CPU']}; load average {machine['load average']}.\n"
+        f"Pairs are the medians of kvstore / {etcd}. Ratios are kvstore ÷ etcd within a round: "
+        f"median (lowest–highest).\n\n{table_of(groups)}"
+    )
+    click.echo(text)
+    if output is not None:
+        title = f"Rate of kvstore ÷ rate of {etcd}: median and range of {rounds} rounds"
+        write_report(output, text, title, groups)
+        click.echo(f"wrote {output / PAGE} and {output / CHART}", err=True)
+
+
+if __name__ == "__main__":
+    main()
