@@ -46,6 +46,7 @@ FRAMES_PER_ITERATION: Final = 256
 LINGER_S: Final = 1.0
 """Time between the refusal of too large headers and the end of the connection. Closing at once
 would reset it, and the client might never read the response."""
+NO_HEADER_TABLE: Final = frames.settings({frames.Setting.HEADER_TABLE_SIZE: 0})
 STREAMS_NO_LIMIT: Final = 2**32 - 1
 """etcd's default of ``--max-concurrent-streams``."""
 
@@ -81,8 +82,8 @@ class Http2Connection(asyncio.Protocol):
         self._backlog = app if isinstance(app, Backlog) else None
         self._runner = AsgiRunner(app, transport)
         self._streams = streams = Streams(writer, self._runner, max_concurrent_streams, self._close)
-        self._decoder = HeaderDecoder(self._runner.find_unary)
-        self._blocks = HeaderBlocks(self._decoder, streams, self._wait_for)
+        decoder = HeaderDecoder(self._runner.find_unary, partial(writer.write, NO_HEADER_TABLE))
+        self._blocks = HeaderBlocks(decoder, streams, self._wait_for)
         self._on_closed = on_closed
         self._loop = asyncio.get_running_loop()
         self._lost = False
@@ -108,7 +109,6 @@ class Http2Connection(asyncio.Protocol):
     def connection_made(self, _: asyncio.BaseTransport) -> None:
         """Send our settings and the connection's window."""
         settings = {
-            frames.Setting.HEADER_TABLE_SIZE: 0,  # See ``kvstore.http2.headers``.
             frames.Setting.INITIAL_WINDOW_SIZE: STREAM_WINDOW,
             frames.Setting.MAX_HEADER_LIST_SIZE: HEADER_LIST_BYTES_MAX,
         }
@@ -279,7 +279,6 @@ class Http2Connection(asyncio.Protocol):
         if (payload and flags & frames.ACK) or len(payload) % 6:
             raise frame_size_error("SETTINGS has a wrong size")
         if flags & frames.ACK:
-            self._decoder.forbid_table()
             return
         for key, value in struct.iter_unpack(">HI", payload):
             self._apply_setting(key, value)

@@ -54,10 +54,6 @@ class FieldDecoder:
         """Start and end of the encoded value of the last block's first literal ``grpc-timeout``."""
         self._library = hpack.Decoder(max_header_list_size=HEADER_LIST_BYTES_MAX)
 
-    def forbid_table(self) -> None:
-        """Refuse table sizes above 0. A client that never sets a size keeps its table."""
-        self._library.max_allowed_table_size = 0
-
     def decode(self, block: bytes) -> Sequence[Field]:
         """Return the fields of a block, and update the dynamic table.
 

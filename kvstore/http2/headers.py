@@ -3,8 +3,9 @@
 Clients send the same headers with every call, except for ``grpc-timeout``. So the ``Request`` that
 a list of fields stands for is cached, without its timeout.
 
-The server also asks clients not to use HPACK's dynamic table, whose indexes change with each call.
-Their blocks then differ only in the timeout, and are looked up without decoding them.
+A gRPC client that repeats its headers is asked not to use HPACK's dynamic table, whose indexes
+change with each call. Its blocks then differ only in the timeout, and are looked up without
+decoding them. A client that keeps its table is served, too.
 """
 
 from __future__ import annotations
@@ -73,12 +74,19 @@ class Request(NamedTuple):
 
 
 class HeaderDecoder:
-    """Decodes the header blocks of one connection, in their order."""
+    """Decodes the header blocks of one connection, in their order.
+
+    Args:
+        disable_table: asks the client not to use the dynamic table; called at most once.
+    """
 
     def __init__(
-        self, find_unary: Callable[[Request], UnaryHandler | None] = lambda _: None
+        self,
+        find_unary: Callable[[Request], UnaryHandler | None] = lambda _: None,
+        disable_table: Callable[[], None] | None = None,
     ) -> None:
         self._find_unary = find_unary
+        self._disable_table = disable_table
         self._decoder = FieldDecoder()
         self._requests: dict[tuple[Field, ...], Request] = {}
         self._blocks: dict[bytes | tuple[bytes, bytes], Request] = {}
@@ -87,10 +95,6 @@ class HeaderDecoder:
         """The bytes before a timeout: the end of its name as this client encodes it."""
         self._last_block = b""
         """The block that was decoded last, if it may be cached."""
-
-    def forbid_table(self) -> None:
-        """See ``FieldDecoder.forbid_table``."""
-        self._decoder.forbid_table()
 
     def cached_request(self, block: bytes) -> tuple[Request | None, bytes | None]:
         """Return the request and the ``grpc-timeout`` of a block that need not be decoded."""
@@ -137,7 +141,12 @@ class HeaderDecoder:
                 fields[position] = ANY_TIMEOUT
                 break
         key = tuple(fields)
-        request = self._requests.get(key) or self._parse(key, position)
+        request = self._requests.get(key)
+        if request is None:
+            request = self._parse(key, position)
+        elif request.trailers and self._disable_table is not None:
+            self._disable_table()
+            self._disable_table = None
         if self._last_block:
             self._cache_block(self._last_block, request)
         return request, timeout

@@ -74,7 +74,7 @@ async def test_a_full_channel_slows_clients_down(relay):
         get = channel.unary_unary(PATH, pb.RangeRequest.SerializeToString)
         relay.pause_writing()
         calls = asyncio.gather(*(get(pb.RangeRequest(key=bytes(MB))) for _ in range(80)))
-        await wait_until(lambda: relay._on_drained, 60)
+        await wait_until(lambda: bool(relay._on_drained), 60)
         assert relay.unread_bytes == 0
         relay.resume_writing()
         assert await calls == [b""] * 80
