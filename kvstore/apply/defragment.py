@@ -9,23 +9,27 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Iterator
-from pathlib import Path
+from contextlib import closing
+from functools import partial
 from types import GeneratorType
 from typing import Final
 
 from consensus.errors import StorageError
 from consensus.types import Entry
 from kvstore.apply.applier import Applier
+from kvstore.apply.persistence import COMMIT_RECORDS, Persistence
 from kvstore.mvcc.reader import SLICE_S
-from kvstore.mvcc.snapshot import StoreSnapshot, load_steps, remove_database
+from kvstore.mvcc.snapshot import (
+    StoreSnapshot,
+    load_steps,
+    removed_on_error,
+    temporary_path,
+)
+from kvstore.mvcc.steps import Steps, in_thread, result_steps, wait_steps
 from kvstore.mvcc.store import Store
 
 BACKLOG_BYTES_MAX: Final = 64 * 2**20
 """Bytes of commands that may wait for the copy; beyond it the defragmentation is cancelled."""
-
-COPY_COMMIT_RECORDS: Final = 250
-"""Changed records between two commits of the copy."""
 
 
 class Backlog:
@@ -64,49 +68,59 @@ class Backlog:
             )
 
 
-def rewrite_steps(
-    store: Store, path: Path, min_lease_ttl_s: int, backlog: Backlog
-) -> Iterator[None]:
-    """Copy the store to ``path``, apply the backlog to the copy, and replace the store's file.
+def rewrite_steps(persistence: Persistence, min_lease_ttl_s: int, backlog: Backlog) -> Steps[None]:
+    """Copy the store, apply the backlog to the copy, and replace the store's file.
 
     The caller adds each entry that it applies meanwhile to ``backlog``.
     """
+    store = persistence.store
+    path = temporary_path(store.path.parent, "defragment")
     snapshot = StoreSnapshot(store)
     try:
-        for _ in load_steps(path, snapshot.chunks(), None):
-            yield
-            backlog.check()
-    except StorageError:
-        backlog.check()
-        raise
+        with closing(load_steps(path, snapshot.chunks(), None)) as steps:
+            for step in steps:
+                yield step
+                backlog.check()
     finally:
         snapshot.release()
-    copy = Store(path)
-    try:
+    opened = in_thread(partial(Store, path))
+
+    def discard() -> None:
+        opened.result().backend.close()
+
+    with removed_on_error(path, discard):
+        copy = yield from result_steps(opened)
         applier = Applier(copy, min_lease_ttl_s)
-        while True:
-            yield from _apply_backlog(applier, backlog)
-            backlog.check()
-            if not backlog.entries and not store.snapshots:  # a snapshot reads the old file
-                break
+        while backlog.entries or store.writing_in_slices or persistence.replacing:
             yield
-        copy.close()
-    except BaseException:
-        copy.backend.close()
-        remove_database(path)
-        raise
-    store.replace_file(path)
+            yield from persistence.wait_replaced_steps()
+            if not backlog.entries:
+                yield from wait_steps(store.backend.committing)
+            yield from _apply_backlog(applier, backlog)
+        backlog.check()
+
+    def complete() -> None:
+        with removed_on_error(path, discard):
+            copy.close()
+
+    yield from persistence.replace_steps(path, prepare=complete)
 
 
-def _apply_backlog(applier: Applier, backlog: Backlog) -> Iterator[None]:
+def _apply_backlog(applier: Applier, backlog: Backlog) -> Steps[None]:
     """Apply entries of the backlog to the copy for one slice of time, or one large write."""
     copy = applier.store
     deadline = time.perf_counter() + SLICE_S
     while backlog.entries and time.perf_counter() < deadline:
         entry = backlog.take()
+        if entry.index <= copy.state.position.index:  # a large write, committed but not yet visible
+            continue
         result = applier.apply(entry)
         if isinstance(result, GeneratorType):
-            yield from result
+            for _ in result:
+                copy.backend.txn.changes.clear()  # Nobody reads the copy during a commit.
+                yield
         copy.set_position(entry)
-        if copy.uncommitted >= COPY_COMMIT_RECORDS:
-            copy.commit()
+        if copy.uncommitted >= COMMIT_RECORDS:
+            copy.begin_commit(sync=False)
+            yield from wait_steps(copy.backend.committing)
+            copy.end_commit()

@@ -4,44 +4,50 @@
 command is refused; the service that proposed it fills in the rest of the header. No decision
 depends on a clock: the same log produces the same state on every member.
 
-Applied changes are visible at once and committed later: after ``COMMIT_RECORDS`` records or
-``COMMIT_BYTES``, or, by ``tick``, after ``COMMIT_INTERVAL_S``.
+Applied changes are visible at once and committed later; see ``kvstore.apply.persistence``.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Generator, Iterable, Sequence
+from concurrent.futures import Future
+from contextlib import closing
 from pathlib import Path
 from types import GeneratorType
 from typing import Any, Final
 
 import lmdb
 
-from consensus.runtime.stats import Durations
 from consensus.statemachine import StateMachine, StateSnapshot
 from consensus.types import Entry, Position
 from kvstore.apply.applier import Applier
 from kvstore.apply.commands import is_read_only
 from kvstore.apply.defragment import Backlog, rewrite_steps
+from kvstore.apply.persistence import Persistence
 from kvstore.apply.quota import DEFAULT_QUOTA_BYTES
 from kvstore.mvcc.backend import lmdb_errors, storage_error
 from kvstore.mvcc.compaction import compact_slice
 from kvstore.mvcc.hashing import hash_kv_steps, state_hash
 from kvstore.mvcc.ranges import range_now, range_steps
-from kvstore.mvcc.reader import run_to_end
+from kvstore.mvcc.reader import SLICE_S, run_to_end
 from kvstore.mvcc.scrub import scrub_steps
-from kvstore.mvcc.snapshot import StoreSnapshot, load_steps, remove_database
+from kvstore.mvcc.snapshot import (
+    StoreSnapshot,
+    load_steps,
+    removed_on_error,
+    temporary_path,
+)
+from kvstore.mvcc.steps import Steps, started_future, wait_steps
 from kvstore.mvcc.store import Store
 from kvstore.pb import etcdserverpb_pb2 as pb
 
 DATABASE_NAME: Final = "state.mdb"
 
-COMMIT_RECORDS: Final = 1_000
-"""Limits of one commit, so that it does not block the event loop for long."""
+COMPACTION_SHARE: Final = 0.25
+COMPACTION_SLICE_MAX_S: Final = 0.02
+"""In a busy event loop, a slice of compaction takes that share of the time since the last one."""
 
-COMMIT_BYTES: Final = 8 * 1024 * 1024
-COMMIT_INTERVAL_S: Final = 0.5
 SLOW_APPLY_S: Final = 0.1
 
 DEFAULT_MIN_LEASE_TTL_S: Final = 2
@@ -62,11 +68,11 @@ class KVStateMachine(StateMachine):
         min_lease_ttl_s: int = DEFAULT_MIN_LEASE_TTL_S,
     ) -> None:
         directory.mkdir(parents=True, exist_ok=True)
-        self._restore_path = directory / "restore.mdb"
-        self._defragment_path = directory / "defragment.mdb"
-        remove_database(self._restore_path)
-        remove_database(self._defragment_path)
+        for unfinished in (*directory.glob("restore*.mdb*"), *directory.glob("defragment*.mdb*")):
+            unfinished.unlink(missing_ok=True)
+        self._defragmented: Future[None] | None = None
         self._backlog: Backlog | None = None
+        self._large_write = False
         self.quota_bytes = None if quota_bytes < 0 else quota_bytes
         """The space quota, or None for no limit."""
         self.store = Store(directory / DATABASE_NAME)
@@ -76,13 +82,13 @@ class KVStateMachine(StateMachine):
         self.alarms = self._applier.alarms
         self.auth = self._applier.auth
         self.authorizer = self._applier.authorizer
-        self.commits = Durations()
+        self.persistence = Persistence(self.store)
+        self.commits = self.persistence.durations
         """Durations of database commits."""
         self.slow_applies = 0
         """Batches that took longer than ``SLOW_APPLY_S`` (etcd's limit for a request)."""
-        self._changed_s = 0.0
-        """Time of the first change since the last commit."""
-        self._update_size()
+        self._compacted_s: float | None = None
+        """End of the last slice of the pending compaction."""
 
     # -- applying --------------------------------------------------------------------------------
 
@@ -94,65 +100,74 @@ class KVStateMachine(StateMachine):
         """Apply entries without pauses; see ``apply_steps``."""
         return run_to_end(self.apply_steps(entries))
 
-    def apply_steps(self, entries: Sequence[Entry]) -> Generator[None, None, list[Any]]:
+    def apply_steps(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         """Apply entries in order; return the response message or the ``Status`` of each.
 
-        It pauses only in commands that delete many keys; reads then see the state before that
-        command. After an exception, or if it is closed, the state is that of the last commit.
+        It pauses if the disk is behind, and in commands that delete many keys; reads then see the
+        state before that command. After an exception the state is that of the last commit.
         """
-        store = self.store
-        apply = self._applier.apply
+        persistence = self.persistence
+        apply, is_full = self._applier.apply, persistence.is_full
         results: list[Any] = []
         began = time.perf_counter()
         try:
+            persistence.poll()
+            if persistence.replacing is not None:
+                yield from persistence.wait_replaced_steps()
             for entry in entries:
                 result = apply(entry)
                 if type(result) is GeneratorType:
-                    result = yield from self._write_in_slices(result, entries[: len(results)])
+                    if results:
+                        self._set_position(entries[len(results) - 1])
+                    result = yield from self._write_in_slices(result, entry)
                 results.append(result)
                 if self._backlog is not None:
                     self._backlog.add(entry)
-                if self._is_full():
+                if is_full():
                     self._set_position(entry)
-                    self.commit()
+                    yield from persistence.wait_idle_steps()
+                    persistence.begin_commit()
             if entries:
                 self._set_position(entries[-1])
+        except GeneratorExit:
+            raise
         except BaseException as error:
-            store.abort()
-            self.alarms.reload()
-            self.auth.reload()
-            if self._backlog is not None:
-                self._backlog.cancel("an entry could not be applied")
+            self._abort()
             if isinstance(error, lmdb.Error):
-                raise storage_error(store.path, error) from error
+                raise storage_error(self.store.path, error) from error
             raise
         self.slow_applies += time.perf_counter() - began > SLOW_APPLY_S
         return results
 
-    def _write_in_slices(
-        self, steps: Generator[None, None, Any], applied: Sequence[Entry]
-    ) -> Generator[None, None, Any]:
-        """Commit the entries of the batch that are ``applied``, and run a large write."""
-        if applied:
-            self._set_position(applied[-1])
-        self.commit()
-        began_s = time.monotonic()
-        result = yield from self.store.write_in_slices(steps)
-        if self.lessor.listener is not None:
-            self.lessor.listener.interrupted(time.monotonic() - began_s)
-        return result
+    def _write_in_slices(self, steps: Steps[Any], entry: Entry) -> Steps[Any]:
+        """Run the large write of an entry in an LMDB transaction of its own."""
 
-    def _is_full(self) -> bool:
-        """Whether the write transaction has reached ``COMMIT_RECORDS`` or ``COMMIT_BYTES``."""
-        store = self.store
-        return (
-            store.uncommitted >= COMMIT_RECORDS
-            or store.written_bytes - self._written_before >= COMMIT_BYTES
-        )
+        def write_and_commit() -> Steps[Any]:
+            result = yield from steps
+            self._set_position(entry)
+            yield from self.persistence.commit_steps()
+            return result
+
+        self._large_write = True
+        try:
+            yield from self.persistence.commit_steps()
+            try:
+                return (yield from self.store.write_in_slices(write_and_commit()))
+            except GeneratorExit:
+                self._abort()
+                raise
+        finally:
+            self._large_write = False
+
+    def _abort(self) -> None:
+        self.store.abort()
+        self.alarms.reload()
+        self.auth.reload()
+        if self._backlog is not None:
+            self._backlog.cancel("an entry could not be applied")
 
     def _set_position(self, entry: Entry) -> None:
-        if not self.store.dirty:
-            self._changed_s = time.monotonic()
+        self.persistence.before_change()
         self.store.set_position(entry)
 
     # -- reading ---------------------------------------------------------------------------------
@@ -198,36 +213,42 @@ class KVStateMachine(StateMachine):
     # -- durability ------------------------------------------------------------------------------
 
     def position(self) -> Position:
-        """Make all applied entries durable, and return the position of the last one."""
-        self.commit()
-        self.store.backend.sync()
-        return self.store.state.position
+        """Return the position of the last entry that is durable."""
+        return self.persistence.position()
 
     @property
     def commit_due(self) -> bool:
-        """Whether the first uncommitted change is ``COMMIT_INTERVAL_S`` old."""
-        return self.store.dirty and time.monotonic() - self._changed_s >= COMMIT_INTERVAL_S
+        """Whether the next ``tick`` commits because of the age of the changes."""
+        return self.persistence.is_due()
 
     def commit(self) -> None:
-        """Commit all applied entries; see ``Backend.commit``."""
-        if self.store.dirty:
-            began = time.perf_counter()
-            self.store.commit()
-            self.commits.observe(time.perf_counter() - began)
-        self._update_size()
+        """Commit all applied entries, and wait for the disk; see ``Backend.commit``."""
+        self.persistence.commit()
 
     def tick(self) -> None:
-        """Run a slice of pending compaction and a due commit, in about 10 ms at most.
+        """Run a slice of pending compaction, and start a commit that is due.
 
         The server calls it every few milliseconds while ``compacting``, and less often otherwise.
         """
-        if self.store.state.compaction_pending:
-            if not self.store.dirty:
-                self._changed_s = time.monotonic()
-            with lmdb_errors(self.store.path):
-                compact_slice(self.store)
-        if self.commit_due or self._is_full():
-            self.commit()
+        persistence = self.persistence
+        if self._large_write:
+            return
+        persistence.poll()
+        if persistence.replacing is not None:
+            return
+        if self.compacting and not persistence.is_full():
+            self._compact_slice()
+        if persistence.is_due() or persistence.is_full():
+            persistence.begin_commit()
+
+    def _compact_slice(self) -> None:
+        paused_s = 0 if self._compacted_s is None else time.monotonic() - self._compacted_s
+        duration_s = min(max(paused_s * COMPACTION_SHARE, SLICE_S), COMPACTION_SLICE_MAX_S)
+        self.persistence.before_change()
+        with lmdb_errors(self.store.path):
+            compact_slice(self.store, duration_s)
+        self.persistence.update_size()
+        self._compacted_s = time.monotonic() if self.compacting else None
 
     @property
     def compacting(self) -> bool:
@@ -236,32 +257,23 @@ class KVStateMachine(StateMachine):
 
     # -- space -----------------------------------------------------------------------------------
 
-    def _update_size(self) -> None:
-        with lmdb_errors(self.store.path):
-            self._in_use_bytes = self.store.backend.size_in_use_bytes()
-        self._written_before = self.store.written_bytes
-
     def has_space(self, cost_bytes: int) -> bool:
         """Whether a request with a cost from ``kvstore.apply.quota`` fits into the quota."""
         if self.quota_bytes is None:
             return True
-        used = self._in_use_bytes + self.store.written_bytes - self._written_before
-        return used + cost_bytes <= self.quota_bytes
+        return self.persistence.used_bytes() + cost_bytes <= self.quota_bytes
 
-    def defragment_steps(self) -> Generator[None, None, None]:
+    def defragment_steps(self) -> Steps[None]:
         """Rewrite the database without free pages; during another defragmentation, wait for it."""
         if self._backlog is not None:
-            while self._backlog is not None:
-                yield
+            yield from wait_steps(self._defragmented)
             return
-        self._backlog = Backlog()
+        self._backlog, self._defragmented = Backlog(), started_future()
         try:
-            yield from rewrite_steps(
-                self.store, self._defragment_path, self._min_lease_ttl_s, self._backlog
-            )
+            yield from rewrite_steps(self.persistence, self._min_lease_ttl_s, self._backlog)
         finally:
             self._backlog = None
-        self._update_size()
+            self._defragmented.set_result(None)
 
     @property
     def db_size(self) -> int:
@@ -276,7 +288,7 @@ class KVStateMachine(StateMachine):
     # -- snapshots -------------------------------------------------------------------------------
 
     def snapshot(self) -> StateSnapshot:
-        """Commit, and return a snapshot of the current state."""
+        """Return a snapshot of the current state."""
         return StoreSnapshot(self.store)
 
     def restore(self, data: bytes) -> None:
@@ -284,23 +296,30 @@ class KVStateMachine(StateMachine):
         for _ in self.restore_steps((data,), None):
             pass
 
-    def restore_steps(self, chunks: Iterable[bytes], position: Position | None) -> Iterator[None]:
+    def restore_steps(self, chunks: Iterable[bytes], position: Position | None) -> Steps[None]:
         """Load a snapshot into a second file, and replace the database; see ``load_steps``."""
-        yield from load_steps(self._restore_path, chunks, position)
-        self.store.replace_file(self._restore_path)
-        self._notify_replaced()
+        with closing(self._restore_steps(chunks, position)) as steps:
+            for future in steps:
+                if future is None or self.persistence.background:
+                    yield future
+
+    def _restore_steps(self, chunks: Iterable[bytes], position: Position | None) -> Steps[None]:
+        path = temporary_path(self.store.path.parent, "restore")
+        yield from load_steps(path, chunks, position)
+        with removed_on_error(path):
+            yield from self.persistence.wait_replaced_steps()
+        yield from self.persistence.replace_steps(path, on_replaced=self._notify_replaced)
 
     def discard(self) -> None:
         """Replace the store by an empty one at index 0."""
-        self.store.replace_file(None)
-        self._notify_replaced()
+        run_to_end(self.persistence.wait_replaced_steps())
+        run_to_end(self.persistence.replace_steps(None, on_replaced=self._notify_replaced))
 
     def _notify_replaced(self) -> None:
         if self._backlog is not None:
             self._backlog.cancel("the state was replaced meanwhile")
         self.alarms.reload()
         self.auth.reload()
-        self._update_size()
         if self.lessor.listener is not None:
             self.lessor.listener.reset()
         if self.auth.listener is not None:
@@ -319,7 +338,7 @@ class KVStateMachine(StateMachine):
 
     def close(self) -> None:
         """Commit and close the database."""
-        self.store.close()
+        self.persistence.close()
 
     def close_without_commit(self) -> None:
         """Close the database and discard uncommitted changes."""

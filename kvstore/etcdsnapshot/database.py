@@ -13,10 +13,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
-import google_crc32c
 from google.protobuf.message import DecodeError
 
 from consensus.errors import StorageError
+from consensus.runtime.checksums import extend_crc32c
 from kvstore.etcdsnapshot import schema
 from kvstore.etcdsnapshot.bbolt import Reader, damaged
 from kvstore.mvcc.snapshot_file import BLOCK_BYTES, DIGEST_BYTES, PIECE_BYTES
@@ -78,9 +78,9 @@ def summarize(path: Path) -> Summary:
     keys = set()
     with open_database(path, skip_hash=path.stat().st_size % BLOCK_BYTES == 0) as database:
         for bucket in database.buckets:
-            crc = google_crc32c.extend(crc, bucket)
+            crc = extend_crc32c(crc, bucket)
             for name, value in database.items(bucket):
-                crc = google_crc32c.extend(crc, name + value)
+                crc = extend_crc32c(crc, name + value)
                 if bucket == schema.KEYS:
                     revision, _, tombstone = schema.decode_revision(name)
                     key = KeyValue.FromString(value).key

@@ -14,10 +14,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-import google_crc32c
 from google.protobuf.message import DecodeError
 
 from consensus.errors import StorageError
+from consensus.runtime.checksums import extend_crc32c
 from kvstore.etcdsnapshot.schema import decode_fields
 
 _SEGMENT_NAME: Final = re.compile(r"[0-9a-f]{16}-([0-9a-f]{16})\.wal")
@@ -78,7 +78,7 @@ def _records(path: Path, *, is_last: bool) -> Iterator[tuple[int, bytes]]:
         if kind == _CRC_RECORD and not offset:
             crc = record.get(_RECORD_CRC, 0)
         elif isinstance(data, bytes):
-            crc = google_crc32c.extend(crc, data)
+            crc = extend_crc32c(crc, data)
         if not kind or not isinstance(crc, int) or crc != record.get(_RECORD_CRC, 0):
             if is_last and _is_torn(content, start, end):
                 return

@@ -8,8 +8,8 @@ with its term, which is refused if the entry is of another term. It follows that
   timeout more. A lease may live longer than requested, but not shorter.
 * A deposed leader cannot expire leases (etcd issue 15247): its proposal fails or is refused. Before
   each proposal it also confirms its leadership, and checks the deadlines again.
-* While this process is interrupted (SIGSTOP, a slow disk) or applies a large write, clients cannot
-  renew leases. All deadlines are therefore extended by that time.
+* While this process is interrupted (SIGSTOP, swapping), clients cannot renew leases. All
+  deadlines are therefore extended by that time.
 * A lease past its deadline cannot be renewed. A keepalive waits until the revoke is applied, so
   that no client gets a positive response for a lease that is then revoked.
 """
@@ -20,16 +20,17 @@ import asyncio
 import heapq
 import math
 import time
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final
 
 import attrs
 
 from consensus.errors import ConsensusError, NotLeader
 from consensus.runtime.logs import get_logger
-from consensus.types import Applied, EngineStatus, Role
+from consensus.types import Applied, Committed, EngineStatus, Role
 from kvstore.errors import Status
 from kvstore.lease.lessor import Lessor
+from kvstore.lease.revocations import PendingRevocations
 from kvstore.pb.command_pb2 import Command, LeaderRequest, LeaderResponse, LeaseExpire
 
 log = get_logger(__name__)
@@ -55,6 +56,7 @@ class LeaseExpiry:
 
     Args:
         propose, confirm: ``Node.propose`` and ``Node.read_index``.
+        unapplied: ``Node.unapplied``.
         election_timeout_s: the shortest interruption of this process that extends deadlines.
     """
 
@@ -65,11 +67,13 @@ class LeaseExpiry:
         propose: Callable[[bytes], Awaitable[Applied]],
         confirm: Callable[[], Awaitable[object]],
         election_timeout_s: float,
+        unapplied: Callable[[], Sequence[Committed]] = tuple,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._lessor = lessor
         self._propose = propose
         self._confirm = confirm
+        self._revocations = PendingRevocations(unapplied)
         self._election_timeout_s = election_timeout_s
         self._clock = clock
         self._term = 0
@@ -111,20 +115,6 @@ class LeaseExpiry:
         if revoked is not None:
             revoked.set()
 
-    def interrupted(self, seconds: float) -> None:
-        """Extend all deadlines by a time in which no lease could be renewed.
-
-        Short times count too: a renewal waits for all large writes that were committed before it.
-        """
-        if not self._term:
-            return
-        if seconds >= self._election_timeout_s:
-            log.warning("this process was interrupted; extending all leases", seconds=seconds)
-            self._ticked_s = self._clock()
-        for lease in self._leases.values():
-            lease.deadline_s += seconds
-        self._rebuild_heap()
-
     def reset(self) -> None:
         """Discard all deadlines; as the leader, start over with the leases that exist now."""
         self._leases.clear()
@@ -163,25 +153,25 @@ class LeaseExpiry:
         ).SerializeToString()
 
     def _renew_live(self, lease_ids: Iterable[int]) -> list[int]:
-        """Renew leases up to the first that is unknown or expired; return their TTLs."""
+        """Renew leases up to the first that is unknown, expired or revoked; return their TTLs."""
         ttls_s = []
-        now_s = self._clock()
+        now_s, revoked = self._clock(), self._revocations.find()
         for lease_id in lease_ids:
             lease = self._leases.get(lease_id)
-            if lease is None or lease.deadline_s <= now_s:
+            if lease is None or lease.deadline_s <= now_s or lease_id in revoked:
                 break
             self._extend(lease_id, lease.ttl_s, lease.ttl_s)
             ttls_s.append(lease.ttl_s)
         return ttls_s
 
     async def _find(self, lease_id: int) -> _Lease | None:
-        """Return a lease; if it is unknown, first apply all that the cluster has committed.
+        """Return a lease; if it is unknown or being revoked, first apply all committed commands.
 
         Another member may have applied and acknowledged a grant that this one has not applied yet.
         """
         self._check_leading()
         lease = self._leases.get(lease_id)
-        if lease is None:
+        if lease is None or lease_id in self._revocations.find():
             await self._confirm()
             self._check_leading()
             lease = self._leases.get(lease_id)
@@ -215,8 +205,11 @@ class LeaseExpiry:
     async def tick(self) -> None:
         """Extend deadlines after an interruption of this process, and revoke expired leases."""
         late_s = self._clock() - self._ticked_s - TICK_S
-        if late_s >= self._election_timeout_s:
-            self.interrupted(late_s)
+        if self._term and late_s >= self._election_timeout_s:
+            log.warning("this process was interrupted; extending all leases", seconds=late_s)
+            for lease in self._leases.values():
+                lease.deadline_s += late_s
+            self._rebuild_heap()
         try:
             await self._revoke_expired()
         finally:

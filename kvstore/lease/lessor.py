@@ -12,6 +12,7 @@ from __future__ import annotations
 import heapq
 import struct
 from collections.abc import Generator, Iterator
+from functools import partial
 from itertools import islice
 from typing import Final, Protocol
 
@@ -40,9 +41,6 @@ class LeaseListener(Protocol):
     def revoked(self, id: int) -> None:
         """A lease was revoked."""
 
-    def interrupted(self, seconds: float) -> None:
-        """A large write has delayed all renewals for this time."""
-
     def reset(self) -> None:
         """All state was replaced; ``Lessor.leases`` returns the new leases."""
 
@@ -59,7 +57,7 @@ class Lessor:
         """Whether there is a lease with this ID."""
         backend = self._store.backend
         name = _INT64.pack(id)
-        stored = backend.txn.get(name, db=backend.leases)
+        stored = backend.txn.get(name, None, backend.leases)
         if stored is None:
             verify_missing(backend.txn, backend.leases, "lease", name)
             return False
@@ -106,7 +104,7 @@ class Lessor:
     def is_attached(self, id: int, key: bytes) -> bool:
         """Whether a key is attached to a lease."""
         backend = self._store.backend
-        return backend.txn.get(lease_key_name(id, key), db=backend.lease_keys) is not None
+        return backend.txn.get(lease_key_name(id, key), None, backend.lease_keys) is not None
 
     def grant(self, id: int, ttl_s: int) -> int | Status:
         """Create a lease; return its TTL in seconds."""
@@ -128,7 +126,7 @@ class Lessor:
         """Remove a lease whose keys were deleted."""
         self._store.backend.txn.delete(_INT64.pack(id), db=self._store.backend.leases)
         if self.listener is not None:
-            self.listener.revoked(id)
+            self._store.when_visible(partial(self.listener.revoked, id))
 
     def attach(self, id: int, key: bytes) -> None:
         """Attach a key to an existing lease."""

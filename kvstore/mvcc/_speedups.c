@@ -25,7 +25,7 @@ enum { KVS = 0x12 };
 /* Passes on an exception that is set, or else the result of the Python function. */
 #define FALLBACK() (PyErr_Occurred() ? NULL : PyObject_Vectorcall(fallback, args, count, NULL))
 
-static PyObject *crc32c; /* google_crc32c.value */
+static PyObject *crc32c; /* consensus.runtime.checksums.crc32c */
 
 /* -- bytes and checksums ----------------------------------------------------------------------- */
 
@@ -425,8 +425,8 @@ static PyModuleDef definition = {
 
 PyMODINIT_FUNC PyInit__speedups(void)
 {
-    PyObject *library = PyImport_ImportModule("google_crc32c");
-    crc32c = library == NULL ? NULL : PyObject_GetAttrString(library, "value");
+    PyObject *library = PyImport_ImportModule("consensus.runtime.checksums");
+    crc32c = library == NULL ? NULL : PyObject_GetAttrString(library, "crc32c");
     Py_XDECREF(library);
     return crc32c == NULL ? NULL : PyModule_Create(&definition);
 }

@@ -2,7 +2,8 @@
 
 The write transaction holds everything applied since the last commit. Reads go through it too, and
 therefore see applied changes at once. ``commit`` writes it and begins the next one; ``abort``
-returns to the last commit.
+returns to the last commit. Between ``begin_commit`` and ``end_commit`` a thread writes it, while
+reads and writes continue (``kvstore.mvcc.transactions``).
 
 The environment has a fixed map size, far above the size of any database: only address space is
 reserved, and the file grows as pages are written. A commit syncs data pages but not the meta page
@@ -12,7 +13,10 @@ reserved, and the file grows as pages are written. A commit syncs data pages but
 from __future__ import annotations
 
 import os
+import weakref
+from collections import defaultdict
 from collections.abc import Iterator
+from concurrent.futures import Future
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
@@ -20,10 +24,12 @@ from typing import Final
 import lmdb
 
 from consensus.errors import DataDamaged, StorageError
-from consensus.runtime import failpoints
 from consensus.storage.durable import sync_directory
+from kvstore.mvcc.committer import Committer
 from kvstore.mvcc.fileheader import read_header
 from kvstore.mvcc.records import Damaged, add_checksum, verify_checksum
+from kvstore.mvcc.steps import Steps, in_thread, wait_steps
+from kvstore.mvcc.transactions import Changes, Direct, Overlay, Transaction
 
 MAP_SIZE_BYTES: Final = 64 * 2**30
 """Size of the memory map, and so the largest possible size of the database."""
@@ -57,8 +63,16 @@ AUTH_KEY: Final = b"auth"
 class Backend:
     """The LMDB environment in the file ``path``, created if it does not exist."""
 
+    txn: Transaction
+
     def __init__(self, path: Path) -> None:
         self.path = path
+        self.committing: Future[float] | None = None
+        """The commit between ``begin_commit`` and ``end_commit``."""
+        self.snapshots = 0
+        """Number of results of ``freeze`` that are not released."""
+        self._retired = False
+        self._in_use_bytes = 0
         read_header(path, MAP_SIZE_BYTES)
         try:
             self.env = lmdb.open(
@@ -75,11 +89,13 @@ class Backend:
         except (lmdb.Error, OSError, MemoryError) as error:
             raise StorageError(_explain_open(path, error)) from error
         self._page_bytes = int(self.env.stat()["psize"])
+        self._committer = Committer(self.env)
+        self._finalizer = weakref.finalize(self, self._committer.close)
         try:
             self._extend_file()
             self._open_tables()
         except BaseException:
-            self.env.close()
+            self.close()
             raise
 
     def _extend_file(self) -> None:
@@ -93,26 +109,28 @@ class Backend:
 
     def _open_tables(self) -> None:
         with lmdb_errors(self.path):
-            self.txn = self.env.begin(write=True)
-            fresh = self.txn.stat()["entries"] == 0
+            self._committer.begin().result()
+            txn = self._committer.txn
+            self.txn = Direct(txn)
+            fresh = txn.stat()["entries"] == 0
             if not fresh:
                 self._check_owner()
             try:
                 tables = {
-                    name: self.env.open_db(name, txn=self.txn, create=fresh)
+                    name: self.env.open_db(name, txn=txn, create=fresh)
                     for name in TABLES
                     if name != b"auth"
                 }
                 # Databases of releases without users do not have this table.
-                new = self.txn.get(AUTH_KEY, db=tables[b"meta"]) is None
-                tables[b"auth"] = self.env.open_db(b"auth", txn=self.txn, create=new)
-                tables[BLOCKS_TABLE] = self.env.open_db(BLOCKS_TABLE, txn=self.txn)
+                new = txn.get(AUTH_KEY, db=tables[b"meta"]) is None
+                tables[b"auth"] = self.env.open_db(b"auth", txn=txn, create=new)
+                tables[BLOCKS_TABLE] = self.env.open_db(BLOCKS_TABLE, txn=txn)
             except lmdb.NotFoundError as error:
                 raise Damaged("LMDB", b"", f"a table is missing: {error}") from error
             for table in tables.values():
                 # A damaged root page breaks the transaction silently when LMDB's statistics read
                 # it; a cursor reports it.
-                with self.txn.cursor(db=table) as cursor:
+                with txn.cursor(db=table) as cursor:
                     cursor.first()
                     cursor.last()
         self.tables = tables
@@ -139,7 +157,7 @@ class Backend:
     def _check_owner(self) -> None:
         """Raise if the database has no ``meta`` table and thus belongs to another program."""
         try:
-            self.env.open_db(b"meta", txn=self.txn, create=False)
+            self.env.open_db(b"meta", txn=self.txn.base, create=False)
         except lmdb.NotFoundError:
             raise DataDamaged(
                 f"{self.path} is an LMDB database, but not one of kvstore, or it is damaged"
@@ -148,7 +166,7 @@ class Backend:
     def get_meta(self, name: bytes) -> bytes | None:
         """Return a value of the ``meta`` table."""
         with lmdb_errors(self.path):
-            stored = self.txn.get(name, db=self.meta)
+            stored = self.txn.get(name, None, self.meta)
         return None if stored is None else verify_checksum("meta", name, stored)
 
     def put_meta(self, name: bytes, value: bytes) -> None:
@@ -161,11 +179,63 @@ class Backend:
         The commit survives the end of the process, but a power failure only after ``sync`` or
         another commit.
         """
-        failpoints.hit("machine.before_commit")
+        self.begin_commit(sync=False)
+        self.end_commit()
+
+    def commit_steps(self, *, sync: bool = False) -> Steps[None]:
+        """Do ``commit``, and optionally ``sync``, without blocking."""
+        self.begin_commit(sync=sync)
+        yield from wait_steps(self.committing)
+        self.end_commit()
+
+    def begin_commit(self, *, sync: bool) -> None:
+        """Start ``commit``, and optionally ``sync``, in a thread."""
+        assert self.committing is None
         with lmdb_errors(self.path):
-            self.txn.commit()
-            self.txn = self.env.begin(write=True)
-        failpoints.hit("machine.after_commit")
+            self._in_use_bytes = self.size_in_use_bytes()
+            self.txn = Overlay(self.env.begin(), self.txn.changes)
+            self.committing = self._committer.commit(sync)
+
+    def end_commit(self) -> float:
+        """Wait for the commit, and move later changes into the next write transaction.
+
+        Return the duration of the commit in seconds. After an error the caller must ``abort``.
+        """
+        overlay = self.txn
+        assert self.committing is not None and isinstance(overlay, Overlay)
+        with lmdb_errors(self.path):
+            duration_s = self.committing.result()
+            self._use_write_transaction()
+            for table, rows in overlay.written.items():
+                put = {name: value for name, value in rows.items() if value is not None}
+                if not self.txn.put_all([*put], [*put.values()], table, table is self.revisions):
+                    raise Damaged("revision", min(put), "this record or a later one exists already")
+                for name in sorted(rows.keys() - put.keys()):
+                    self.txn.delete(name, table)
+        return duration_s
+
+    def _use_write_transaction(self) -> None:
+        if self.committing is not None:
+            self.committing = None
+            self.txn.base.abort()
+        self.txn = Direct(self._committer.txn)
+
+    def freeze(self) -> Overlay:
+        """Return the current rows, which later writes do not change; ``release`` must follow."""
+        changes: Changes = defaultdict(dict)
+        changes.update((table, rows.copy()) for table, rows in self.txn.changes.items())
+        with lmdb_errors(self.path):
+            # The changes give the same rows whether a commit in progress is visible or not.
+            frozen = Overlay(self.env.begin(), changes)
+        self.snapshots += 1
+        return frozen
+
+    def release(self, frozen: Overlay) -> None:
+        """End the read transaction of a result of ``freeze``."""
+        frozen.base.abort()
+        self.snapshots -= 1
+        if self._retired:
+            self.close_later()
 
     def sync(self) -> None:
         """Make the last commit durable."""
@@ -175,16 +245,18 @@ class Backend:
     def abort(self) -> None:
         """Discard all changes since the last commit, and begin the next write transaction."""
         with lmdb_errors(self.path):
-            self.txn.abort()
-            self.txn = self.env.begin(write=True)
+            self._committer.begin().result()
+            self._use_write_transaction()
 
     def size_bytes(self) -> int:
         """Return the size of the file, including free pages that LMDB will reuse."""
         return int(self.env.info()["last_pgno"] + 1) * self._page_bytes
 
     def size_in_use_bytes(self) -> int:
-        """Return the size of all pages that hold data, including uncommitted changes."""
-        txn = self.txn
+        """Return the size of all pages that hold data, without changes made during a commit."""
+        if self.committing is not None:
+            return self._in_use_bytes
+        txn = self.txn.base
         pages = META_PAGES
         for table in (None, *self.tables.values()):
             stat = txn.stat() if table is None else txn.stat(table)
@@ -193,8 +265,13 @@ class Backend:
 
     def close(self) -> None:
         """Discard uncommitted changes and close the file."""
-        self.txn.abort()
-        self.env.close()
+        self._finalizer()
+
+    def close_later(self) -> None:
+        """Do ``close`` in a thread, when all snapshots are released."""
+        self._retired = True
+        if not self.snapshots:
+            in_thread(self.close)
 
 
 @contextmanager

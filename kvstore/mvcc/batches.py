@@ -6,11 +6,10 @@ from collections.abc import Sequence
 from operator import lt
 from typing import Final
 
-import lmdb
-
 from kvstore.mvcc.missing import OUT_OF_ORDER
 from kvstore.mvcc.records import Damaged, live_payloads, verify_checksum, verify_checksums
 from kvstore.mvcc.speedups import accelerated
+from kvstore.mvcc.transactions import Cursor
 from kvstore.pb.etcdserverpb_pb2 import RangeResponse
 from kvstore.pb.fields import BytesField
 
@@ -19,7 +18,7 @@ KVS: Final = BytesField(RangeResponse.KVS_FIELD_NUMBER)
 
 @accelerated
 def read_rows(
-    cursor: lmdb.Cursor[bytes],
+    cursor: Cursor,
     table: str,
     start: bytes,
     end: bytes | None,
@@ -45,9 +44,7 @@ def read_rows(
     return names, values, full
 
 
-def read_payloads(
-    cursor: lmdb.Cursor[bytes], names: Sequence[bytes], bytes_max: int
-) -> list[bytes]:
+def read_payloads(cursor: Cursor, names: Sequence[bytes], bytes_max: int) -> list[bytes]:
     """Return the payloads of live records, up to the first one that exceeds ``bytes_max``."""
     records: list[bytes] = []
     for stored in map(cursor.get, names):
@@ -61,9 +58,7 @@ def read_payloads(
 
 
 @accelerated
-def read_pairs(
-    cursor: lmdb.Cursor[bytes], names: Sequence[bytes], bytes_max: int, /
-) -> tuple[bytes, int]:
+def read_pairs(cursor: Cursor, names: Sequence[bytes], bytes_max: int, /) -> tuple[bytes, int]:
     """Return ``read_payloads`` as the encoded ``kvs`` of a RangeResponse, and their number."""
     payloads = read_payloads(cursor, names, bytes_max)
     return KVS.encode(payloads), len(payloads)

@@ -193,7 +193,7 @@ class Blocks:
 
     def build_steps(self, revision: int) -> Iterator[None]:
         """Fill the table from the index, which must not change meanwhile; the caller commits."""
-        self._backend.txn.drop(self._backend.blocks, delete=False)
+        self._backend.txn.base.drop(self._backend.blocks, delete=False)
         self._starts, self._heads, self._live = [], [], []
         start: bytes | None = b""
         while start is not None:
@@ -226,5 +226,7 @@ class Blocks:
     def _summary(self, revision: int, blocks: int) -> bytes:
         # A write changes the revision, and compaction the number of rows.
         backend = self._backend
-        rows = sum(backend.txn.stat(table)["entries"] for table in (backend.index, backend.long))
+        rows = sum(
+            backend.txn.base.stat(table)["entries"] for table in (backend.index, backend.long)
+        )
         return _SUMMARY.pack(revision, rows, blocks)

@@ -35,19 +35,26 @@ BATCH_RECORDS: Final = 64
 _NO_RECORD: Final = REVISION.pack(0, 0)
 
 
-def compact_slice(store: Store) -> None:
-    """Run a pending compaction for one slice of time, unless a sliced read is in progress."""
-    deadline = time.perf_counter() + SLICE_S
-    if not store.compaction_pauses:
-        while store.state.compaction_pending and time.perf_counter() < deadline:
-            _compact_batch(store)
+def compact_slice(store: Store, duration_s: float = SLICE_S) -> None:
+    """Run a pending compaction for some time, but not beyond the revision of a sliced read."""
+    deadline = time.perf_counter() + duration_s
+    state = store.state
+    oldest = min(store.retained, default=state.compact_revision)
+    limited = oldest < state.compact_revision
+    end = REVISION.pack(oldest if limited else state.compact_revision + 1, 0)
+    while _compact_batch(store, end):
+        if time.perf_counter() >= deadline:
+            return
+    if not limited:
+        state.compaction_pending = False
+        store.mark_dirty()
 
 
-def _compact_batch(store: Store) -> None:
+def _compact_batch(store: Store, end: bytes) -> bool:
+    """Continue the scan; return whether more records may precede ``end``."""
     state = store.state
     backend = store.backend
     start = REVISION.pack(state.compaction_main, state.compaction_sub)
-    end = REVISION.pack(state.compact_revision + 1, 0)
     with backend.txn.cursor(db=backend.revisions) as cursor:
         names, records, more = read_rows(
             cursor, "revision", start, end, BATCH_RECORDS, BATCH_RECORD_BYTES
@@ -63,8 +70,8 @@ def _compact_batch(store: Store) -> None:
     if names:
         main, sub = revision_of(names[-1])
         state.compaction_main, state.compaction_sub = main, sub + 1
-    state.compaction_pending = more
-    store.mark_dirty()
+        store.mark_dirty()
+    return more
 
 
 def _remove_tombstone(store: Store, name: bytes, key: bytes) -> None:

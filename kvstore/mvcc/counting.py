@@ -26,7 +26,7 @@ CACHED_KEY_BYTES_MAX: Final = 4096
 def count_steps(
     store: Store, start: bytes, end: bytes | None, revision: int
 ) -> Generator[None, None, int]:
-    """Count the keys in [start, end) at ``revision``; the caller pauses compaction."""
+    """Count the keys in [start, end) at ``revision``, which the caller retains."""
     if revision == store.write_revision:
         return store.blocks.count(start, end)
     budget = store.blocks.estimate_heads(start, end)

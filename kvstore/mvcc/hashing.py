@@ -10,19 +10,18 @@ import hashlib
 from collections.abc import Generator, Iterator
 from typing import Final
 
-import google_crc32c
-
+from consensus.runtime.checksums import crc32c, extend_crc32c
 from kvstore.errors import Status
 from kvstore.mvcc.backend import AUTH_KEY
-from kvstore.mvcc.keyspace import Table
 from kvstore.mvcc.missing import FIRST_REVISION
 from kvstore.mvcc.ranges import check_revision
 from kvstore.mvcc.records import TOMBSTONE, Damaged, Record, decode_record, revision_of
 from kvstore.mvcc.store import Store
+from kvstore.mvcc.transactions import Table
 from kvstore.pb.etcdserverpb_pb2 import HashKVResponse
 from kvstore.pb.mvccpb_pb2 import KeyValue
 
-EMPTY_HASH: Final = google_crc32c.value(b"key")
+EMPTY_HASH: Final = crc32c(b"key")
 """etcd's hash of a store without writes: that of the name of its bucket.
 
 Other hashes do not start with it, because members of all releases must agree on them.
@@ -30,23 +29,34 @@ Other hashes do not start with it, because members of all releases must agree on
 
 
 def hash_kv_steps(store: Store, revision: int) -> Generator[None, None, HashKVResponse | Status]:
-    """Answer HashKV: the CRC32C of all readable records up to a revision; 0 is the newest."""
-    error = check_revision(store, revision)
-    if error is not None:
-        return error
+    """Answer HashKV: the CRC32C of all readable records up to a revision; 0 is the newest.
+
+    If the database file is replaced, it starts again: the new file may lack compacted records.
+    """
+    while (error := check_revision(store, revision)) is None:
+        response = yield from _hash_file_steps(store, revision)
+        if response is not None:
+            return response
+    return error
+
+
+def _hash_file_steps(store: Store, revision: int) -> Generator[None, None, HashKVResponse | None]:
+    backend = store.backend
     revision = revision if revision > 0 else store.current_revision
     compact_revision = store.state.compact_revision
     digest = EMPTY_HASH if revision == FIRST_REVISION else 0
-    with store.pause_compaction():
+    with store.retain(store.compact_revision):
         for item in _readable_records(store, revision, compact_revision):
             if item is None:
                 yield
+                if store.backend is not backend:
+                    return None
                 continue
             name, record = item
-            digest = google_crc32c.extend(digest, name)
+            digest = extend_crc32c(digest, name)
             if record.flags & TOMBSTONE:
-                digest = google_crc32c.extend(digest, b"t")
-            digest = google_crc32c.extend(digest, record.payload)
+                digest = extend_crc32c(digest, b"t")
+            digest = extend_crc32c(digest, record.payload)
     response = HashKVResponse(
         hash=digest, compact_revision=compact_revision, hash_revision=revision
     )

@@ -78,7 +78,7 @@ class HistoryIndex:
         expected = (main, sub) if sub else (main - 1, 1)
         read_bytes = 0
         with self._backend.txn.cursor(db=self._backend.revisions) as cursor:
-            for name, stored in cursor.iternext() if cursor.set_range(start) else ():
+            for name, stored in cursor if cursor.set_range(start) else ():
                 main, sub = revision_of(name)
                 check_next_revision(expected, (main, sub), state.compact_revision)
                 if name < start:

@@ -23,11 +23,10 @@ from functools import partial
 from hashlib import blake2b
 from typing import Final
 
-import lmdb
-
 from kvstore.mvcc.batches import read_rows
 from kvstore.mvcc.missing import OUT_OF_ORDER, verify_missing, verify_scan_start
 from kvstore.mvcc.records import Damaged, add_checksum, verify_checksum
+from kvstore.mvcc.transactions import Table, Transaction
 
 SEGMENT_BYTES: Final = 480
 """With the node's name and a marker's byte, a segment fits into an LMDB key of 511 bytes."""
@@ -37,8 +36,6 @@ _MARKER: Final = b"\1"
 
 BATCH_KEY_BYTES: Final = 2**20
 """Bytes of long keys after which a batch ends."""
-
-Table = lmdb._Database
 
 Batch = tuple[Sequence[bytes], Sequence[bytes], bytes | None]
 """Keys, their values, and the start of the next batch, or None at the end of the range."""
@@ -58,7 +55,7 @@ class Keyspace:
         self._long = long
         self._segment = segment
 
-    def get(self, txn: lmdb.Transaction[bytes], key: bytes) -> bytes | None:
+    def get(self, txn: Transaction, key: bytes) -> bytes | None:
         """Return the value of ``key``, or None."""
         if len(key) <= self._segment:
             value = txn.get(key, None, self._root)
@@ -69,13 +66,13 @@ class Keyspace:
         prefix = key[:cut]
         node = blake2b(prefix, digest_size=NODE_BYTES).digest()
         name = node + key[cut:]
-        value = txn.get(name, db=self._long)
+        value = txn.get(name, None, self._long)
         if value is None:
             checksum_name = partial(self._checksum_name, node, prefix)
             verify_missing(txn, self._long, "index", name, checksum_name)
         return value
 
-    def get_all(self, txn: lmdb.Transaction[bytes], keys: Sequence[bytes]) -> dict[bytes, bytes]:
+    def get_all(self, txn: Transaction, keys: Sequence[bytes]) -> dict[bytes, bytes]:
         """Return the verified values of those of some ascending keys that the index has."""
         found, at = {}, 0
         short = max(map(len, keys)) <= self._segment
@@ -97,31 +94,29 @@ class Keyspace:
             return name
         return prefix + name[NODE_BYTES:] if name.startswith(node) else None
 
-    def put(self, txn: lmdb.Transaction[bytes], key: bytes, value: bytes) -> None:
+    def put(self, txn: Transaction, key: bytes, value: bytes) -> None:
         """Set the value of ``key``."""
         if len(key) <= self._segment:
-            txn.put(key, value, db=self._root)
+            txn.put(key, value, self._root)
             return
         names = self._row_names(key)
         txn.put(names[-1], value, db=self._long)
         for level in range(len(names) - 2, -1, -1):
             name = names[level] + _MARKER
             table = self._long if level else self._root
-            if not txn.put(name, add_checksum(name, b""), overwrite=False, db=table):
+            if txn.get(name, None, table) is not None:
                 return
+            txn.put(name, add_checksum(name, b""), table)
 
-    def put_all(
-        self, txn: lmdb.Transaction[bytes], keys: Sequence[bytes], values: Sequence[bytes]
-    ) -> None:
+    def put_all(self, txn: Transaction, keys: Sequence[bytes], values: Sequence[bytes]) -> None:
         """Set the values of one or more keys."""
         if max(map(len, keys)) <= self._segment:
-            with txn.cursor(db=self._root) as cursor:
-                cursor.putmulti(zip(keys, values, strict=True))
+            txn.put_all(keys, values, self._root)
         else:
             for key, value in zip(keys, values, strict=True):
                 self.put(txn, key, value)
 
-    def delete(self, txn: lmdb.Transaction[bytes], key: bytes) -> bool:
+    def delete(self, txn: Transaction, key: bytes) -> bool:
         """Remove ``key``; return whether it was there."""
         if len(key) <= self._segment:
             return txn.delete(key, db=self._root)
@@ -137,7 +132,7 @@ class Keyspace:
         return True
 
     def scan(
-        self, txn: lmdb.Transaction[bytes], start: bytes, end: bytes | None
+        self, txn: Transaction, start: bytes, end: bytes | None
     ) -> Iterator[tuple[bytes, bytes]]:
         """Yield (key, value) in byte order from ``start`` to before ``end`` (None: to the last).
 
@@ -150,7 +145,7 @@ class Keyspace:
         with txn.cursor(db=self._root) as cursor:
             if not cursor.set_range(first):
                 return
-            for name, value in cursor.iternext():
+            for name, value in cursor:
                 if name <= last:
                     raise Damaged("index", name, OUT_OF_ORDER)
                 last = name
@@ -166,27 +161,21 @@ class Keyspace:
                 if name >= start:
                     yield name, value
 
-    def batch(
-        self, txn: lmdb.Transaction[bytes], start: bytes, end: bytes | None, limit: int
-    ) -> Batch:
+    def batch(self, txn: Transaction, start: bytes, end: bytes | None, limit: int) -> Batch:
         """Return the first rows of ``scan``, at most ``limit``, with verified checksums."""
         if len(start) > self._segment or len(end or b"") > self._segment:
             return self._long_batch(txn, start, end, limit)
         start = start or b"\0"
         if end is not None and end <= start:
             return (), (), None
+        verify_scan_start(txn, self._root, "index", start)
         with txn.cursor(self._root) as cursor:
-            found = cursor.set_range(start)
-            if (cursor.prev() if found else cursor.last()) and cursor.key() >= start:
-                raise Damaged("index", start, OUT_OF_ORDER)
             keys, values, full = read_rows(cursor, "index", start, end, limit, BATCH_KEY_BYTES)
         if max(map(len, keys), default=0) > self._segment:
             return self._long_batch(txn, start, end, limit)
         return keys, values, keys[-1] + b"\0" if full else None
 
-    def _long_batch(
-        self, txn: lmdb.Transaction[bytes], start: bytes, end: bytes | None, limit: int
-    ) -> Batch:
+    def _long_batch(self, txn: Transaction, start: bytes, end: bytes | None, limit: int) -> Batch:
         keys, values, size = [], [], 0
         for key, value in self.scan(txn, start, end):
             verify_checksum("index", key, value)
@@ -197,17 +186,17 @@ class Keyspace:
             size += len(key)
         return keys, values, None
 
-    def verify_markers(self, txn: lmdb.Transaction[bytes], key: bytes) -> None:
+    def verify_markers(self, txn: Transaction, key: bytes) -> None:
         """Check that a scan finds an existing key: none of its markers is missing."""
         names = self._row_names(key) if len(key) > self._segment else []
         for level, name in enumerate(names[:-1]):
-            stored = txn.get(name + _MARKER, db=self._long if level else self._root)
+            stored = txn.get(name + _MARKER, None, self._long if level else self._root)
             if stored is None:
                 raise Damaged("index", name + _MARKER, "missing")
             verify_checksum("index", name + _MARKER, stored)
 
     def _scan_node(
-        self, txn: lmdb.Transaction[bytes], prefix: bytes, start: bytes, end: bytes | None
+        self, txn: Transaction, prefix: bytes, start: bytes, end: bytes | None
     ) -> Iterator[tuple[bytes, bytes]]:
         """Scan a node and all nodes below it; iterative, because keys may have 3000 levels.
 
@@ -247,7 +236,7 @@ class Keyspace:
 
     def _scan_rows(
         self,
-        txn: lmdb.Transaction[bytes],
+        txn: Transaction,
         hasher: blake2b,
         start: bytes,
         depth: int,
@@ -259,7 +248,7 @@ class Keyspace:
         with txn.cursor(db=self._long) as cursor:
             if not cursor.set_range(first):
                 return
-            for name, value in cursor.iternext():
+            for name, value in cursor:
                 if name[:NODE_BYTES] != node:
                     return
                 yield name[NODE_BYTES:], value

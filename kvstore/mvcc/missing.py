@@ -12,9 +12,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-import lmdb
-
 from kvstore.mvcc.records import REVISION, Damaged, verify_checksum
+from kvstore.mvcc.transactions import Overlay, Table, Transaction
 
 FIRST_REVISION: Final = 1
 """The revision of an empty store, as in etcd: no record has it."""
@@ -23,19 +22,25 @@ OUT_OF_ORDER: Final = "the adjacent rows are out of order"
 
 
 def verify_missing(
-    txn: lmdb.Transaction[bytes],
-    table: lmdb._Database,
+    txn: Transaction,
+    table: Table,
     label: str,
     name: bytes,
     checksum_name: Callable[[bytes], bytes | None] | None = None,
 ) -> bytes | None:
-    """Check the neighbours of a name that was not found in a table; return the next name.
+    """Check the neighbours of a name that was not found in a table.
 
+    Return a later name before which no row follows, or None at the end of the table.
     ``checksum_name`` returns the name that a row's checksum covers, or None if it is unknown.
     By default it is the row's own name.
     """
+    changed = None
+    if type(txn) is Overlay:
+        if name in txn.changes[table]:
+            return name + b"\0"
+        changed = txn.next_changed(name, table)
     verify = verify_checksum if checksum_name is None else partial(_verify, checksum_name)
-    cursor = txn.cursor(table)
+    cursor = txn.base.cursor(table)
     following = None
     if cursor.set_range(name):
         following, value = cursor.item()
@@ -50,7 +55,7 @@ def verify_missing(
         if before >= name:
             raise Damaged(label, name, OUT_OF_ORDER)
         verify(label, before, value)
-    return following
+    return following if changed is None else min(changed, following or changed)
 
 
 def _verify(
@@ -61,11 +66,9 @@ def _verify(
         verify_checksum(label, covered, value)
 
 
-def verify_scan_start(
-    txn: lmdb.Transaction[bytes], table: lmdb._Database, label: str, first: bytes
-) -> None:
+def verify_scan_start(txn: Transaction, table: Table, label: str, first: bytes) -> None:
     """Check that a scan from ``first`` omits no row at its start."""
-    with txn.cursor(db=table) as cursor:
+    with txn.base.cursor(db=table) as cursor:
         found = cursor.prev() if cursor.set_range(first) else cursor.last()
         if found and cursor.key() >= first:
             raise Damaged(label, first, OUT_OF_ORDER)

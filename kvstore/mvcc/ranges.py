@@ -91,7 +91,7 @@ def range_steps(
         if encoded:
             encoded.clear()
         add_pairs = response.MergeFromString if encoded is None else encoded.append
-        with store.pause_compaction():
+        with store.retain(revision):
             for _ in _fill_response(store, request, revision, response, add_pairs):
                 yield
                 if store.backend is not backend:

@@ -6,14 +6,14 @@ import time
 from collections.abc import Callable, Generator, Iterator, Sequence
 from itertools import compress
 from pathlib import Path
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 from kvstore.errors import COMPACTED, EtcdError
 from kvstore.mvcc.backend import Backend, lmdb_errors
 from kvstore.mvcc.batches import read_pairs, read_payloads
 from kvstore.mvcc.blocks import Blocks
 from kvstore.mvcc.history_index import HistoryIndex
-from kvstore.mvcc.keyspace import Keyspace, Table
+from kvstore.mvcc.keyspace import Keyspace
 from kvstore.mvcc.missing import (
     OUT_OF_ORDER,
     verify_scan_start,
@@ -36,10 +36,10 @@ from kvstore.mvcc.records import (
     verify_checksum,
 )
 from kvstore.mvcc.state import StoreState
+from kvstore.mvcc.steps import run_to_end as run_to_end
+from kvstore.mvcc.transactions import Table
 from kvstore.pb.fields import BytesField
 from kvstore.pb.mvccpb_pb2 import Event, KeyValue
-
-Result = TypeVar("Result")
 
 SlicedScan = Iterator[tuple[bytes, bytes] | None]
 """Yields (name, stored value) in order. None marks the end of a time slice.
@@ -243,13 +243,15 @@ class StoreReader:
 
     def rows(self, table: Table, prefix: bytes = b"", start: bytes = b"\0") -> SlicedScan:
         """Scan the rows of a table whose names have a prefix, from ``start`` on."""
+        table_name = next(name for name, each in self.backend.tables.items() if each is table)
 
         def scan(start: bytes) -> Iterator[tuple[bytes, bytes]]:
+            table = self.backend.tables[table_name]  # The file may be replaced in a pause.
             verify_scan_start(self.backend.txn, table, "LMDB", start)
             with self.backend.txn.cursor(db=table) as cursor:
                 if not cursor.set_range(start):
                     return
-                for name, value in cursor.iternext():
+                for name, value in cursor:
                     if name < start:
                         raise Damaged("LMDB", name, OUT_OF_ORDER)
                     if not name.startswith(prefix):
@@ -332,13 +334,3 @@ def event_of(record: bytes) -> Event:
 def scan_end(range_end: bytes) -> bytes | None:
     """Return the end of a scan for etcd's ``range_end`` of a range: ``\\0`` is the last key."""
     return None if range_end == b"\0" else range_end
-
-
-def run_to_end(steps: Generator[None, None, Result]) -> Result:
-    """Run a sliced operation without pauses; return its result."""
-    while True:
-        try:
-            next(steps)
-        except StopIteration as done:
-            result: Result = done.value
-            return result

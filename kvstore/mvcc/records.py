@@ -13,14 +13,13 @@ every function that reads one raises ``Damaged`` if the checksum does not match.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from hashlib import blake2b
 from operator import add, itemgetter
 from typing import Final, NamedTuple
 
-import google_crc32c
-
 from consensus.errors import DataDamaged
+from consensus.runtime.checksums import crc32c
 from kvstore.mvcc.speedups import accelerated
 from kvstore.pb.mvccpb_pb2 import KeyValue
 
@@ -59,8 +58,6 @@ LINK: Final = slice(5, 17)
 _checksum_of: Final = itemgetter(slice(_CRC_BYTES))
 _body_of: Final = itemgetter(slice(_CRC_BYTES, None))
 _flags_of: Final = itemgetter(_CRC_BYTES)
-
-crc32c: Callable[[bytes], int] = google_crc32c.value
 
 
 class Damaged(DataDamaged):

@@ -56,7 +56,7 @@ def _check_heads(store: Store) -> Steps:
             raise Damaged("index", key, "points to the record of another key")
         if head.lease:
             name = lease_key_name(head.lease, key)
-            if backend.txn.get(name, db=backend.lease_keys) is None:
+            if backend.txn.get(name, None, backend.lease_keys) is None:
                 raise Damaged("lease key", name, "missing")
         checked += 1
     return checked
@@ -125,7 +125,7 @@ def _check_small_tables(store: Store) -> Steps:
                 continue
             name, stored = row
             body = verify_checksum(label, name, stored)
-            if backend.txn.get(name, db=table) != stored:
+            if backend.txn.get(name, None, table) != stored:
                 raise Damaged(label, name, OUT_OF_ORDER)
             if table is backend.lease_keys:
                 head = store.head(body)

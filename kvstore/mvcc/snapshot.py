@@ -1,31 +1,40 @@
 """Snapshots: the store as a stream of bytes, and a new database file from such a stream.
 
-A snapshot is an LMDB read transaction. LMDB reuses no page that was freed since it began, so its
-age is limited.
+A snapshot is an LMDB read transaction and a copy of the uncommitted changes. LMDB reuses no page
+that was freed since it began, so its age is limited.
 """
 
 from __future__ import annotations
 
+import secrets
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import wait
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from consensus.errors import StorageError
 from consensus.statemachine import StateSnapshot
+from consensus.storage.durable import sync_directory
 from consensus.types import Position
 from kvstore.mvcc.backend import TABLES, Backend, lmdb_errors
 from kvstore.mvcc.blocks import Blocks
 from kvstore.mvcc.missing import OUT_OF_ORDER
 from kvstore.mvcc.records import Damaged, verify_checksum
 from kvstore.mvcc.state import STATE_KEY, StoreState
+from kvstore.mvcc.steps import Steps, in_thread, result_steps
 from kvstore.mvcc.store import Store
 from kvstore.mvcc.stream import LONG_TABLE, Row, decode_stream, encode_stream, invalid_snapshot
 
 SNAPSHOT_AGE_MAX_S: Final = 600.0
 
-RESTORE_COMMIT_BYTES: Final = 2**20
-"""Bytes loaded between two commits of the new file, so that each step is short."""
+RESTORE_COMMIT_BYTES: Final = 4 * 2**20
+"""Bytes loaded between two commits of the new file."""
+
+REMOVAL_WAIT_S: Final = 0.1
+"""Longest time that a failed operation waits for the removal of its file."""
 
 LOCK_SUFFIX: Final = "-lock"
 
@@ -34,16 +43,14 @@ class StoreSnapshot(StateSnapshot):
     """The state of a store when this object was created, including uncommitted changes."""
 
     def __init__(self, store: Store) -> None:
-        store.commit()
-        store.snapshots += 1
-        self._store = store
-        self._txn = store.backend.env.begin()
+        self._backend = store.backend
+        self._txn = store.freeze()
         self._tables = store.backend.tables
         self._created_s = time.monotonic()
 
     def chunks(self) -> Iterator[bytes]:
         """Yield the stream, until the snapshot is too old."""
-        with lmdb_errors(self._store.path):
+        with lmdb_errors(self._backend.path):
             for piece in encode_stream(self.rows()):
                 if time.monotonic() - self._created_s > SNAPSHOT_AGE_MAX_S:
                     raise StorageError(
@@ -69,40 +76,39 @@ class StoreSnapshot(StateSnapshot):
                     last = name
                     rows += 1
                     yield number, name, value
-            if rows != self._txn.stat(self._tables[table])["entries"]:
+            if rows != self._txn.count(self._tables[table]):
                 raise Damaged(label, last, "rows after it are missing")
 
     def release(self) -> None:
         """End the read transaction."""
-        self._store.snapshots -= 1
-        self._txn.abort()
+        self._backend.release(self._txn)
 
 
-def load_steps(path: Path, chunks: Iterable[bytes], position: Position | None) -> Iterator[None]:
+def temporary_path(directory: Path, purpose: str) -> Path:
+    """Return a new name for a database: a thread may still be removing the previous one."""
+    return directory / f"{purpose}-{secrets.token_hex(4)}.mdb"
+
+
+def load_steps(path: Path, chunks: Iterable[bytes], position: Position | None) -> Steps[None]:
     """Write a snapshot's stream into a new database at ``path``, durable at the end.
 
     ``position`` is its log position; None keeps the snapshot's own.
     """
-    remove_database(path)
-    backend = Backend(path)
-    try:
-        yield from _load_rows(backend, decode_stream(chunks))
-        state = StoreState.decode(backend.get_meta(STATE_KEY))
-        yield from Blocks(backend).build_steps(state.revision)
-        if position is not None:
-            state.position = position
-            backend.put_meta(STATE_KEY, state.encode())
-        backend.commit()
-        backend.sync()
-    except BaseException:
-        backend.close()
-        remove_database(path)
-        raise
-    backend.close()
-    path.with_name(path.name + LOCK_SUFFIX).unlink(missing_ok=True)
+    opened = in_thread(partial(Backend, path))
+    with removed_on_error(path, lambda: opened.result().close()):
+        backend = yield from result_steps(opened)
+        with lmdb_errors(path):
+            yield from _load_rows(backend, decode_stream(chunks))
+            state = StoreState.decode(backend.get_meta(STATE_KEY))
+            yield from Blocks(backend).build_steps(state.revision)
+            if position is not None:
+                state.position = position
+                backend.put_meta(STATE_KEY, state.encode())
+        yield from backend.commit_steps(sync=True)
+        yield from result_steps(in_thread(backend.close))
 
 
-def _load_rows(backend: Backend, rows: Iterable[Row | None]) -> Iterator[None]:
+def _load_rows(backend: Backend, rows: Iterable[Row | None]) -> Steps[None]:
     pending = 0
     for row in rows:
         if row is None:
@@ -112,13 +118,47 @@ def _load_rows(backend: Backend, rows: Iterable[Row | None]) -> Iterator[None]:
         # Appending fills each page. In a new database only the meta table has rows already.
         table = TABLES[number]
         append = table != b"meta"
-        if not backend.txn.put(name, value, append=append, db=backend.tables[table]):
+        if not backend.txn.base.put(name, value, True, True, append, backend.tables[table]):
             raise invalid_snapshot("its rows are not in order")
         pending += len(name) + len(value)
         if pending > RESTORE_COMMIT_BYTES:
             pending = 0
-            backend.commit()
-            yield
+            yield from backend.commit_steps()
+
+
+@contextmanager
+def removed_on_error(path: Path, close: Callable[[], None] = lambda: None) -> Iterator[None]:
+    """Close and remove a database in a thread if the block does not complete."""
+
+    def remove() -> None:
+        try:
+            close()
+        finally:
+            remove_database(path)
+
+    try:
+        yield
+    except BaseException:
+        wait([in_thread(remove)], REMOVAL_WAIT_S)
+        raise
+
+
+def replace_database(path: Path, replacement: Path | None) -> Backend:
+    """Replace a database atomically by a closed or an empty one, and open that.
+
+    The old database may stay open, because the new one has another lock file.
+    """
+    try:
+        if replacement is None:
+            path.unlink()
+        else:
+            replacement.replace(path)
+            remove_database(replacement)
+        path.with_name(path.name + LOCK_SUFFIX).unlink(missing_ok=True)
+        sync_directory(path.parent)
+    except OSError as error:
+        raise StorageError(f"{path} cannot be replaced: {error.strerror}") from error
+    return Backend(path)
 
 
 def remove_database(path: Path) -> None:

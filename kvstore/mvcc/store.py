@@ -14,18 +14,15 @@ All methods that read or write the file raise ``Damaged`` if they find damage.
 from __future__ import annotations
 
 import time
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import repeat
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
 import attrs
-import lmdb
 
 from consensus.errors import StorageError
-from consensus.storage.durable import sync_directory
-from consensus.storage.files import freed_in_thread
 from consensus.types import Entry, Position
 from kvstore.errors import COMPACTED, FUTURE_REVISION, Status
 from kvstore.mvcc.backend import Backend, lmdb_errors
@@ -50,6 +47,8 @@ from kvstore.mvcc.records import (
 )
 from kvstore.mvcc.sink import StagedEvents, WatchSink
 from kvstore.mvcc.state import STATE_KEY, StoreState
+from kvstore.mvcc.steps import Steps
+from kvstore.mvcc.transactions import Overlay, Transaction
 from kvstore.pb.command_pb2 import MemberAttributes
 from kvstore.pb.mvccpb_pb2 import Event, KeyValue
 
@@ -69,7 +68,7 @@ WRITE_SLICE_S: Final = 0.005
 class _View(NamedTuple):
     """The fields of a store that differ for a sliced write and for the readers in its pauses."""
 
-    txn: lmdb.Transaction[bytes]
+    txn: Transaction
     state: StoreState
     blocks: Blocks
     main: int = 0
@@ -94,19 +93,19 @@ class Store(StoreReader):
     def __init__(self, path: Path) -> None:
         self.path = path
         self.watch_sink: WatchSink | None = None
-        self.snapshots = 0
-        """Number of snapshots that still read the file."""
         self.operations = Operations()
-        self.compaction_pauses = 0
-        """Number of sliced reads in progress that need compacted records."""
+        self.retained: list[int] = []
+        """The revisions of the sliced reads in progress."""
+        self.writing_in_slices = False
+        self._after_write: list[Callable[[], None]] = []
         self._main = 0
         self._staged: StagedEvents | None = None
         self._watched = False
         """Whether the write creates events."""
-        self._open()
+        self._open(Backend(path))
 
-    def _open(self) -> None:
-        self.backend = Backend(self.path)
+    def _open(self, backend: Backend) -> None:
+        self.backend = backend
         self.keyspace = Keyspace(self.backend.index, self.backend.long)
         try:
             self._load()
@@ -161,48 +160,54 @@ class Store(StoreReader):
                 self.watch_sink.notify(self._main, events)
         return self.state.revision
 
-    def write_in_slices(
-        self, steps: Generator[None, None, Result]
-    ) -> Generator[None, None, Result]:
-        """Commit, and run the steps of a large write with a pause after each slice of time.
+    def write_in_slices(self, steps: Steps[Result]) -> Steps[Result]:
+        """Run the steps of a large write with a pause after each slice of time.
 
         In a pause the store is read-only and shows the state before the write, through an LMDB
-        read transaction. If the write does not complete, the caller must ``abort``.
+        read transaction. All earlier changes must therefore be committed. The steps must end with
+        a commit, because their changes are too many to be kept for an overlay. If the write does
+        not complete, the caller must ``abort``.
         """
-        self.commit()
-        before = _View(self.backend.env.begin(), attrs.evolve(self.state), self.blocks.copy())
+        frozen = self.backend.freeze()
+        before = _View(frozen, attrs.evolve(self.state), self.blocks.copy())
         staged = self._staged = None if self.watch_sink is None else self.watch_sink.stage()
         self._watched = self.watch_sink is not None and self.watch_sink.has_watchers()
-        self.snapshots += 1
-        self.compaction_pauses += 1
+        self.writing_in_slices = True
+        self._after_write.clear()
         try:
             while True:
                 deadline = time.perf_counter() + WRITE_SLICE_S
-                self._write_step(steps)
-                while time.perf_counter() < deadline:
-                    self._write_step(steps)
+                while (future := next(steps)) is None:
+                    self.backend.txn.changes.clear()
+                    if staged is not None and self._events:
+                        staged.add(self._main, self._events)
+                        self._events = []
+                    if time.perf_counter() >= deadline:
+                        break
                 writing = self._switch(before)
                 try:
-                    yield
+                    yield future
                 finally:
                     self._switch(writing)
         except StopIteration as done:
             result: Result = done.value
         finally:
             steps.close()
-            before.txn.abort()
+            self.backend.release(frozen)
             self._staged = None
-            self.snapshots -= 1
-            self.compaction_pauses -= 1
+            self.writing_in_slices = False
+        for notify in self._after_write:
+            notify()
         if staged is not None:
             staged.publish()
         return result
 
-    def _write_step(self, steps: Iterator[None]) -> None:
-        next(steps)
-        if self._staged is not None and self._events:
-            self._staged.add(self._main, self._events)
-            self._events = []
+    def when_visible(self, notify: Callable[[], None]) -> None:
+        """Call ``notify`` as soon as readers see the changes made so far."""
+        if self.writing_in_slices:
+            self._after_write.append(notify)
+        else:
+            notify()
 
     def _switch(self, view: _View) -> _View:
         """Continue with another view; return the current one."""
@@ -280,7 +285,7 @@ class Store(StoreReader):
     def _append(self, name: bytes, record: bytes, key: bytes, head: bytes) -> None:
         """Write a record at the next sub revision, and the new head of its key."""
         txn = self.backend.txn
-        if not txn.put(name, record, append=True, db=self.backend.revisions):
+        if not txn.put(name, record, self.backend.revisions, append=True):
             raise Damaged("revision", name, "this record or a later one exists already")
         self.keyspace.put(txn, key, head)
         self._sub += 1
@@ -301,13 +306,11 @@ class Store(StoreReader):
         names = list(map(REVISION.pack, repeat(self._main), range(sub, sub + len(keys))))
         changes = map(encode_change, keys, values, leases, names, heads)
         records, new_heads = zip(*changes, strict=True)
-        with backend.txn.cursor(db=backend.revisions) as cursor:
-            _, added = cursor.putmulti(zip(names, records, strict=True), append=True)
-        if added != len(keys):
+        if not backend.txn.put_all(names, records, backend.revisions, append=True):
             raise Damaged("revision", names[0], "this record or a later one exists already")
         self.keyspace.put_all(backend.txn, keys, new_heads)
-        self._sub += added
-        self.uncommitted += added
+        self._sub += len(keys)
+        self.uncommitted += len(keys)
         self.written_bytes += sum(map(len, records))
         if self._watched:
             self._events += map(event_of, records)
@@ -315,13 +318,13 @@ class Store(StoreReader):
     # -- compaction ------------------------------------------------------------------------------
 
     @contextmanager
-    def pause_compaction(self) -> Iterator[None]:
-        """Keep all records while a sliced read at a fixed revision is in progress."""
-        self.compaction_pauses += 1
+    def retain(self, revision: int) -> Iterator[None]:
+        """Keep the records that a sliced read at ``revision`` needs, even if it is compacted."""
+        self.retained.append(revision)
         try:
             yield
         finally:
-            self.compaction_pauses -= 1
+            self.retained.remove(revision)
 
     def compact(self, revision: int) -> Status | None:
         """Make revisions before ``revision`` unreadable; ``compact_slice`` removes them later."""
@@ -371,35 +374,53 @@ class Store(StoreReader):
 
     def commit(self) -> None:
         """Commit all changes with their log position; after an error, return to the last commit."""
-        if not self.dirty:
-            return
-        try:
-            with lmdb_errors(self.path):
-                self.blocks.save(self.state.revision)
-                self.backend.put_meta(STATE_KEY, self.state.encode())
-            self.backend.commit()
-        except StorageError:
-            self.abort()
-            raise
+        if self.backend.committing is not None:
+            self.end_commit()
+        if self.dirty:
+            self.begin_commit(sync=False)
+            self.end_commit()
+
+    def begin_commit(self, *, sync: bool) -> None:
+        """Start ``commit`` in a thread; see ``Backend.begin_commit``."""
+        with self._abort_on_error():
+            self.blocks.save(self.state.revision)
+            self.backend.put_meta(STATE_KEY, self.state.encode())
+            self.backend.begin_commit(sync=sync)
         self.uncommitted = 0
         self.dirty = False
         self._update_weight()
+
+    def end_commit(self) -> float:
+        """Wait for the commit in progress; return its duration in seconds."""
+        with self._abort_on_error():
+            return self.backend.end_commit()
+
+    @contextmanager
+    def _abort_on_error(self) -> Iterator[None]:
+        try:
+            with lmdb_errors(self.path):
+                yield
+        except StorageError:
+            self.abort()
+            raise
+
+    def freeze(self) -> Overlay:
+        """Return ``Backend.freeze`` with the current revisions and log position."""
+        frozen = self.backend.freeze()
+        if self.dirty:
+            frozen.put(STATE_KEY, add_checksum(STATE_KEY, self.state.encode()), self.backend.meta)
+        return frozen
 
     def abort(self) -> None:
         """Return to the state of the last commit."""
         self.backend.abort()
         self._load()
 
-    def replace_file(self, replacement: Path | None) -> None:
-        """Replace the database file atomically; None creates an empty store."""
-        self.backend.close()
-        with freed_in_thread(self.path):
-            if replacement is None:
-                self.path.unlink()
-            else:
-                replacement.replace(self.path)
-            sync_directory(self.path.parent)
-        self._open()
+    def replace_backend(self, backend: Backend) -> None:
+        """Continue with the file that has replaced this store's. Snapshots keep the old one."""
+        old = self.backend
+        self._open(backend)
+        old.close_later()
 
     def close(self) -> None:
         """Commit, sync, and close the file."""

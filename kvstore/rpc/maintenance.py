@@ -22,9 +22,10 @@ from kvstore.errors import (
     Status,
 )
 from kvstore.etcdsnapshot.saving import write_etcd_snapshot, write_stream_snapshot
+from kvstore.mvcc.steps import run_steps
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command
-from kvstore.rpc.context import ServerContext, run_steps
+from kvstore.rpc.context import ServerContext
 from kvstore.rpc.downgrade import cluster_version, downgrade, downgrade_info
 from kvstore.rpc.registry import Call, Service, Stream
 from kvstore.version import ETCD_VERSION
@@ -154,7 +155,7 @@ class MaintenanceService(Service):
 
     async def _send_snapshot(self, stream: Stream[pb.SnapshotRequest]) -> None:
         # Every response contains the number of remaining bytes, so the size must be known first.
-        file = tempfile.TemporaryFile(dir=self._directory)  # noqa: SIM115 - closed in a thread
+        file = await asyncio.to_thread(lambda: tempfile.TemporaryFile(dir=self._directory))  # noqa: SIM115
         try:
             is_old = stream.metadata.get(b"user-agent", b"").startswith(OLD_CLIENT_USER_AGENT)
             write = write_stream_snapshot if is_old else write_etcd_snapshot

@@ -68,7 +68,10 @@ class Server:
         self.machine = machine
         self._certificates = certificates
         self.node = Node(
-            machine, engine, answer=lambda request: self.leases.handle_request(request)
+            machine,
+            engine,
+            answer=lambda request: self.leases.handle_request(request),
+            answer_waits=False,
         )
         self._started = False
         self.tasks = TaskSupervisor(self._stop_node)
@@ -78,6 +81,7 @@ class Server:
             # Without a leader this member must not wait: the next leader expires the leases.
             propose=partial(self.node.propose, leader_timeout_s=0),
             confirm=self.node.read_index,
+            unapplied=self.node.unapplied,
             election_timeout_s=config.election_timeout_ms / 1000,
         )
         self.context = ServerContext(
@@ -114,6 +118,7 @@ class Server:
         """
         self._started = True
         await self.node.start()
+        self.machine.persistence.use_background()
         start = self.tasks.start
         start("status updates", self._follow_status, failures_max=ESSENTIAL_FAILURES_MAX)
         start("lease expiry", self.leases.run, failures_max=ESSENTIAL_FAILURES_MAX)

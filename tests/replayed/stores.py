@@ -6,7 +6,8 @@ from collections.abc import Sequence
 
 from consensus.types import Entry
 from kvstore.apply import defragment
-from kvstore.apply.machine import COMMIT_RECORDS, KVStateMachine
+from kvstore.apply.machine import KVStateMachine
+from kvstore.apply.persistence import COMMIT_RECORDS
 from kvstore.errors import Status
 from kvstore.mvcc import compaction, ranges
 from kvstore.mvcc.sink import WatchSink

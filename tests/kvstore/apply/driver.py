@@ -109,9 +109,6 @@ class LeaseRecorder:
     def revoked(self, id: int) -> None:
         self.calls.append(("revoked", id, 0))
 
-    def interrupted(self, seconds: float) -> None:
-        self.calls.append(("interrupted", 0, 0))
-
     def reset(self) -> None:
         self.calls.append(("reset", 0, 0))
 

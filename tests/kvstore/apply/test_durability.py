@@ -11,7 +11,8 @@ import pytest
 
 from chaos.cluster.lossydisk import LossyDisk, unavailable_reason
 from chaos.lossyfs.volatile import CrashMode
-from kvstore.apply.machine import COMMIT_BYTES, COMMIT_RECORDS, KVStateMachine
+from kvstore.apply.machine import KVStateMachine
+from kvstore.apply.persistence import COMMIT_BYTES, COMMIT_RECORDS
 from tests.kvstore.apply.driver import Driver, keys_of
 from tests.waiting import wait_until_sync
 
@@ -29,7 +30,7 @@ for number in range(10**9):
     driver.put(b"k%d" % (number % 50), b"%d" % number)
     if number % 10 == 0:
         driver.machine.tick()
-    if number == 5000:
+    if number == {3 * COMMIT_RECORDS}:
         print("running", flush=True)
 """
     with subprocess.Popen([sys.executable, "-c", code], stdout=subprocess.PIPE) as child:
@@ -38,7 +39,7 @@ for number in range(10**9):
         child.send_signal(signal.SIGKILL)
     machine = KVStateMachine(tmp_path / "machine")
     at = machine.position().index
-    assert at > 5000 - 2 * COMMIT_RECORDS
+    assert at > COMMIT_RECORDS
     assert machine.store.current_revision == at + 1
     twin = Driver(tmp_path / "twin")
     for number in range(at):

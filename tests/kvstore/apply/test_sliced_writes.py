@@ -117,7 +117,7 @@ def test_readers_see_the_state_before_the_command_until_it_is_complete(scenario:
             next(steps)
     assert done.value.value[1] == scenario.result
     assert observe(scenario.driver) == scenario.after
-    assert listener.calls[-1][0] == "interrupted"
+    assert bool(listener.calls) == scenario.command.WhichOneof("request").startswith("lease")
 
 
 def test_an_abandoned_command_leaves_nothing_and_can_be_repeated(scenario: Scenario) -> None:

@@ -10,10 +10,12 @@ import pytest
 
 from consensus.errors import StorageError
 from consensus.types import Position
+from kvstore.mvcc import reader
 from kvstore.mvcc.reader import run_to_end
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.mvccpb_pb2 import Event
 from tests.kvstore.apply.driver import Driver, WatchRecorder, keys_of
+from tests.waiting import wait_until_sync
 
 
 def test_a_sliced_range_reads_one_revision(driver: Driver) -> None:
@@ -85,6 +87,8 @@ def test_compaction_frees_pages_and_continues_after_a_restart(tmp_path: Path) ->
     driver.finish_compaction()
     driver.machine.commit()
     assert driver.machine.db_size_in_use < before / 4
+    driver.put(b"a")
+    driver.machine.commit()  # LMDB keeps the pages of the previous commit.
     size = driver.machine.db_size
     for _ in range(3):
         driver.fill(300, b"w" * 1000)
@@ -124,16 +128,17 @@ def test_defragmentation_shrinks_the_file_during_writes(tmp_path: Path) -> None:
     machine = driver.machine
     before = machine.db_size
     frozen = machine.snapshot()
+    content = b"".join(frozen.chunks())
     number = 0
-    for number, _ in enumerate(machine.defragment_steps()):
+    for number, future in enumerate(machine.defragment_steps()):
+        if future is not None:
+            future.result()
         for each in (driver, twin):
             each.put(b"key-%06d" % (number % 400), b"during")
-        if number == 20:
-            assert b"".join(frozen.chunks())
-            frozen.release()
         if number % 5 == 0:
             machine.tick()
-    assert number >= 20, "the switch did not wait for the snapshot"
+    assert b"".join(frozen.chunks()) == content, "a snapshot keeps the replaced file"
+    frozen.release()
     assert machine.db_size < before / 2
     assert machine.state_hash() == twin.machine.state_hash()
     assert machine.position() == twin.machine.position()
@@ -154,7 +159,7 @@ def test_defragmentation_is_cancelled_when_the_state_is_replaced(driver: Driver)
     with pytest.raises(StorageError, match="replaced meanwhile"):
         run_to_end(steps)
     assert driver.machine.position() == Position()
-    assert sorted(os.listdir(driver.directory)) == ["state.mdb", "state.mdb-lock"]
+    wait_until_sync(lambda: {*os.listdir(driver.directory)} == {"state.mdb", "state.mdb-lock"}, 30)
 
 
 def test_hash_kv_before_the_first_write_is_that_of_etcd(driver: Driver) -> None:
@@ -166,3 +171,32 @@ def test_hash_kv_before_the_first_write_is_that_of_etcd(driver: Driver) -> None:
 def test_the_size_includes_uncommitted_pages(driver: Driver) -> None:
     driver.put(b"a", bytes(500_000))
     assert driver.machine.db_size >= driver.machine.db_size_in_use > 500_000
+
+
+def test_reads_of_newer_revisions_do_not_delay_compaction(driver: Driver, monkeypatch) -> None:
+    monkeypatch.setattr(reader, "SLICE_S", 0)
+    driver.fill(600)
+    driver.fill(600)
+    driver.compact(driver.machine.store.current_revision)
+    requests = pb.RangeRequest(key=b"\0", range_end=b"\0"), pb.HashKVRequest()
+    expected = [run_to_end(driver.machine.query_steps(each)) for each in requests]
+    reads = [driver.machine.query_steps(each) for each in requests]
+    for steps in reads:
+        next(steps)
+    for _ in range(100):
+        driver.machine.tick()
+    assert not driver.machine.compacting
+    assert [run_to_end(steps) for steps in reads] == expected
+
+
+def test_sliced_reads_continue_after_a_defragmentation(driver: Driver, monkeypatch) -> None:
+    monkeypatch.setattr(reader, "SLICE_S", 0)
+    machine = driver.machine
+    driver.call(pb.LeaseGrantRequest(ID=5, TTL=100))
+    for number in range(5):
+        driver.put(b"k%d" % number, lease=5)
+    for start in (lambda: machine.query_steps(pb.HashKVRequest()), machine.lessor.keys_steps):
+        steps = start()
+        next(steps)
+        run_to_end(machine.defragment_steps())
+        assert run_to_end(steps) == run_to_end(start())

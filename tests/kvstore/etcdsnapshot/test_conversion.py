@@ -100,13 +100,13 @@ async def test_writes_continue_during_a_save_and_are_not_in_it(
     task = asyncio.create_task(save(machine, tmp_path / "db"))
     for _ in range(5):
         await asyncio.sleep(0)
-        assert machine.store.snapshots == 1
+        assert machine.store.backend.snapshots == 1
         apply(machine, put={"key": b"1", "value": b"later"})
         apply(machine, compaction={"revision": machine.store.current_revision})
         machine.tick()
         machine.commit()
     assert hash_after_import(await task, tmp_path / "copy") == expected
-    assert machine.store.snapshots == 0
+    assert machine.store.backend.snapshots == 0
 
 
 @pytest.mark.slow

@@ -11,11 +11,13 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from consensus.errors import NotLeader, ProposalDropped, ReadFailed
-from consensus.types import Applied, EngineStatus, Role
+from consensus.types import Applied, Committed, EngineStatus, Role
 from kvstore.errors import LEADER_CHANGED
 from kvstore.lease.expiry import EXPIRE_BATCH_MAX, TICK_S, LeaseExpiry
+from kvstore.lease.revocations import PendingRevocations
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command, LeaderRequest, LeaderResponse, LeaseRemaining
+from kvstore.pb.etcdserverpb_pb2 import LeaseRevokeRequest
 from tests.waiting import wait_until
 
 ELECTION_S = 1.0
@@ -424,16 +426,26 @@ async def test_one_request_renews_leases_up_to_one_that_is_not_alive(
     assert [(await cluster.remaining(id)).remaining_ms for id in (2, 3, 5)] == [20_000, 0, 45_000]
 
 
-async def test_consecutive_short_writes_do_not_expire_a_lease() -> None:
+async def test_only_a_lease_with_a_committed_revocation_waits_for_applying() -> None:
     cluster = Cluster()
     cluster.expiry.update_status(status(Role.LEADER, 1))
     cluster.grant(7, 3)
-    for _ in range(6):  # renewals wait for all of them
-        cluster.now_s += 0.6
-        cluster.expiry.interrupted(0.6)
-        await cluster.expiry.tick()
-    assert 7 in cluster.applied
-    for _ in range(6):
-        cluster.now_s += 0.6
-        await cluster.expiry.tick()
-    assert 7 not in cluster.applied
+    cluster.grant(8, 3)
+    revoke = Command(lease_revoke=LeaseRevokeRequest(ID=8), caller={"user": "ann"})
+    unapplied = [Committed(1, 5, 0, 0, [1], [0], [revoke.SerializeToString()])]
+
+    async def apply() -> None:
+        unapplied.clear()
+        cluster.expiry.revoked(8)
+
+    async def renew(first: int, *more: int) -> LeaderResponse:
+        request = LeaderRequest(keep_alive={"ID": first}, more_keep_alives=more)
+        return LeaderResponse.FromString(
+            await cluster.expiry.handle_request(request.SerializeToString())
+        )
+
+    cluster.expiry._revocations = PendingRevocations(lambda: unapplied)
+    cluster.expiry._confirm = apply
+    response = await renew(7, 8)
+    assert response.found and not response.more_ttls_s and unapplied
+    assert not (await renew(8)).found

@@ -190,7 +190,7 @@ def test_compaction_removes_empty_blocks(driver: Driver) -> None:
     driver.finish_compaction()
     driver.machine.commit()
     backend = driver.machine.store.backend
-    assert backend.txn.stat(backend.blocks)["entries"] == 2, "one block and the summary"
+    assert backend.txn.base.stat(backend.blocks)["entries"] == 2, "one block and the summary"
 
 
 def test_uncommitted_counts_are_discarded_with_their_keys(driver: Driver) -> None:

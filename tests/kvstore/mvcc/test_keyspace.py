@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 
 from kvstore.mvcc.keyspace import SEGMENT_BYTES, Keyspace
 from kvstore.mvcc.records import add_checksum
+from kvstore.mvcc.transactions import Direct
 
 pytestmark = pytest.mark.slow
 
@@ -28,9 +29,9 @@ class Index:
     """A keyspace in an LMDB transaction that is aborted."""
 
     def __init__(self, env: lmdb.Environment, segment: int) -> None:
-        self.txn = env.begin(write=True)
-        self.root = env.open_db(b"root", txn=self.txn)
-        self.long = env.open_db(b"long", txn=self.txn)
+        self.txn = Direct(env.begin(write=True))
+        self.root = env.open_db(b"root", txn=self.txn.base)
+        self.long = env.open_db(b"long", txn=self.txn.base)
         self.keys = Keyspace(self.root, self.long, segment)
 
 
@@ -63,8 +64,8 @@ def check_against_model(
             assert list(index.keys.scan(index.txn, start, end)) == ordered[low:high]
     for key in names:
         assert index.keys.delete(index.txn, key)
-    assert index.txn.stat(index.root)["entries"] == 0, "a mark outlived its keys"
-    assert index.txn.stat(index.long)["entries"] == 0
+    assert index.txn.base.stat(index.root)["entries"] == 0, "a mark outlived its keys"
+    assert index.txn.base.stat(index.long)["entries"] == 0
 
 
 @settings(max_examples=150, deadline=None)
@@ -76,7 +77,7 @@ def test_keys_of_all_lengths(
     try:
         check_against_model(index, changes, bounds + [key for _, key in changes[:4]])
     finally:
-        index.txn.abort()
+        index.txn.base.abort()
 
 
 @settings(max_examples=300, deadline=None)
@@ -92,7 +93,7 @@ def test_short_segments_make_deep_trees(
     try:
         check_against_model(index, changes, bounds + [key for _, key in changes[:4]])
     finally:
-        index.txn.abort()
+        index.txn.base.abort()
 
 
 def test_the_longest_key_of_a_request(env: lmdb.Environment) -> None:
@@ -109,6 +110,6 @@ def test_the_longest_key_of_a_request(env: lmdb.Environment) -> None:
         ]
         for key in neighbours:
             assert index.keys.delete(index.txn, key)
-        assert index.txn.stat(index.long)["entries"] == 0
+        assert index.txn.base.stat(index.long)["entries"] == 0
     finally:
-        index.txn.abort()
+        index.txn.base.abort()

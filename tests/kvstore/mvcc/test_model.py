@@ -264,3 +264,22 @@ class MachineTwin(RuleBasedStateMachine):
 
 TestMachineTwin = MachineTwin.TestCase
 TestMachineTwin.settings = settings(max_examples=40, stateful_step_count=40, deadline=None)
+
+
+class CommittingTwin(MachineTwin):
+    """Each commit stays in progress until a rule ends it, so that most steps use an overlay."""
+
+    @invariant()
+    def begin_commit(self) -> None:
+        self.driver.machine.persistence.poll = lambda: None
+        store = self.driver.machine.store
+        if store.backend.committing is None:
+            store.begin_commit(sync=False)
+
+    @rule()
+    def end_commit(self) -> None:
+        self.driver.machine.store.end_commit()
+
+
+TestCommittingTwin = CommittingTwin.TestCase
+TestCommittingTwin.settings = TestMachineTwin.settings
