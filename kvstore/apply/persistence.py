@@ -53,6 +53,7 @@ class Persistence:
         """Return the position that a power failure cannot undo."""
         # Index 0 would tell the engine that the state is only in memory.
         if self.background and (self._durable.index or self.replacing):
+            self._changed_s -= COMMIT_INTERVAL_S  # The engine wants to compact its log.
             return self._durable
         self.commit()
         self.store.backend.sync()

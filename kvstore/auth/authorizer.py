@@ -55,7 +55,9 @@ class Authorizer:
 
     def check_read(self, request: Any, caller: Caller) -> Status | None:
         """Check a read."""
-        if isinstance(request, pb.LeaseLeasesRequest | pb.AlarmRequest):
+        if isinstance(request, pb.AlarmRequest):
+            return self._auth.check_identified(caller)
+        if isinstance(request, pb.LeaseLeasesRequest):
             return self._auth.check_user(caller)
         return self._check(caller, self._reads[type(request)], request)
 

@@ -21,7 +21,7 @@ T = TypeVar("T")
 COST_MIN: Final = 4
 COST_MAX: Final = 31
 PASSWORD_BYTES_MAX: Final = 72
-"""bcrypt ignores all further bytes, so longer passwords are refused."""
+"""bcrypt ignores all further bytes. Longer passwords cannot be set, but etcd 3.4 accepted them."""
 
 WAITING_MAX: Final = 1_000
 WAITING_OF_CLIENT_MAX: Final = 100
@@ -71,7 +71,7 @@ class Passwords:
         if not hashed and cost not in self._dummies:
             self._dummies[cost] = _hash(b"", cost)
         equal = bcrypt.checkpw(password[:PASSWORD_BYTES_MAX], hashed or self._dummies[cost])
-        return equal and bool(hashed) and len(password) <= PASSWORD_BYTES_MAX
+        return equal and bool(hashed)
 
     async def _run(self, client: str, work: Callable[[], T]) -> T:
         try:

@@ -119,6 +119,13 @@ class AuthStore:
         record = self._record(caller)
         return record if isinstance(record, Status) else None
 
+    def check_identified(self, caller: Caller) -> Status | None:
+        """Check that a caller is a user or has a trusted certificate, as health checks do."""
+        # The token of a deleted user has an older revision.
+        if caller.user and caller.auth_revision == self.revision:
+            return None
+        return self.check_user(caller)
+
     def _record(self, caller: Caller) -> UserRecord | Status:
         if not caller.user:
             return USER_EMPTY

@@ -113,7 +113,11 @@ class SnapshotFile:
     def __init__(self, path: Path) -> None:
         self._path = path
         self._part = path.with_name(path.name + ".part")
-        self._file = self._part.open("wb")
+        self._part.unlink(missing_ok=True)
+        # Only for the owner: it has all values and password hashes.
+        self._file = os.fdopen(
+            os.open(self._part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb"
+        )
         self._hash = hashlib.sha256()
         self._tail = b""
         self._size = 0

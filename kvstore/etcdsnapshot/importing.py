@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from kvstore.apply.machine import KVStateMachine
+from kvstore.apply.quota import DEFAULT_QUOTA_BYTES
 from kvstore.errors import Status
 from kvstore.etcdsnapshot import schema
 from kvstore.etcdsnapshot.bbolt import Reader, damaged
@@ -22,10 +23,15 @@ from kvstore.pb.etcdserverpb_pb2 import AlarmMember, AlarmRequest
 from kvstore.pb.mvccpb_pb2 import KeyValue
 
 COMMIT_BYTES: Final = 32 * 2**20
+RECORD_MEMORY_BYTES: Final = 400
+NOTED_BYTES_MIN: Final = 2**20
+"""Smaller stores fit into any useful quota."""
 
 
-def import_database(database: Reader, machine: KVStateMachine, wal: Path | None = None) -> None:
-    """Load keys with their history, leases, users, roles and alarms.
+def import_database(
+    database: Reader, machine: KVStateMachine, wal: Path | None = None
+) -> list[str]:
+    """Load keys with their history, leases, users, roles and alarms; return notes for the user.
 
     ``wal`` is the directory of the member's log; entries that the database lacks are applied.
     """
@@ -42,14 +48,28 @@ def import_database(database: Reader, machine: KVStateMachine, wal: Path | None 
         machine.alarms.change(
             AlarmRequest(action=AlarmRequest.ACTIVATE, memberID=alarm.memberID, alarm=alarm.alarm)
         )
+    notes = []
     if wal is not None:
         applied = int.from_bytes(meta.get(schema.CONSISTENT_INDEX, b""), "big")
-        replay(read_entries(wal, applied), machine)
+        version = dict(database.items(schema.CLUSTER)).get(schema.CLUSTER_VERSION, b"")
+        strict = version.startswith(b"3.7.")
+        if uncertain := replay(read_entries(wal, applied), machine, strict=strict):
+            notes.append(
+                "etcd's log has transactions that its older releases permit and newer ones refuse. "
+                f"They were applied; check the revisions {', '.join(map(str, uncertain))}"
+            )
     # etcd does not store when a password was set, so all earlier tokens become invalid.
     for record in list(machine.auth.users.values()):
         machine.auth.put_user(UserRecord(user=record.user, since=machine.auth.revision))
     machine.store.mark_dirty()
     machine.commit()
+    if (size := machine.db_size_in_use) > max(database.size_bytes, NOTED_BYTES_MIN):
+        notes.append(
+            f"the data take about {size} bytes in kvstore, {size / database.size_bytes:.1f} times "
+            f"the size of the source. Members refuse writes unless --quota-backend-bytes (default "
+            f"{DEFAULT_QUOTA_BYTES}) is larger"
+        )
+    return notes
 
 
 def _import_leases(database: Reader, machine: KVStateMachine) -> None:
@@ -78,7 +98,7 @@ def _import_records(database: Reader, machine: KVStateMachine, compact_revision:
         store.import_record(pair, sub, head)
         if pair.lease:
             machine.lessor.attach(pair.lease, pair.key)
-        uncommitted_bytes += len(value)
+        uncommitted_bytes += len(value) + RECORD_MEMORY_BYTES
         if uncommitted_bytes > COMMIT_BYTES:
             machine.commit()
             uncommitted_bytes = 0

@@ -11,9 +11,11 @@ import bcrypt
 
 from consensus.types import Entry
 from kvstore.apply.machine import KVStateMachine
+from kvstore.auth.authorizer import Authorizer
 from kvstore.auth.passwords import PASSWORD_BYTES_MAX
 from kvstore.etcdsnapshot.schema import decode_fields
 from kvstore.pb.command_pb2 import Caller, Command
+from kvstore.pb.etcdserverpb_pb2 import TxnRequest
 
 _COMMANDS: Final = {
     4: "put",
@@ -44,14 +46,56 @@ _V2_REQUEST, _HEADER = 2, 100
 _HEADER_USER, _HEADER_AUTH_REVISION = 2, 3
 
 
-def replay(requests: Iterable[bytes], machine: KVStateMachine) -> None:
-    """Apply requests in order. The log also has those that etcd refused, which fail here too."""
-    for index, request in enumerate(requests, 1):
-        command = _to_command(request)
-        if command is not None:
-            machine.apply(
-                Entry(index=index, term=1, clock_ms=0, command=command.SerializeToString())
-            )
+def replay(requests: Iterable[bytes], machine: KVStateMachine, *, strict: bool) -> list[int]:
+    """Apply requests in order. The log also has those that etcd refused, which fail here too.
+
+    etcd's patch releases differ in the transactions that they permit, and the log names neither
+    the release nor the result. Unless ``strict``, a transaction is applied if any release permits
+    it, because it may have been acknowledged. Return the revisions of those that others refuse.
+    """
+    uncertain = []
+    for index, command in enumerate(filter(None, map(_to_command, requests)), 1):
+        refused = False
+        if machine.auth.enabled:
+            refused = not _is_permitted(machine, command)
+            if refused and (strict or not _was_permitted(machine, command)):
+                continue
+            command.caller.member = True
+        before = machine.store.current_revision
+        machine.apply(Entry(index=index, term=1, clock_ms=0, command=command.SerializeToString()))
+        if refused and machine.store.current_revision > before:
+            uncertain.append(machine.store.current_revision)
+    return uncertain
+
+
+def _is_permitted(machine: KVStateMachine, command: Command) -> bool:
+    """Whether the newest releases of etcd permit a command."""
+    kind, caller = command.WhichOneof("request") or "", command.caller
+    if kind.startswith(("auth_", "user_", "role_")):  # etcd does not compare their auth revision.
+        caller = Caller(user=caller.user, auth_revision=machine.auth.revision)
+    authorizer = Authorizer(machine.auth, machine.lessor)
+    return authorizer.check_command(kind, getattr(command, kind), caller) is None
+
+
+def _was_permitted(machine: KVStateMachine, command: Command) -> bool:
+    """Whether older releases permit a command that newer ones refuse.
+
+    They do not check nested transactions, the lease and ``prev_kv`` of a put in a transaction, and
+    the revocation of a lease without keys.
+    """
+    if command.HasField("lease_revoke"):
+        return not any(machine.lessor.iter_keys(command.lease_revoke.ID))
+    if not command.HasField("txn"):
+        return False
+    checked = TxnRequest(compare=command.txn.compare)
+    for operation in (*command.txn.success, *command.txn.failure):
+        if operation.HasField("request_put"):
+            checked.success.add().request_put.key = operation.request_put.key
+        elif not operation.HasField("request_txn"):
+            checked.success.append(operation)
+    return not checked.ByteSize() or _is_permitted(
+        machine, Command(txn=checked, caller=command.caller)
+    )
 
 
 def _to_command(encoded: bytes) -> Command | None:

@@ -17,7 +17,9 @@ ALARMS: Final = b"alarm"
 """Its keys are ``AlarmMember`` messages."""
 USERS: Final = b"authUsers"
 ROLES: Final = b"authRoles"
-MEMBERSHIP: Final = (b"cluster", b"members", b"members_removed")
+CLUSTER: Final = b"cluster"
+CLUSTER_VERSION: Final = b"clusterVersion"
+MEMBERSHIP: Final = (CLUSTER, b"members", b"members_removed")
 """Buckets that a restore fills for the new cluster."""
 
 AUTH: Final = b"auth"

@@ -21,6 +21,9 @@ from consensus.runtime.checksums import extend_crc32c
 from kvstore.etcdsnapshot.schema import decode_fields
 
 _SEGMENT_NAME: Final = re.compile(r"[0-9a-f]{16}-([0-9a-f]{16})\.wal")
+_VARINT: Final = rb"[\x80-\xff]{0,9}[\x00-\x7f]"
+_RECORD_HEADER: Final = re.compile(rb"\x08%b\x10%b\x1a(%b)" % (_VARINT, _VARINT, _VARINT))
+"""The type, the checksum, and the length of the data."""
 _LENGTH_BYTES: Final = 8
 _SECTOR_BYTES: Final = 512
 
@@ -88,11 +91,22 @@ def _records(path: Path, *, is_last: bool) -> Iterator[tuple[int, bytes]]:
 
 
 def _is_torn(content: bytes, start: int, end: int) -> bool:
-    """Whether a sector of a record was never written, which is how etcd detects a torn write."""
-    return end <= len(content) and any(
+    """Whether the end or a sector of a record was never written, as etcd detects torn writes."""
+    if end > len(content):
+        return not _is_whole_record(content, start)
+    return any(
         not any(content[max(sector, start) : min(sector + _SECTOR_BYTES, end)])
         for sector in range(start - start % _SECTOR_BYTES, end, _SECTOR_BYTES)
     )
+
+
+def _is_whole_record(content: bytes, start: int) -> bool:
+    """Whether a record ends within the file by its own fields, so that its length is damaged."""
+    header = _RECORD_HEADER.match(content, start)
+    if header is None:
+        return False
+    data_bytes = sum((byte & 0x7F) << 7 * at for at, byte in enumerate(header[1]))
+    return header.end() + data_bytes <= len(content)
 
 
 def _unusable(problem: str) -> StorageError:

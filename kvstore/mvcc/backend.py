@@ -5,7 +5,7 @@ therefore see applied changes at once. ``commit`` writes it and begins the next 
 returns to the last commit. Between ``begin_commit`` and ``end_commit`` a thread writes it, while
 reads and writes continue (``kvstore.mvcc.transactions``).
 
-The environment has a fixed map size, far above the size of any database: only address space is
+The environment has a fixed map size, above the quota of the database: only address space is
 reserved, and the file grows as pages are written. A commit syncs data pages but not the meta page
 (LMDB's ``metasync``), so a power failure may undo the last commit as a whole. ``sync`` prevents it.
 """
@@ -13,6 +13,7 @@ reserved, and the file grows as pages are written. A commit syncs data pages but
 from __future__ import annotations
 
 import os
+import resource
 import weakref
 from collections import defaultdict
 from collections.abc import Iterator
@@ -32,7 +33,10 @@ from kvstore.mvcc.steps import Steps, in_thread, wait_steps
 from kvstore.mvcc.transactions import Changes, Direct, Overlay, Transaction
 
 MAP_SIZE_BYTES: Final = 64 * 2**30
-"""Size of the memory map, and so the largest possible size of the database."""
+"""Largest size of the memory map, and so of the database."""
+
+ADDRESS_SPACE_PARTS: Final = 4
+"""A limited address space must hold the store, its copy, a replaced file, and the process."""
 
 FORMAT_KEY: Final = b"format"
 FORMAT_PREFIX: Final = b"raftyard-kvstore-"
@@ -60,6 +64,14 @@ AUTH_KEY: Final = b"auth"
 """Name of the auth state in the ``meta`` table; it exists since the first user or role."""
 
 
+def map_size_bytes() -> int:
+    """Return the size to which a database can grow in this process."""
+    limit, _ = resource.getrlimit(resource.RLIMIT_AS)
+    if limit == resource.RLIM_INFINITY:
+        return MAP_SIZE_BYTES
+    return min(MAP_SIZE_BYTES, limit // ADDRESS_SPACE_PARTS // 2**20 * 2**20)
+
+
 class Backend:
     """The LMDB environment in the file ``path``, created if it does not exist."""
 
@@ -78,7 +90,7 @@ class Backend:
             self.env = lmdb.open(
                 str(path),
                 subdir=False,
-                map_size=MAP_SIZE_BYTES,
+                map_size=map_size_bytes(),
                 max_dbs=len(TABLES) + 1,
                 readahead=False,
                 metasync=False,
@@ -299,7 +311,7 @@ def storage_error(path: Path, error: lmdb.Error) -> StorageError:
         return Damaged("LMDB", b"", str(error))
     if isinstance(error, lmdb.MapFullError):
         return StorageError(
-            f"{path} has reached its largest size, {MAP_SIZE_BYTES >> 30} GiB. Compact the "
+            f"{path} has reached its largest size, {map_size_bytes() >> 20} MiB. Compact the "
             "history, and lower --quota-backend-bytes so that the quota acts first"
         )
     return StorageError(
@@ -317,8 +329,8 @@ def _explain_open(path: Path, error: BaseException) -> str:
         )
     if isinstance(error, (lmdb.MemoryError, MemoryError)):
         return (
-            f"{path} needs {MAP_SIZE_BYTES >> 30} GiB of address space (not of memory), which this "
-            "process may not have: lift `ulimit -v` and vm.overcommit_memory=2"
+            f"{path} needs {map_size_bytes() >> 20} MiB of address space (not of memory), or its "
+            "own size if that is larger: raise `ulimit -v` or systemd's LimitAS"
         )
     return f"{path} cannot be opened: {error}. Check that it is a file of this user, and the disk"
 

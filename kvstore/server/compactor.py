@@ -13,7 +13,7 @@ from typing import Final
 
 from consensus.errors import ConsensusError
 from consensus.runtime.logs import get_logger
-from kvstore.errors import EtcdError
+from kvstore.errors import COMPACTED, EtcdError
 from kvstore.server.config import AutoCompaction
 
 log = get_logger(__name__)
@@ -82,8 +82,10 @@ class AutoCompactor:
         try:
             await self._compact(revision)
         except (EtcdError, ConsensusError) as error:
-            log.warning("auto compaction failed", revision=revision, error=str(error))
-            return
+            # A client or an earlier leader may have compacted further.
+            if not isinstance(error, EtcdError) or error.status != COMPACTED:
+                log.warning("auto compaction failed", revision=revision, error=str(error))
+                return
         self._compacted, self._compacted_at = revision, now_s
         log.info("auto compaction", revision=revision, mode=self._setting.mode)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
 
@@ -41,6 +41,9 @@ COMPACTION_TICK_S: Final = 0.003
 
 IDLE_TICK_S: Final = 0.05
 """Interval of checks whether a commit or compaction is due; waking an idle process has a cost."""
+
+STALL_ELECTION_TIMEOUTS: Final = 2
+"""A leader transfers its leadership if entries wait for a commit that has run for this long."""
 
 PUBLISH_TIMEOUT_S: Final = 5.0
 RETRY_S: Final = 0.2
@@ -109,12 +112,16 @@ class Server:
         )
 
     async def start(
-        self, on_waiting: Callable[[], None], unreachable: Callable[[], list[str]] = list
+        self,
+        on_waiting: Callable[[], None],
+        unreachable: Callable[[], list[str]] = list,
+        on_started: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         """Start the node, and return when this member has applied all acknowledged commands.
 
         ``on_waiting`` is called if there is no majority for some seconds. ``unreachable``
-        describes the peers without a connection, for the log.
+        describes the peers without a connection, for the log. ``on_started`` is called as soon as
+        probes and metrics can be served.
         """
         self._started = True
         await self.node.start()
@@ -126,6 +133,8 @@ class Server:
         # A commit that failed cannot be repeated.
         start("store commits", self._run_machine, failures_max=1)
         start("log outputs", retry_outputs_forever)
+        if on_started is not None:
+            await on_started()
         await self._publish(on_waiting, unreachable)
         # Only now, because tokens in entries that were applied again may have expired.
         self.machine.auth.listener = self.context.authenticator
@@ -176,9 +185,12 @@ class Server:
                 _log_leader(status)
 
     async def _run_machine(self) -> None:
-        """Let the machine commit and compact when it is due."""
+        """Let the machine commit and compact when it is due, and report a stalled disk."""
+        stall_s = STALL_ELECTION_TIMEOUTS * self.config.election_timeout_ms / 1000
         while True:
             self.machine.tick()
+            stalled = self.machine.persistence.busy_s() > stall_s and bool(self.node.unapplied())
+            self.node.engine.set_machine_stalled(stalled)
             await asyncio.sleep(COMPACTION_TICK_S if self.machine.compacting else IDLE_TICK_S)
 
     async def _publish(

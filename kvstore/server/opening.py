@@ -15,6 +15,7 @@ from consensus.errors import DataDamaged, StorageError
 from consensus.runtime.logs import get_logger
 from consensus.storage.files import RealFileSystem, rename_damaged
 from kvstore.apply.machine import DATABASE_NAME, KVStateMachine
+from kvstore.mvcc.backend import map_size_bytes
 from kvstore.mvcc.snapshot import remove_database
 from kvstore.server.config import ServerConfig
 from kvstore.server.datadir import read_distrust
@@ -74,9 +75,22 @@ def _open_or_replace(config: ServerConfig, directory: Path) -> KVStateMachine:
 def _open(config: ServerConfig, directory: Path) -> KVStateMachine:
     return KVStateMachine(
         directory,
-        quota_bytes=config.quota_bytes,
+        quota_bytes=_possible_quota(config.quota_bytes),
         min_lease_ttl_s=math.ceil(1.5 * config.election_timeout_ms / 1000),
     )
+
+
+def _possible_quota(quota_bytes: int) -> int:
+    """Lower a quota so that the alarm is raised while deletions and compaction still have room."""
+    largest = map_size_bytes() * 3 // 4
+    if quota_bytes > largest:
+        log.warning(
+            "--quota-backend-bytes is lowered: the database cannot exceed 64 GiB, or a quarter of "
+            "the address space that `ulimit -v` allows",
+            requested=quota_bytes,
+            quota=largest,
+        )
+    return min(quota_bytes, largest)
 
 
 def _replace(config: ServerConfig, directory: Path, damage: str) -> KVStateMachine:

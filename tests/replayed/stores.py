@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from unittest.mock import patch
 
 from consensus.types import Entry
-from kvstore.apply import defragment
+from kvstore.apply import defragment, persistence
 from kvstore.apply.machine import KVStateMachine
-from kvstore.apply.persistence import COMMIT_RECORDS
 from kvstore.errors import Status
 from kvstore.mvcc import compaction, ranges
 from kvstore.mvcc.sink import WatchSink
@@ -61,12 +61,13 @@ def the_position_on_disk_is_ahead_of_the_data(stage: Stage) -> None:
     member = stage.store()
     entries = [
         Entry(1, index, 0, Command(put=pb.PutRequest(key=b"k%d" % index)).SerializeToString())
-        for index in range(1, COMMIT_RECORDS + 51)
+        for index in range(1, 1051)
     ]
     member.log.extend(entries)
-    member.machine.store.watch_sink = DiesAt(revision=COMMIT_RECORDS + 32)
+    member.machine.store.watch_sink = DiesAt(revision=1032)
     try:
-        member.machine.apply_batch(entries)
+        with patch.object(persistence, "COMMIT_RECORDS", 1000):
+            member.machine.apply_batch(entries)
     except RuntimeError:
         member.kill()
     member.restart()

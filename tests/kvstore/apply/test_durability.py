@@ -13,6 +13,7 @@ from chaos.cluster.lossydisk import LossyDisk, unavailable_reason
 from chaos.lossyfs.volatile import CrashMode
 from kvstore.apply.machine import KVStateMachine
 from kvstore.apply.persistence import COMMIT_BYTES, COMMIT_RECORDS
+from tests.interop import unavailable
 from tests.kvstore.apply.driver import Driver, keys_of
 from tests.waiting import wait_until_sync
 
@@ -60,7 +61,7 @@ def test_large_values_are_committed_earlier(tmp_path: Path) -> None:
 
 def test_a_returned_position_survives_a_power_failure(tmp_path: Path) -> None:
     if unavailable_reason():
-        pytest.skip(unavailable_reason())
+        unavailable(unavailable_reason())
     disk = LossyDisk("m", tmp_path / "store", tmp_path / "disk", tmp_path / "log", seed=7)
     code = f"""
 from pathlib import Path
@@ -87,7 +88,7 @@ input()
 def test_a_power_failure_keeps_a_prefix_and_every_position(tmp_path: Path, mode: CrashMode) -> None:
     """The disk loses unsynced data: it may undo a commit, but not a returned ``position``."""
     if unavailable_reason():
-        pytest.skip(unavailable_reason())
+        unavailable(unavailable_reason())
     disk = LossyDisk("m", tmp_path / "store", tmp_path / "disk", tmp_path / "log", seed=7)
     code = f"""
 import sys

@@ -217,3 +217,14 @@ def test_adjacent_ranges_of_several_roles_are_combined(users: Users) -> None:
     assert users.do("ann", both) == PERMISSION_DENIED
     users.apply(user_grant_role=pb.AuthUserGrantRoleRequest(user="ann", role="two"))
     assert not isinstance(users.do("ann", both), Status)
+
+
+def test_a_certificate_of_no_user_may_only_check_the_health(driver) -> None:
+    users = Users(driver)
+    users.enable()
+    check = driver.machine.authorizer.check_read
+    certificate = Caller(user="probe", auth_revision=users.revision)
+    assert check(pb.AlarmRequest(), certificate) is None
+    assert check(pb.RangeRequest(key=b"a"), certificate) is not None
+    for refused in (Caller(), Caller(user="deleted", auth_revision=users.revision - 1)):
+        assert check(pb.AlarmRequest(), refused) is not None

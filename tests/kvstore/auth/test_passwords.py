@@ -32,7 +32,8 @@ async def test_no_password_matches_an_empty_hash() -> None:
     found = Passwords(4)
     hashed = await found.hash("x" * 72, "a")
     assert await found.match("x" * 72, hashed, "a")
-    assert not await found.match("x" * 73, hashed, "a"), "bcrypt ignores the last byte"
+    assert await found.match("x" * 73, hashed, "a"), "etcd 3.4 has set such passwords"
+    assert not await found.match("x" * 71, hashed, "a")
     assert not await found.match("", hashed, "a")
     assert not await found.match("", b"", "a")
     assert await found.match("", await found.hash("", "a"), "a")

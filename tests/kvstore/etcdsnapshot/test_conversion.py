@@ -129,3 +129,14 @@ async def test_a_damaged_file_is_refused_or_gives_a_consistent_store(
             errors.append(str(error))
     assert len(errors) > 20
     assert [error for error in errors if "the store is damaged" in error] == []  # from the scrub
+
+
+async def test_an_import_that_needs_more_space_names_the_quota(machine, tmp_path: Path) -> None:
+    for number in range(1500):
+        apply(machine, put={"key": b"%400d" % number})
+    with (
+        closing(KVStateMachine(tmp_path / "copy")) as copy,
+        open_database(await save(machine, tmp_path / "db"), skip_hash=True) as database,
+    ):
+        (note,) = import_database(database, copy)
+        assert "--quota-backend-bytes" in note and str(copy.db_size_in_use) in note

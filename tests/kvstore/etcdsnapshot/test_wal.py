@@ -47,3 +47,14 @@ def test_only_the_last_segment_may_end_with_a_torn_write(tmp_path: Path) -> None
     write_segment(tmp_path, (3, b"c"))
     with pytest.raises(StorageError, match="is damaged"):
         read_entries(tmp_path, 0)
+
+
+def test_a_record_may_end_beyond_the_file_unless_its_length_is_damaged(tmp_path: Path) -> None:
+    path = write_segment(tmp_path, (1, b"a"), (2, b"b" * 200))
+    content = path.read_bytes()
+    for size in range(8 + content[0], len(content)):
+        path.write_bytes(content[:size])
+        assert read_entries(tmp_path, 0) == [b"a"]
+    path.write_bytes(content[:2] + b"\1" + content[3:])
+    with pytest.raises(StorageError, match="is damaged at byte 0"):
+        read_entries(tmp_path, 0)

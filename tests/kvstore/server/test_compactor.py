@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvstore.errors import NO_LEADER, EtcdError
+from kvstore.errors import COMPACTED, NO_LEADER, EtcdError
 from kvstore.server.compactor import AutoCompactor
 from kvstore.server.config import AutoCompaction
 
@@ -87,3 +87,17 @@ async def test_a_retention_of_many_months() -> None:
     assert member.compacted
     begun = 10 * 3602 * 3600 / 360  # ten revisions were written at each look
     assert member.compacted[-1] < begun - 10 * 3000 * 3600 / 360 + 10 * 600
+
+
+async def test_a_compacted_revision_is_not_proposed_again() -> None:
+    proposed = []
+
+    async def compact(revision: int) -> None:
+        proposed.append(revision)
+        raise EtcdError(COMPACTED)
+
+    rule = AutoCompaction("revision", retention_revisions=1)
+    compactor = AutoCompactor(rule, lambda: 5, lambda: True, compact)
+    await compactor.check(0)
+    await compactor.check(300)
+    assert proposed == [4]

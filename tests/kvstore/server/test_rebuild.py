@@ -69,7 +69,9 @@ async def serves_all(member: Member) -> bool:
 async def test_a_damaged_store_is_rebuilt(cluster: Cluster, damage: Callable[[Path], None]) -> None:
     await fill(cluster)
     member = cluster.members[1]
-    cluster.kill(member)
+    await wait_until(lambda: serves_all(member), PATIENCE_S, "the member has all keys")
+    member.process.terminate()  # It commits what it has applied.
+    member.process.wait(PATIENCE_S)
     (database,) = member.data.rglob("state.mdb")
     kept = {path: path.read_bytes() for path in member.data.rglob("state.mdb.damaged*")}
     damage(database)
