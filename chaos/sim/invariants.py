@@ -30,6 +30,14 @@ def require(condition: bool, message: str) -> None:
         raise Violation(message)
 
 
+def final_commit_index(core: Core) -> int:
+    """Return the index up to which a member relies on the commit of entries.
+
+    After an early commit notification, a follower's commit index holds once it has synced.
+    """
+    return core.commit_index if core.is_leader else min(core.commit_index, core.log.persisted_index)
+
+
 @attrs.frozen(slots=True)
 class Vote:
     """A member's persistent term, and its vote in that term."""

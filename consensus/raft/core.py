@@ -104,7 +104,7 @@ class Core(RaftState):
                 election.handle_request_vote_response(self, message)
             case InstallSnapshot():
                 follower.handle_install_snapshot(self, message)
-            case TimeoutNow():
+            case TimeoutNow() if not self.disk_stalled and not self.machine_stalled:
                 election.campaign(self, by_transfer=True)
 
     def _accept_newer_term(self, message: AnyMessage) -> bool:
@@ -203,8 +203,6 @@ class Core(RaftState):
             return ()
         entries = tuple(self.log.slice(self.writing_index + 1, last_index + 1))
         self.writing_index = last_index
-        if self.is_leader:
-            notify_early_commit(self)
         return entries
 
     def _take_committed(self) -> tuple[LogEntry, ...]:
@@ -227,6 +225,7 @@ class Core(RaftState):
             self.log.persisted_index = synced
             if self.is_leader and synced > self.commit_index:
                 leader.advance_commit(self)
+                notify_early_commit(self)
 
     def applied(self, index: int) -> None:
         """Report that the state machine has applied everything up to ``index``."""

@@ -4,6 +4,9 @@ An entry is committed once a majority has it on disk. Of three members, the lead
 are a majority. So as soon as the leader has synced an entry, it sends the follower that forwarded
 the command a commit index which includes the entry. The follower applies it after its own sync.
 
+Until then the follower's commit index is ahead of what a majority has on disk. It has no effect
+outside the follower: acknowledgements, votes and the stored commit index all follow that sync.
+
 The leader may learn of that commit last. Its reads therefore wait for ``early_commit_index``.
 """
 
@@ -16,7 +19,7 @@ from consensus.raft.state import RaftState
 
 
 def notify_early_commit(state: RaftState) -> None:
-    """Send commit indexes that hold once the leader's log is synced.
+    """After a sync of the leader, send commit indexes that hold once their receiver has synced.
 
     None are sent during a membership change, because the majority changes, nor while a member may
     need a snapshot: it commits nothing before the transfer ends, and if the forwarder is lost
@@ -33,7 +36,7 @@ def notify_early_commit(state: RaftState) -> None:
     if any(each.match_index < state.log.snapshot.index for each in state.progress.values()):
         return
     match_index = {peer: progress.match_index for peer, progress in state.progress.items()}
-    match_index[state.node_id] = state.log.last_index
+    match_index[state.node_id] = state.log.persisted_index
     for peer, progress in waiting:
         sent = progress.next_index - 1
         index = committed_index(state.configuration, {**match_index, peer: sent})
@@ -44,6 +47,6 @@ def notify_early_commit(state: RaftState) -> None:
         state.early_commit_index = max(state.early_commit_index, index)
         progress.commit_sent = index
         sent_term = state.log.term_at(sent) or 0
-        state.send_after_persist(
+        state.send(
             AppendEntries(state.node_id, peer, state.term, sent, sent_term, (), index, quiet=True)
         )

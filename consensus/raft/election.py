@@ -23,6 +23,8 @@ from consensus.types import NodeId, Role
 
 def tick(state: RaftState) -> None:
     """Advance the election timer of a follower or candidate."""
+    if state.role is Role.CANDIDATE and state.writes:
+        return  # its requests for votes have not left yet
     state.election_elapsed += 1
     if state.election_elapsed < state.election_timeout:
         campaigns = state.role is not Role.FOLLOWER and not state.writes
@@ -183,6 +185,7 @@ def become_follower(state: RaftState, term: int, leader: NodeId | None) -> None:
     state.role = Role.FOLLOWER
     state.leader = leader
     state.votes = {}
+    state.confirmed_index = 0
     state.reset_leader_state()
 
 

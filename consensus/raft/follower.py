@@ -6,6 +6,7 @@ Responses about the log leave once the log is on disk.
 from __future__ import annotations
 
 from consensus.raft import election
+from consensus.raft.invariants import LogRolledBack
 from consensus.raft.messages import (
     AppendEntries,
     AppendEntriesResponse,
@@ -26,6 +27,8 @@ def handle_append_entries(state: RaftState, message: AppendEntries) -> None:
             _accept(state, message.sender, state.commit_index)
         return
     if not state.log.has(message.prev_log_index, message.prev_log_term):
+        if message.prev_log_index <= state.confirmed_index:
+            raise LogRolledBack(message.prev_log_index)
         _reject(state, message)
         return
     last_new_index = message.prev_log_index + len(message.entries)
@@ -42,9 +45,19 @@ def handle_append_entries(state: RaftState, message: AppendEntries) -> None:
 
 
 def handle_heartbeat(state: RaftState, message: Heartbeat) -> None:
-    """Follow the leader, and commit as far as it knows that the logs match."""
+    """Follow the leader, and commit as far as it knows that the logs match.
+
+    The leader sends only an index that this member has acknowledged, except to a removed member
+    (round 0). An older copy of the log may lack that entry, or have one of another term there.
+    """
     election.follow(state, message)
-    state.commit_to(min(message.leader_commit, state.log.last_index))
+    if message.round and not state.config.reusable_ids:
+        state.confirmed_index = max(state.confirmed_index, message.leader_commit)
+        if message.leader_commit > state.log.last_index:
+            raise LogRolledBack(message.leader_commit)
+    index = min(message.leader_commit, state.log.last_index)
+    if not message.round or state.log.has(index, state.term):
+        state.commit_to(index)
     state.send(HeartbeatResponse(state.node_id, message.sender, state.term, message.round))
 
 

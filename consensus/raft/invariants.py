@@ -7,6 +7,13 @@ class InvariantViolated(Exception):
     """Something that Raft rules out has happened: a bug, or a fault of the disk or network."""
 
 
+class LogRolledBack(InvariantViolated):
+    """The log lacks an entry that this member has acknowledged."""
+
+    def __init__(self, index: int) -> None:
+        super().__init__(f"this member's log has lost entry {index}, which it had acknowledged")
+
+
 def check(condition: bool, message: str) -> None:
     """Raise ``InvariantViolated`` unless ``condition`` holds, also under ``python -O``."""
     if not condition:

@@ -16,7 +16,7 @@ from consensus.types import NodeId
 
 
 def tick(state: RaftState) -> None:
-    """Send heartbeats, and step down without a majority or with a stalled disk."""
+    """Send heartbeats, step down without a majority, and transfer leadership in a disk stall."""
     state.heartbeat_elapsed += 1
     state.quorum_elapsed += 1
     if state.quorum_elapsed >= state.config.election_timeout_ticks:
@@ -28,12 +28,34 @@ def tick(state: RaftState) -> None:
             election.become_follower(state, state.term, None)
             return
         membership.forget_removed(state, timed_out=True)
-    if state.disk_stalled:
-        election.become_follower(state, state.term, None)
-        return
+    if state.disk_stalled or state.machine_stalled:
+        _transfer_to_healthy_voter(state)
     if state.heartbeat_elapsed >= state.config.heartbeat_ticks:
         state.heartbeat_elapsed = 0
+        for progress in state.progress.values():
+            progress.retry_due = True
         reads.send_heartbeats(state)
+
+
+def _transfer_to_healthy_voter(state: RaftState) -> None:
+    """Transfer leadership to a voter that answers and whose disk works, if there is one.
+
+    Otherwise this member continues to lead: no other could commit, and reads need a leader.
+    """
+    timeout = state.config.election_timeout_ticks
+    needed = state.commit_index
+    if state.disk_stalled:
+        needed = max(needed, state.log.persisted_index + 1)
+    healthy = [
+        peer
+        for peer, progress in sorted(state.progress.items())
+        if state.configuration.is_voter(peer)
+        and progress.match_index >= needed
+        and state.now_ticks - (progress.active_tick or 0) < timeout
+    ]
+    if healthy and state.transfer_target is None:
+        # In turns, because a voter with a stalled machine ignores the request.
+        transfer_leadership(state, healthy[state.now_ticks // timeout % len(healthy)])
 
 
 def _quorum_is_active(state: RaftState) -> bool:
@@ -119,9 +141,11 @@ def handle_heartbeat_response(state: RaftState, message: HeartbeatResponse) -> N
     if progress is None:
         return
     progress.heartbeat_round = max(progress.heartbeat_round, message.round)
-    progress.heartbeat_answered()
-    if progress.match_index < state.log.last_index:
-        replication.schedule_append(state, progress, even_empty=True)
+    if progress.retry_due:  # not after each round for reads: the member may still be syncing
+        progress.retry_due = False
+        progress.heartbeat_answered()
+        if progress.match_index < state.log.last_index:
+            replication.schedule_append(state, progress, even_empty=True)
     reads.confirm_rounds(state)
 
 
@@ -169,7 +193,6 @@ def transfer_leadership(state: RaftState, target: NodeId) -> None:
     if target == state.node_id or not state.configuration.is_voter(target):
         raise BadTransferTarget(f"{target!r} is not another voter of this group")
     state.transfer_target = target
-    state.lease_disabled = True
     state.quorum_elapsed = 0
     _continue_transfer(state)
 

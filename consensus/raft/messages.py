@@ -109,7 +109,7 @@ class AppendEntriesResponse(Message):
 
 @attrs.frozen(slots=True)
 class Heartbeat(Message):
-    """Asserts leadership. ``round`` numbers the heartbeats of a term, for read index and leases."""
+    """Asserts leadership. ``round`` numbers the heartbeats of a term, for reads."""
 
     leader_commit: int
     round: int

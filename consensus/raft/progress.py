@@ -39,6 +39,7 @@ class Progress:
         self.snapshot_index = 0
         self.probe_sent = False
         self.empty_due = False  # send AppendEntries even without entries
+        self.retry_due = True  # the next response to a heartbeat may cause an AppendEntries
         self.commit_sent = 0  # the greatest commit index sent
         self.forwarded_index = 0  # the last entry that the member proposed
         self.heartbeat_round = 0  # the last heartbeat that it answered

@@ -1,13 +1,10 @@
-"""Linearizable reads: read index and lease read (thesis, section 6.4).
+"""Linearizable reads with a read index (thesis, section 6.4).
 
 The leader records the read index and sends a round of heartbeats. Once a majority has answered,
 this member was the only leader when it recorded the index. Reads during a round share the next one.
 
 A follower's request shows what its answer to a heartbeat would: it was still in the leader's term
 after the read began. If these two members are a majority, the read needs no round.
-
-A lease read needs no round: after a majority has answered a heartbeat of tick ``t``, no other
-member can become leader before ``t + election_timeout_ticks``, if clocks run at about one speed.
 """
 
 from __future__ import annotations
@@ -85,7 +82,7 @@ def send_heartbeats(state: RaftState) -> None:
     state.heartbeat_round += 1
     # With early commit a caller may have its result before the leader's commit index includes it.
     index = max(state.commit_index, state.early_commit_index)
-    state.read_rounds.append(ReadRound(state.heartbeat_round, index, state.now_ticks, reads))
+    state.read_rounds.append(ReadRound(state.heartbeat_round, index, reads))
     for peer in state.peers:
         # Entries after the match index may conflict with the leader's log.
         leader_commit = min(state.commit_index, state.progress[peer].match_index)
@@ -106,7 +103,6 @@ def confirm_rounds(state: RaftState) -> None:
         and state.read_rounds[0].read_index <= state.commit_index
     ):
         done = state.read_rounds.popleft()
-        state.lease_until_tick = done.sent_tick + state.config.election_timeout_ticks
         for read in done.reads:
             _answer(state, read, done.read_index)
 
@@ -123,19 +119,3 @@ def fail_reads(state: RaftState) -> None:
     unconfirmed = [read for each in state.read_rounds for read in each.reads]
     for read in (*unconfirmed, *state.waiting_reads):
         _answer(state, read, None)
-
-
-def lease_valid(state: RaftState) -> bool:
-    """Whether a lease read is valid. Check this after reading, because time passes meanwhile.
-
-    Leases end for the rest of the term when a leadership transfer starts: the target may campaign
-    at once, even after the transfer was given up.
-    """
-    return (
-        state.is_leader
-        and not state.config.early_elections
-        and not state.lease_disabled
-        and _own_term_committed(state)
-        and state.early_commit_index <= state.commit_index
-        and state.now_ticks + 1 < state.lease_until_tick  # one tick for clock drift
-    )

@@ -3,12 +3,12 @@
 1. sends ``messages`` (they depend on nothing that is not on disk yet);
 2. writes ``snapshot``, ``entries`` (the first one replaces everything from its index on) and
    ``hard_state``, in this order, syncs if ``must_sync``, and calls ``Core.persisted(number)``;
-3. then sends ``messages_after_persist``;
+3. sends ``messages_after_persist`` once this and all earlier writes are synced;
 4. applies ``committed`` and calls ``Core.applied(index)``.
 
-Steps 1 and 2 may overlap. A crash in step 2 may leave the first part only. The hard state comes
-last because its commit index refers to the new entries: before them, it would commit the entries
-that they replace.
+Step 4 and the next ``Ready`` need not wait for steps 2 and 3, and several writes may share a sync.
+A crash in step 2 may leave the first part only. The hard state comes last because its commit index
+refers to the new entries: before them, it would commit the entries that they replace.
 """
 
 from __future__ import annotations

@@ -29,7 +29,6 @@ class ReadRound:
 
     number: int
     read_index: int
-    sent_tick: int
     reads: list[ReadIndex]
 
 
@@ -75,6 +74,7 @@ class RaftState:
         self.leader: NodeId | None = None
         self.votes: dict[NodeId, bool] = {}
         self.campaign_by_transfer = False
+        self.confirmed_index = 0  # acknowledged by this member, as its leader reports
         self.restarted = self.term > 0
         self.restart_election_timer()
 
@@ -83,6 +83,7 @@ class RaftState:
         # Time, and the next Ready: core.py.
         self.now_ticks = 0
         self.persist_elapsed = 0
+        self.machine_stalled = False  # set by the driver
         self.writing_index = log.last_index
         self._applying_index = self.applied_index
         self._written_hard_state = hard_state
@@ -107,12 +108,10 @@ class RaftState:
         self.heartbeat_elapsed = 0
         self.quorum_elapsed = 0
         self.transfer_target: NodeId | None = None
-        self.lease_disabled = False
         # Reads: reads.py.
         self.waiting_reads: list[ReadIndex] = []
         self.read_rounds: deque[ReadRound] = deque()
         self.heartbeat_round = 0
-        self.lease_until_tick = 0
 
     @property
     def configuration(self) -> Configuration:

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 import attrs
 
 from chaos.sim.audit import check_log_matching
-from chaos.sim.invariants import require
+from chaos.sim.invariants import final_commit_index, require
 from chaos.sim.modelcheck.member import MemberState, Step
 from consensus.raft.log import RaftLog
 from consensus.raft.messages import LogEntry
@@ -56,7 +56,7 @@ class History:
         leaders = self.leaders
         if core.is_leader and (core.term, position) not in leaders:
             leaders = self._with_leader(position, core.term, name, log)
-        committed = self._with_committed(name, core.term, core.commit_index, log)
+        committed = self._with_committed(name, core.term, final_commit_index(core), log)
         for other, member in enumerate(members):
             if other != position:
                 check_log_matching([(name, log), (member.core.node_id, member.core.log)])

@@ -3,11 +3,12 @@
 The effect is a function of the member's state and the event, so the search computes it once: a
 million states share some ten thousand steps. The disk has exactly what a ``Ready`` asked to be
 synced. An event can end in a crash before the sync; then only messages that do not depend on the
-sync have left.
+sync have left. With slow disks, each sync is an event of its own, and any others may come first.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, Final
 
 import attrs
@@ -47,11 +48,12 @@ _PRNG: Any = _ShortestTimeout()
 
 @attrs.frozen(slots=True, eq=False)
 class MemberState:
-    """An immutable state of a member: its core, its disk, and the canonical form of both."""
+    """An immutable state of a member: its core, its disk, its writes in flight, and their key."""
 
     core: Core
     disk: Disk
     key: Any
+    unsynced: tuple[Ready, ...] = ()
 
 
 @attrs.frozen(slots=True)
@@ -75,21 +77,34 @@ def start(name: NodeId, base: SnapshotMeta, disk: Disk, *, pre_vote: bool) -> Me
     return _state_of(Core(config, RaftLog(base, entries), hard_state, _PRNG), disk)
 
 
-def _state_of(core: Core, disk: Disk) -> MemberState:
+def _state_of(core: Core, disk: Disk, unsynced: Sequence[Ready] = ()) -> MemberState:
     """Reset the core's counters of time, which only matter up to a limit, and freeze its state."""
     core.now_ticks = min(core.now_ticks, ELECTION_TIMEOUT_TICKS)
-    core.lease_until_tick = 0
-    core._ready_number = 0
+    numbers = {ready.number: number for number, ready in enumerate(unsynced, 1)}
+    core._ready_number = len(numbers)
+    for write in core.writes:
+        write.number = numbers[write.number]
+    writes = tuple(
+        attrs.evolve(ready, number=numbers[ready.number], messages=(), committed=(), reads=())
+        for ready in unsynced
+    )
     fields = {name: value for name, value in vars(core).items() if name not in _IGNORED_FIELDS}
-    return MemberState(core, disk, canonical((fields, disk)))
+    return MemberState(core, disk, canonical((fields, disk, writes)), writes)
 
 
 def run_event(
-    before: MemberState, base: SnapshotMeta, kind: str, message: AnyMessage | None, *, crash: bool
+    before: MemberState,
+    base: SnapshotMeta,
+    kind: str,
+    message: AnyMessage | None,
+    *,
+    crash: bool,
+    slow_disk: bool = False,
 ) -> Step:
-    """Return the effect of a "tick", "deliver", "propose", "forward", "read" or "crash".
+    """Return the effect of a "tick", "deliver", "propose", "forward", "read", "sync" or "crash".
 
-    With ``crash`` the member crashes before it syncs what the event made it write.
+    With ``crash`` the member crashes before it syncs what the event made it write. With
+    ``slow_disk`` its writes stay in flight, and each "sync" finishes the oldest one.
 
     Raises:
         Violation: the member sends what is not on its disk, or its term, vote, commit index or (as
@@ -104,18 +119,25 @@ def run_event(
     _handle(core, kind, message)
     sent: list[AnyMessage] = []
     reads: list[int] = []
+    unsynced = list(before.unsynced)
+    may_sync = kind == "sync"
     for _ in range(READIES_MAX):
+        while unsynced and (may_sync or not slow_disk or not unsynced[0].must_sync):
+            oldest, may_sync = unsynced.pop(0), False
+            disk = _sync(disk, oldest)
+            if oldest.must_sync:
+                core.persisted(oldest.number)
+            _send(name, oldest.messages_after_persist, disk, sent)
         if not core.has_ready:
             _check_monotonic(before.core, core)
-            return Step(_state_of(core, disk), tuple(sent), tuple(reads))
+            _check_persisted(core, disk)
+            return Step(_state_of(core, disk, unsynced), tuple(sent), tuple(reads))
         ready = core.take_ready()
         _send(name, ready.messages, disk, sent)
         if crash and ready.must_sync:
             return Step(start(name, base, disk, pre_vote=config.pre_vote), tuple(sent), ())
-        disk = _sync(disk, ready)
-        if ready.must_sync:
-            core.persisted(ready.number)
-        _send(name, ready.messages_after_persist, disk, sent)
+        if ready.must_sync or ready.messages_after_persist:
+            unsynced.append(ready)
         if ready.committed:
             core.applied(ready.committed[-1].index)
         reads.extend(read.index for read in ready.reads if read.index is not None)
@@ -141,7 +163,7 @@ def _handle(core: Core, kind: str, message: AnyMessage | None) -> None:
         core.forward(FORWARDED_REQUEST, [b"%d" % core.term])
     elif kind == "read":
         core.read_index(0)
-    else:
+    elif kind == "tick":
         core.tick()
         if not core.is_leader and core.election_elapsed == 1:
             core.tick()  # a follower does nothing at the first tick
@@ -173,6 +195,14 @@ def _send(
                 f"{name} acknowledges entry {message.match_index}, which is not on its disk",
             )
         sent.append(message)
+
+
+def _check_persisted(core: Core, disk: Disk) -> None:
+    index = max(core.log.persisted_index, core.applied_index)
+    require(
+        tuple(core.log.slice(1, index + 1)) == disk[1][:index],
+        f"{core.node_id} has applied or counts entries up to {index}, which are not on its disk",
+    )
 
 
 def _check_monotonic(before: Core, core: Core) -> None:

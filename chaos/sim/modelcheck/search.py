@@ -51,6 +51,7 @@ class Scope:
         led: whether the first member initially leads term 1, known to all; otherwise there is no
             leader.
         pre_vote: whether members ask for votes before they increase the term.
+        slow_disks: whether other events may come between a write and its sync.
         terms: greatest term.
         ticks, proposals, forwards, reads, crashes, duplicates, losses: how often each may happen.
         in_flight_max: messages in flight; further ones are lost.
@@ -59,6 +60,7 @@ class Scope:
     name: str
     led: bool = False
     pre_vote: bool = True
+    slow_disks: bool = False
     terms: int = 2
     ticks: int = 4
     proposals: int = 0
@@ -104,6 +106,20 @@ SCOPES: Final = (
         ticks=5,
         forwards=1,
         reads=1,
+        crashes=1,
+        in_flight_max=4,
+    ),
+    Scope(name="syncs", led=True, slow_disks=True, ticks=0, proposals=1, forwards=1, crashes=1),
+    Scope(name="synced-reads", led=True, slow_disks=True, ticks=0, forwards=1, reads=1, crashes=1),
+    Scope(
+        name="stalls",
+        led=True,
+        slow_disks=True,
+        pre_vote=False,
+        terms=3,
+        ticks=5,
+        proposals=1,
+        forwards=1,
         crashes=1,
         in_flight_max=4,
     ),
@@ -225,16 +241,25 @@ class Search:
         if scope.led:
             for _ in range(2):  # the first member campaigns, and all messages arrive
                 ((_, state),) = self._run(state, 0, "tick", -1, (), ())
-            while state[1]:
+            while (syncing := self._syncing(state)) or state[1]:
+                if syncing:
+                    ((_, state),) = self._run(state, syncing[0], "sync", -1, state[1], ())
+                    continue
                 message, *rest = state[1]
                 receiver = NAMES.index(self._messages.values[message].receiver)
                 ((_, state),) = self._run(state, receiver, "deliver", message, tuple(rest), ())
         return state
 
+    def _syncing(self, state: _State) -> list[int]:
+        """Return the positions of the members with writes in flight."""
+        return [at for at, member in enumerate(state[0]) if self._members.values[member].unsynced]
+
     def _successors(self, state: _State) -> Iterator[tuple[str, _State]]:
         """Yield all states that one event leads to, each with a text about the event."""
         members, in_flight, budgets, history = state
         is_initial = not in_flight and not self._histories.values[history].begun
+        for position in self._syncing(state):
+            yield from self._run(state, position, "sync", -1, in_flight, ())
         for position, name in enumerate(NAMES[:1] if is_initial else NAMES):
             core = self._members.values[members[position]].core
             may_forward = core.leader not in (None, name)
@@ -260,7 +285,7 @@ class Search:
                         yield text, (members, rest, _spend(budgets, (_LOSE,)), history)
             for kind, message, rest, costs in events:
                 yield from self._run(state, position, kind, message, rest, costs)
-                if budgets[_CRASH]:
+                if budgets[_CRASH] and not self._scope.slow_disks:
                     yield from self._run(state, position, kind, message, rest, (*costs, _CRASH))
             if budgets[_CRASH]:
                 yield from self._run(state, position, "crash", -1, in_flight, (_CRASH,))
@@ -320,7 +345,9 @@ class Search:
         if known is None:
             delivered = self._messages.values[message] if message >= 0 else None
             state = self._members.values[member]
-            step = run_event(state, self._base, kind, delivered, crash=crash)
+            step = run_event(
+                state, self._base, kind, delivered, crash=crash, slow_disk=self._scope.slow_disks
+            )
             sent = tuple(
                 self._messages.number_of(each, each)
                 for each in step.sent

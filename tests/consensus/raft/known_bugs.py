@@ -19,6 +19,7 @@ from consensus.raft.state import RaftState
 from tests.consensus.engines.native import test_repair
 from tests.consensus.raft import (
     test_configuration,
+    test_disks,
     test_early_commit,
     test_election,
     test_follower,
@@ -206,18 +207,11 @@ CORE_BUGS = (
         test_early_commit.test_a_read_waits_for_the_early_commit_index,
     ),
     Mutant(
-        "a lease read ignores the early commit index",
-        reads.lease_valid,
-        "and state.early_commit_index <= state.commit_index",
-        "",
-        test_early_commit.test_no_lease_read_before_the_early_commit_index_is_committed,
-    ),
-    Mutant(
         "early commit before the leader has synced",
         early_commit.notify_early_commit,
-        "state.send_after_persist(",
-        "state.send(",
-        test_early_commit.test_no_early_commit_before_the_leader_has_synced,
+        "state.log.persisted_index",
+        "state.log.last_index",
+        test_early_commit.test_an_early_commit_covers_only_finished_syncs,
     ),
     Mutant(
         "early commit of an older term by counting",
@@ -246,13 +240,6 @@ CORE_BUGS = (
         "reads.fail_reads(state)",
         "pass",
         test_reads.test_reads_of_a_deposed_leader_fail,
-    ),
-    Mutant(
-        "lease reads after a failed leadership transfer",
-        reads.lease_valid,
-        "and not state.lease_disabled and _own_term_committed(state)",
-        "and state.transfer_target is None and _own_term_committed(state)",
-        test_reads.test_no_lease_in_the_rest_of_the_term_after_a_failed_transfer,
     ),
     Mutant(
         "a leadership transfer never ends",
@@ -361,17 +348,31 @@ CORE_BUGS = (
         test_repair.test_damaged_member_neither_votes_nor_campaigns,
     ),
     Mutant(
-        "lease reads with early elections",
-        reads.lease_valid,
-        "and not state.config.early_elections",
-        "",
-        test_election.test_early_elections_turn_lease_reads_off,
-    ),
-    Mutant(
         "any disconnect counts as the leader's",
         election._follows,
         " and state.leader == peer",
         "",
         test_election.test_only_the_leaders_disconnect_counts,
+    ),
+    Mutant(
+        "a finished sync counts for later writes",
+        Core.persisted,
+        "self.writes.popleft().last_index",
+        "self.writes.popleft() and self.writing_index",
+        test_early_commit.test_an_early_commit_covers_only_finished_syncs,
+    ),
+    Mutant(
+        "a leader with a stalled disk keeps its leadership",
+        leader.tick,
+        "_transfer_to_healthy_voter(state)",
+        "pass",
+        test_disks.test_leader_with_a_stalled_disk_transfers_leadership,
+    ),
+    Mutant(
+        "a heartbeat commits other entries of an older copy of the log",
+        follower.handle_heartbeat,
+        "state.log.has(index, state.term)",
+        "True",
+        test_disks.test_older_copy_with_other_entries_is_detected,
     ),
 )

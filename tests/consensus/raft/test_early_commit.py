@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from consensus.raft import reads
 from consensus.raft.configuration import Configuration
 from consensus.raft.messages import AppendEntries, AppendEntriesResponse, Heartbeat, InstallSnapshot
 from consensus.raft.progress import ProgressState
@@ -166,15 +165,22 @@ def test_a_read_waits_for_the_early_commit_index() -> None:
     assert group.members["a"].reads == [ReadState(7, 2)]
 
 
-def test_no_lease_read_before_the_early_commit_index_is_committed() -> None:
+def test_an_early_commit_covers_only_finished_syncs() -> None:
     group = group_with_leader()
-    group.beat("a")
-    assert reads.lease_valid(group["a"])
+    group.held = {"a"}
+    forward(group, request=1)
+    forward(group, request=2)
+    group.persist("a", 1)
+    assert early_commits(group) == [2]
+
+
+def test_reads_do_not_wait_for_a_sync_in_flight() -> None:
+    group = group_with_leader()
+    group.held = set("abc")
     forward(group)
-    group.deliver(between("a", "b"))
-    assert not reads.lease_valid(group["a"])
+    group["a"].read_index(7)
     group.stabilize()
-    assert reads.lease_valid(group["a"])
+    assert group.members["a"].reads == [ReadState(7, 1)]
 
 
 def test_an_early_commit_survives_the_leader() -> None:

@@ -6,7 +6,6 @@ import random
 
 import pytest
 
-from consensus.raft import reads
 from consensus.raft.configuration import Configuration
 from consensus.raft.messages import (
     AnyMessage,
@@ -496,13 +495,6 @@ def test_only_the_leaders_disconnect_counts() -> None:
     assert not group["b"].leader_disconnected("c")
     assert not group["a"].leader_disconnected("a")
     assert group["b"].leader == "a"
-
-
-def test_early_elections_turn_lease_reads_off() -> None:
-    """Leases rely on the election timeout."""
-    group = group_with_leader("abc", settings=EARLY)
-    group.beat("a")
-    assert not reads.lease_valid(group["a"])
 
 
 def test_a_disconnect_changes_nothing_without_early_elections() -> None:

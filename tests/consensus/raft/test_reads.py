@@ -11,7 +11,6 @@ from consensus.raft.messages import (
     HeartbeatResponse,
     Propose,
     ReadIndex,
-    TimeoutNow,
 )
 from consensus.raft.ready import ReadState
 from consensus.types import Role
@@ -241,62 +240,3 @@ def test_waiting_reads_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
         group["a"].read_index(request)
     group.run("a")
     assert group.members["a"].reads == [ReadState(3, None), ReadState(4, None)]
-
-
-# -- leases ---------------------------------------------------------------------------------------
-
-
-def test_a_lease_lasts_one_election_timeout() -> None:
-    """Thesis, section 6.4.1."""
-    group = with_command()
-    group.beat("a")
-    assert reads.lease_valid(group["a"])
-    group.cut = {"b", "c"}
-    valid = 0
-    while reads.lease_valid(group["a"]):
-        group.tick("a")
-        valid += 1
-    assert valid == TIMEOUT - 1, "less one tick for clocks that drift"
-
-
-def test_no_leader_is_elected_during_a_lease() -> None:
-    """Thesis, section 6.4.1."""
-    for pre_vote in (True, False):
-        group = group_with_leader("abc", settings={"pre_vote": pre_vote})
-        group.beat("a")
-        group.cut = {"a"}
-        while reads.lease_valid(group["a"]):
-            group["b"].campaign()
-            group.run("b")
-            group.stabilize("b", "c")
-            assert not group["b"].is_leader
-            for name in "abc":
-                group.tick(name)
-
-
-def test_a_leadership_transfer_ends_the_lease() -> None:
-    """Thesis, section 6.4.1: the target may campaign at once."""
-    group = with_command()
-    group.beat("a")
-    group["a"].transfer_leadership("b")
-    assert not reads.lease_valid(group["a"])
-
-
-def test_no_lease_in_the_rest_of_the_term_after_a_failed_transfer() -> None:
-    """A late TimeoutNow may still lead to an election."""
-    group = with_command()
-    group.beat("a")
-    group["a"].transfer_leadership("b")
-    group.run("a")
-    late = [m for m in group.wire if isinstance(m, TimeoutNow)]
-    group.wire.clear()
-    for _ in range(TIMEOUT + 2):
-        group.beat("a")
-    assert group["a"].transfer_target is None
-    assert group["a"].is_leader
-    group.cut = {"a"}
-    for message in late:
-        group.step(message)
-    group.stabilize("b", "c")
-    assert group["b"].is_leader
-    assert not reads.lease_valid(group["a"]), "a stale read was possible"

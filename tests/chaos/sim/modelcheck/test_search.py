@@ -48,6 +48,10 @@ def test_tiny_scope_is_searched_completely() -> None:
         ("votes twice in a term", "votes", "votes for|voted in term|election safety"),
         ("a vote alone is not synced", "votes", "its disk has"),
         ("a read ignores the early commit index", "forwarding", "stale read"),
+        ("early commit before the leader has synced", "syncs", "is committed and on"),
+        ("the leader counts its own unsynced log", "syncs", "is committed and on"),
+        ("a finished sync counts for later writes", "syncs", "not on its disk"),
+        ("applies beyond what it has synced", "syncs", "not on its disk"),
     ],
 )
 def test_known_bug_is_found_with_its_path(mutant: str, scope: str, text: str) -> None:
