@@ -141,6 +141,7 @@ class Auditor:
             and message.success
             and self._is_sampled()
             and core is not None
+            and message.term == core.term  # a later leader may have replaced the entry
         ):
             check_acknowledged(self._node, core, self._files, message.match_index)
 

@@ -149,7 +149,7 @@ class InvariantChecker:
         before = self._observed.get(node)
         if before is None:
             before = self._observed[node] = _Observed()
-        if core.term < before.term:
+        if core.term < before.term and incarnation == before.incarnation:
             raise Violation(f"{node} went back from term {before.term} to {core.term}")
         if incarnation != before.incarnation:
             before.commit_index = 0
@@ -162,8 +162,7 @@ class InvariantChecker:
             raise Violation(f"{node} applied {core.applied_index}, committed {core.commit_index}")
         if core.role is Role.LEADER:
             self._check_leader(node, core, before)
-        if core.commit_index > before.commit_index:
-            self._check_commit(node, core)
+        self._check_commit(node, core)
         before.term, before.incarnation = core.term, incarnation
         before.commit_index = core.commit_index
 
@@ -197,7 +196,9 @@ class InvariantChecker:
 
     def _check_commit(self, node: NodeId, core: Core) -> None:
         """Check that committed entries have the same index and term on all members."""
-        index = core.commit_index
+        index = final_commit_index(core)
+        if not index:
+            return
         term = core.log.term_at(index)
         if term is None:
             raise Violation(f"{node} committed {index}, which its log does not have")

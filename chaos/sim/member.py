@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import Future
 from typing import Any, Final
 
 from chaos.sim import audit
 from chaos.sim.disk import CrashMode, SimDisk, SimulatedCrash
 from chaos.sim.environment import Environment
 from chaos.sim.host import SimulatedHost
-from chaos.sim.invariants import Violation, Vote
+from chaos.sim.invariants import Violation, Vote, final_commit_index
+from chaos.sim.jobs import SimulatedJobs
 from consensus.engines.native.config import DriverConfig, Storage
 from consensus.engines.native.driver import Driver
 from consensus.engines.native.snapshots.incoming import SnapshotHeader
@@ -18,6 +20,9 @@ from consensus.raft.config import CoreConfig
 from consensus.raft.configuration import Configuration
 from consensus.raft.core import Core
 from consensus.raft.messages import AnyMessage, InstallSnapshot
+from consensus.runtime.steps import is_waiting
+from consensus.statemachine import Step, Steps
+from consensus.storage.jobs import Job
 from consensus.storage.records import crc32c
 from consensus.types import Committed, NodeId, Position, Proposal, ProposalId, Role
 
@@ -30,6 +35,8 @@ RESTORE_SLICE_US: Final = 2_000
 """Time between two slices of a restore."""
 SNAPSHOT_CHUNK_BYTES: Final = 1024
 """Bytes that the receiver of a snapshot writes at once."""
+SNAPSHOT_POLL_US: Final = 10_000
+"""Interval at which a sender checks whether the receiver has synced a snapshot."""
 SNAPSHOT_UNAVAILABLE_US: Final = 2_000
 """Time after which a leader reports a failed transfer if its own machine is being restored."""
 
@@ -94,6 +101,12 @@ class Member:
         self._release_scheduled = False
         self._sending_to: set[NodeId] = set()
         self._before_crash: tuple[Vote, int, int] | None = None
+        self._synced_vote = Vote(0, None)
+        self._log_jobs = SimulatedJobs(environment, self._draw_job_duration, self._finish_job)
+        self._snapshot_jobs = SimulatedJobs(environment, self._draw_sync, self._finish_job)
+        self._is_in_job = False
+        self._snapshot: Steps[None] | None = None
+        self._snapshot_step: Step = None
 
     # -- start and crash ----------------------------------------------------------------------
 
@@ -153,6 +166,8 @@ class Member:
         storage = Storage(
             log_files=self.log_files,
             snapshot_files=self.snapshot_files,
+            run_log_job=self._log_jobs.run,
+            run_snapshot_job=self._snapshot_jobs.run,
             incarnation=self.incarnation,
         )
         prng = self._env.stream(f"core {self.name} {self.incarnation}")
@@ -182,9 +197,14 @@ class Member:
         if self.driver is not None:
             core = self.driver.core
             index = core.log.persisted_index
-            vote = Vote(core.term, core.voted_for)
-            self._before_crash = (vote, index, core.log.term_at(index) or 0)
+            self._before_crash = (self._synced_vote, index, core.log.term_at(index) or 0)
         self.driver = None
+        if self._snapshot is not None:
+            self._snapshot.close()
+        self._snapshot = self._snapshot_step = None
+        self.crash_at_sync = True
+        self._log_jobs.crash()
+        self._snapshot_jobs.crash()
         self.operations_until_crash = 0
         self.crash_at_sync = False
         self.disk.crash(mode)
@@ -198,6 +218,8 @@ class Member:
         self.busy_until = min(self.busy_until, self._env.now)
         self.crash_at_sync = False
         self.disk.fail_next_sync = self.disk.full = False
+        self._log_jobs.schedule()
+        self._snapshot_jobs.schedule()
         self.start()
         self.wake()
 
@@ -214,17 +236,40 @@ class Member:
                 raise SimulatedCrash
 
     def _synced(self) -> None:
-        """Add the duration of a sync to the time until which the member is busy."""
+        """Let the member be busy during a sync for which it waits."""
         env = self._env
         if self.crash_at_sync:
             env.count("crash inside")
             raise SimulatedCrash
+        if not self._is_in_job:
+            self.busy_until = max(self.busy_until, env.now) + self._draw_sync()
+
+    def _draw_sync(self) -> int:
+        env = self._env
         low, high = env.options.sync_us
         duration = low + int(env.disk_prng.random() * (high - low))
         if env.now < self.slow_until:
             duration += env.options.slow_sync_us
             env.count("slow sync")
-        self.busy_until = max(self.busy_until, env.now) + duration
+        return duration
+
+    def _draw_job_duration(self) -> int:
+        env = self._env
+        waits = env.now >= self.slow_until and env.disk_prng.random() < env.options.waited_syncs
+        return 0 if waits else self._draw_sync()
+
+    def _finish_job(self, job: Job) -> None:
+        assert self.driver is not None, "a crash forgets all jobs"
+        self._is_in_job = True
+        self._run(lambda _: job(), self.driver)
+        self._is_in_job = False
+        self._process_when_ready()
+
+    def _process_when_ready(self, _: None = None) -> None:
+        if self._ready_at > self._env.now:
+            self._defer(self._process_when_ready, None)
+        else:
+            self.process_events()
 
     def _check_restart(self, driver: Driver) -> None:
         """Check that everything that was durable before a crash is still there."""
@@ -293,6 +338,8 @@ class Member:
             self._defer(self.receive, message)
             return
         self._env.trace.message(now, message)
+        if driver.core.writes:
+            self._env.count("messages during a sync")
         driver.receive(message)
         self.process_events()
 
@@ -315,12 +362,12 @@ class Member:
         driver, env = self.driver, self._env
         if driver is None:
             return
-        self._run(Driver.process_events, driver)
+        self._run(self._process, driver)
         if self.driver is not driver:
             return
         if self.host.halted:
             raise Violation(f"{self.name} halted: {self.host.halted}")
-        if driver.restoring and not self._restore_scheduled:
+        if driver.restoring and not self._restore_scheduled and not is_waiting(driver.restore_step):
             self._restore_scheduled = True
             env.call_at(env.now + RESTORE_SLICE_US, self._restore_slice, driver)
         if driver.has_delayed and not self._release_scheduled:
@@ -331,12 +378,19 @@ class Member:
         if self.repairing and not core.lost_term:
             env.count("repairs")
         self.repairing = core.lost_term > 0
-        observed = (core.commit_index, core.term, core.role)
+        self.base_index = core.log.snapshot.index
+        if not core.writes:
+            self._synced_vote = Vote(core.term, core.voted_for)
+        observed = (final_commit_index(core), core.term, core.role)
         if observed != self._observed:
             before, self._observed = self._observed, observed
             self._check_core(driver, before, observed)
-            if driver.needs_compaction:
+            if self._snapshot is None and driver.needs_compaction:
                 self._run(self._compact, driver)
+
+    def _process(self, driver: Driver) -> None:
+        self._continue_snapshot()
+        driver.process_events()
 
     def _check_core(
         self, driver: Driver, before: tuple[int, int, Role] | None, observed: tuple[int, int, Role]
@@ -360,12 +414,19 @@ class Member:
         position = self.host.position()
         if position.index:
             driver.compact_log(position.index)
+            if driver.core.log.snapshot.index != self.base_index:
+                self._env.count("compactions")
         else:
-            for _ in driver.take_snapshot():
-                pass
-        if driver.core.log.snapshot.index != self.base_index:
-            self.base_index = driver.core.log.snapshot.index
-            self._env.count("compactions")
+            self._snapshot = driver.take_snapshot()
+            self._continue_snapshot()
+
+    def _continue_snapshot(self) -> None:
+        while self._snapshot is not None and not is_waiting(self._snapshot_step):
+            try:
+                self._snapshot_step = next(self._snapshot)
+            except StopIteration:
+                self._snapshot = None
+                self._env.count("compactions")
 
     def _is_ready(self, driver: Driver, retry: Callable[[Driver], None]) -> bool:
         """Return whether a driver runs and is not busy; if it is busy, call ``retry`` later."""
@@ -442,16 +503,28 @@ class Member:
             if target._ready_at > env.now and share:
                 env.call_at(target._ready_at, arrive, share)
                 return
-            arrived, settle = False, driver.outgoing.broke
             try:
-                if target.receive_snapshot(header, data, share):
-                    arrived, settle = True, driver.outgoing.arrived
+                synced = target.receive_snapshot(header, data, share)
             except SnapshotRefused:
-                settle = driver.outgoing.refused
+                end(driver.outgoing.refused)
+            else:
+                await_sync((target.driver, synced))
+
+        def await_sync(transfer: tuple[Driver | None, Future[None] | None]) -> None:
+            process, synced = transfer
+            if synced is None or self._members[receiver].driver is not process:
+                end(driver.outgoing.broke)
+            elif synced.done():
+                env.count("snapshots installed")
+                end(driver.outgoing.arrived)
+            else:
+                env.call_at(env.now + SNAPSHOT_POLL_US, await_sync, transfer)
+
+        def end(settle: Callable[[NodeId], None]) -> None:
             if self.driver is driver:
                 self._sending_to.discard(receiver)
                 settle(receiver)
-                self._report_snapshot(receiver, arrived=arrived)
+                self._report_snapshot(receiver, arrived=settle == driver.outgoing.arrived)
 
         env.network.stream(message, max(env.now, self.busy_until), arrive)
 
@@ -460,29 +533,19 @@ class Member:
             self.driver.core.report_snapshot(receiver, arrived=arrived)
             self.process_events()
 
-    def receive_snapshot(self, header: SnapshotHeader, data: bytes, share: float) -> bool:
+    def receive_snapshot(
+        self, header: SnapshotHeader, data: bytes, share: float
+    ) -> Future[None] | None:
         """Receive ``share`` of those bytes of a snapshot that earlier transfers did not bring.
 
-        Returns whether it is complete.
+        Returns the future of its sync if it is complete.
 
         Raises:
             SnapshotRefused: it is not needed.
         """
         driver = self.driver
         if driver is None or not share:
-            return False
-        self._run(lambda driver: self._write_snapshot(driver, header, data, share), driver)
-        if self.driver is driver:
-            self.process_events()
-        if self.driver is not driver or share < 1.0:
-            return False
-        self.base_index = driver.core.log.snapshot.index
-        self._env.count("snapshots installed")
-        return True
-
-    def _write_snapshot(
-        self, driver: Driver, header: SnapshotHeader, data: bytes, share: float
-    ) -> None:
+            return None
         reception = driver.incoming.begin(header)
         start = reception.offset
         stop = start + int((len(data) - start) * share)
@@ -493,8 +556,9 @@ class Member:
             reception.write(data[offset : min(offset + SNAPSHOT_CHUNK_BYTES, stop)])
         if share < 1.0:
             reception.close()
-        else:
-            reception.finish(len(data), crc32c(data))
+            return None
+        reception.finish(len(data), crc32c(data))
+        return reception.file.future
 
     # -- clients and administrators -----------------------------------------------------------
 

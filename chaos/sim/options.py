@@ -41,6 +41,7 @@ class Options:
         crash_inside: probability that a crash comes in the middle of a member's work.
         *_every_s: mean time between two faults of a class; 0 for none.
         sector_bytes: size of an atomic disk write.
+        waited_syncs: probability that a member waits for a fast sync instead of continuing.
         slow_sync_us: additional duration of a sync on a slow disk.
         large_commands: probability that a command has some kilobytes.
     """
@@ -71,6 +72,7 @@ class Options:
     stall_every_s: float = 0.0
     sector_bytes: int = 512
     sync_us: tuple[int, int] = (50, 200)
+    waited_syncs: float = 0.0
     slow_disk_every_s: float = 0.0
     slow_sync_us: int = 300_000
     sync_failure_every_s: float = 0.0
@@ -122,7 +124,7 @@ class Options:
             one_way_cuts=prng.random() < 0.4,
             stall_every_s=sometimes(0.3, 1, 6),
             sector_bytes=prng.choice((64, 64, 512, 4096)),
-            sync_us=(50, prng.choice((200, 5_000))),
+            sync_us=(50, prng.choice((200, 5_000, 20_000))),
             slow_disk_every_s=sometimes(0.3, 2, 8),
             slow_sync_us=prng.choice((300_000, 2_000_000)),
             sync_failure_every_s=sometimes(0.25, 2, 10),
@@ -137,6 +139,7 @@ class Options:
             large_commands=sometimes(0.3, 0.0, 0.02),
             audit_disks=prng.random() < 0.4,
             proposal_delay_us=prng.choice((0, 4_000, 20_000)),
+            waited_syncs=prng.choice((0.0, 0.0, 0.5, 1.0)),
         )
 
     @classmethod

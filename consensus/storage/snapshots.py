@@ -31,8 +31,9 @@ from consensus.storage.records import crc32c
 MAGIC: Final = b"RAFTYARD-SNAP\n\0\0"
 FORMAT_VERSION: Final = 1
 READ_BYTES: Final = 256 * 1024
+VERIFY_BYTES: Final = 4 * 1024 * 1024
 SYNC_BYTES: Final = 2 * 1024 * 1024
-"""Number of bytes written between two syncs, so that no sync blocks the event loop for long."""
+"""Number of bytes written between two syncs, so that syncs of the log wait for little data."""
 
 _HEADER: Final = struct.Struct("<16sIII")
 _CHECKSUM_BYTES: Final = 4
@@ -141,18 +142,12 @@ class SnapshotStore:
 
     def verify(self, meta: SnapshotMeta) -> None:
         """Verify the checksum of a snapshot."""
-        for _ in self.verify_steps(meta):
-            pass
-
-    def verify_steps(self, meta: SnapshotMeta) -> Iterator[None]:
-        """Do the same as ``verify``, in steps of about a millisecond."""
         with self._open(file_name(meta)) as file:
             data_offset, _ = self._read_header(file)
             digest = hashlib.sha256()
             end = file.size() - _DIGEST_BYTES
-            for offset in range(0, end, READ_BYTES):
-                digest.update(file.read(offset, min(READ_BYTES, end - offset)))
-                yield
+            for offset in range(0, end, VERIFY_BYTES):
+                digest.update(file.read(offset, min(VERIFY_BYTES, end - offset)))
             if end < data_offset or file.read(end, _DIGEST_BYTES) != digest.digest():
                 raise ValueError("it does not match its checksum")
 

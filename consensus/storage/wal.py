@@ -105,7 +105,7 @@ class WriteAheadLog:
             failpoints.hit("wal.before_write")
             start, data = next_block(segment.end), segment.sync_marker + data
             segment.file.write(start, data)
-            for record in records:
+            for record in reversed(records):
                 if isinstance(record, HardState) and record.term > self._stored_term:
                     self._write_term(segment, record.term)
             failpoints.hit("wal.before_sync")

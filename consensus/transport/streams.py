@@ -54,11 +54,13 @@ KEEPALIVE_S: Final = 1.0
 TLS_HANDSHAKE: Final = b"\x16\x03"
 """The first bytes of a TLS connection."""
 
+STALLED_DISK: Final = "this member's disk accepted no data"
+
 Answer = TypeVar("Answer")
 
 
 class SnapshotSink(Protocol):
-    """Stores the data of one transfer. ``write`` and ``finish`` may raise ``ConsensusError``."""
+    """Stores the data of one transfer. All methods but ``close`` may raise ``ConsensusError``."""
 
     @property
     def offset(self) -> int:
@@ -68,6 +70,9 @@ class SnapshotSink(Protocol):
 
     def finish(self, size: int, checksum: int) -> None:
         """Verify the whole data, and install the snapshot."""
+
+    async def drain(self) -> None:
+        """Wait until the disk can take more data; after ``finish``, until it has all of it."""
 
     def close(self) -> None: ...
 
@@ -143,14 +148,17 @@ async def _receive(
         raise BadFrame("a snapshot connection did not begin with a snapshot's header")
     sink = begin(first.term, first.snapshot)
     try:
+        await _in_time(sink.drain(), STALLED_DISK)
         writer.write(pack(wire.Envelope(snapshot_offset=sink.offset)))
         while True:
             envelope = await _in_time(read_envelope(reader), "it sent nothing")
             match envelope.WhichOneof("body"):
                 case "snapshot_chunk":
                     sink.write(envelope.snapshot_chunk)
+                    await _in_time(sink.drain(), STALLED_DISK)
                 case "snapshot_end":
                     sink.finish(envelope.snapshot_end.size, envelope.snapshot_end.checksum)
+                    await _in_time(sink.drain(), STALLED_DISK)
                     return
                 case other:
                     raise BadFrame(f"{other} in the middle of a snapshot")

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
+
 from consensus.raft import follower, leader
 from consensus.raft.configuration import Configuration
 from consensus.raft.core import Core
 from consensus.raft.election import become_follower
+from consensus.raft.invariants import LogRolledBack
 from consensus.raft.messages import (
     AppendEntries,
     AppendEntriesResponse,
@@ -18,7 +21,7 @@ from tests.consensus.raft.group import Group, between, entries_of, of_kind
 from tests.consensus.raft.mutants import MUTANTS
 from tests.mutation import Mutant
 from tests.replayed.basics import a_group_works
-from tests.replayed.bug import Source, Table, issue, must
+from tests.replayed.bug import Source, Table, issue
 from tests.replayed.machines import Stage
 
 TABLE = Table(a_group_works)
@@ -429,8 +432,8 @@ def a_repeated_request_is_applied_twice(stage: Stage) -> None:
     mutant=Mutant(
         "believes the commit index of a heartbeat",
         follower.handle_heartbeat,
-        "min(message.leader_commit, state.log.last_index)",
-        "message.leader_commit",
+        "raise LogRolledBack(message.leader_commit)",
+        "state.commit_to(message.leader_commit)",
     ),
 )
 def a_heartbeat_tells_a_member_to_commit_what_it_does_not_have(stage: Stage) -> None:
@@ -447,7 +450,7 @@ def a_heartbeat_tells_a_member_to_commit_what_it_does_not_have(stage: Stage) -> 
     disk = group.members["c"].disk
     disk.entries, disk.hard_state = [], HardState()
     group.restart("c")
-    with must("a heartbeat is taken in by a member whose log is empty"):
+    with contextlib.suppress(LogRolledBack):  # it stops once, and returns in a later term
         group.tick("a")
         group.deliver(between("a", "c"))
     commit, last = group["c"].commit_index, group["c"].log.last_index

@@ -7,6 +7,7 @@ event loop.
 from __future__ import annotations
 
 import asyncio
+from contextlib import closing
 from typing import Final
 
 import attrs
@@ -60,6 +61,7 @@ class BackgroundTasks:
         position = self._host.position()
         if position.index:
             self._driver.compact_log(position.index)
+            self._services.wake()
             return
         self._writing = True
         self._written.clear()
@@ -84,8 +86,10 @@ class BackgroundTasks:
     async def _write_snapshot(self) -> None:
         try:
             await self._host.between_batches()
-            for step in self._driver.take_snapshot():
-                await wait_step(step)
+            with closing(self._driver.take_snapshot()) as steps:
+                for step in steps:
+                    await wait_step(step)
+            self._services.wake()
         except asyncio.CancelledError:
             self._failure = "the engine was stopped"
             raise

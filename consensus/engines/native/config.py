@@ -11,6 +11,7 @@ import attrs
 from consensus.raft.config import CoreConfig
 from consensus.raft.configuration import Configuration
 from consensus.storage.files import FileSystem
+from consensus.storage.jobs import RunJob
 from consensus.storage.wal import SEGMENT_BYTES
 from consensus.transport.handshake import TransportConfig
 from consensus.types import NodeId
@@ -42,6 +43,7 @@ class Storage:
     """The files of a driver, and what its data directory records about them.
 
     Args:
+        run_log_job, run_snapshot_job: two queues, so that no entry waits for a large snapshot.
         incarnation: grows with each start of this member; only the last 32 bits are used.
         rebuild_reason: why the state machine must be rebuilt from the other members; empty if not.
         has_log: whether this member has had a log before, so that an empty one means data loss.
@@ -49,6 +51,8 @@ class Storage:
 
     log_files: FileSystem
     snapshot_files: FileSystem
+    run_log_job: RunJob
+    run_snapshot_job: RunJob
     incarnation: int
     rebuild_reason: str = ""
     has_log: bool = False

@@ -3,14 +3,15 @@
 The engine (or the simulator) reports events, and then calls ``process_events``. That handles each
 ``Ready`` of the core in the order that ``Ready`` prescribes.
 
-The log is synced on the event loop. That takes a fraction of a millisecond for each batch, and a
-disk that stalls also stops this member's heartbeats, so that another member can lead.
+After the start, files are written by jobs (see ``Storage``), for which the driver never waits. The
+end of a job is an event like any other.
 """
 
 from __future__ import annotations
 
 import random
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import chain, count
 from typing import Final
 
@@ -18,29 +19,31 @@ import attrs
 
 from consensus.engine import EngineHost
 from consensus.engines.native.config import DriverConfig, Storage
+from consensus.engines.native.log_writer import LogWriter
 from consensus.engines.native.proposals.batcher import CommitNotifier, ProposalBatcher
 from consensus.engines.native.proposals.batches import decode_batch, entry_command_count
 from consensus.engines.native.proposals.index_map import IndexMap
 from consensus.engines.native.proposals.pending import PendingProposals
+from consensus.engines.native.snapshots.file import SnapshotFile
 from consensus.engines.native.snapshots.incoming import IncomingSnapshots
-from consensus.engines.native.snapshots.outgoing import OutgoingSnapshots
+from consensus.engines.native.snapshots.outgoing import KEPT_SHARE, OutgoingSnapshots
 from consensus.engines.native.startup.startup import StartUp, base_of
 from consensus.errors import DataDamaged, ReadFailed, StorageError
 from consensus.raft.configuration import InvalidConfiguration
 from consensus.raft.invariants import check
 from consensus.raft.messages import (
     AnyMessage,
+    AppendEntries,
     EntryKind,
     InstallSnapshot,
     LogEntry,
     Propose,
     SnapshotMeta,
 )
-from consensus.raft.ready import HardState, Ready
+from consensus.raft.ready import Ready
 from consensus.runtime import failpoints
 from consensus.runtime.steps import is_waiting
-from consensus.statemachine import StateSnapshot, Step
-from consensus.storage.records import Record
+from consensus.statemachine import StateSnapshot, Step, Steps
 from consensus.storage.snapshots import SnapshotStore, StoredMeta
 from consensus.storage.wal import WriteAheadLog
 from consensus.types import MemberChange, NodeId, Position, Proposal
@@ -76,18 +79,20 @@ class Driver:
         self._host = host
         self._send = send
         self._flush = flush
-        self._wal = WriteAheadLog(storage.log_files, segment_bytes=config.segment_bytes)
+        self._run_snapshot_job = storage.run_snapshot_job
+        wal = WriteAheadLog(storage.log_files, segment_bytes=config.segment_bytes)
         self.snapshots = SnapshotStore(storage.snapshot_files)
         self.snapshots.open()
         try:
-            start = StartUp(config, storage, self._wal, self.snapshots, host, prng)
+            start = StartUp(config, storage, wal, self.snapshots, host, prng)
         except InvalidConfiguration as error:
-            self._wal.close()
+            wal.close()
             raise StorageError(str(error)) from error
         except BaseException:
-            self._wal.close()
+            wal.close()
             raise
         self.core = start.core
+        self.log_writer = LogWriter(wal, self.core, storage.run_log_job)
         self.damage = start.damage
         """The damage that was found on disk and is being repaired; empty if there is none."""
         self.torn_bytes = start.torn_bytes
@@ -95,6 +100,7 @@ class Driver:
         self.closed = False
         self._index_map = start.index_map
         self._position = start.position
+        self._snapshot_bytes = 0
         self._processing = False
         # A leader remembers the numbers of forwarded proposals, also across this member's restart.
         self._request_ids = count(((storage.incarnation & 0xFFFF_FFFF) << 32) + 1)
@@ -108,14 +114,21 @@ class Driver:
         self.restore_step: Step = None
         """What the last slice of the restore has yielded."""
         self._unapplied: list[LogEntry] = []
-        self.incoming = IncomingSnapshots(self.snapshots, self.core, self.receive_snapshot)
+        self.incoming = IncomingSnapshots(
+            self.snapshots, storage.run_snapshot_job, self.core, self.receive_snapshot
+        )
         self.outgoing = OutgoingSnapshots(
-            self.core, str(storage.incarnation), self._freeze, self.command_index_at
+            self.core,
+            str(storage.incarnation),
+            self._freeze,
+            self.command_index_at,
+            self._commands_within,
         )
 
     def tick(self) -> None:
         self.core.tick()
-        self._batcher.release()
+        self._batcher.release_unless_syncing()
+        self.log_writer.tick()
         self.outgoing.tick()
         self.incoming.discard_covered()
         self.pending.tick()
@@ -123,7 +136,7 @@ class Driver:
     def receive(self, message: AnyMessage) -> None:
         if isinstance(message, Propose):
             self._batcher.add_forwarded(message)
-        else:
+        elif not (self.log_writer.is_full and isinstance(message, AppendEntries)):
             self.core.step(message)
 
     def receive_snapshot(self, message: InstallSnapshot, stored: StoredMeta) -> None:
@@ -155,6 +168,7 @@ class Driver:
 
     def cancel_read(self, done: ReadDone) -> None:
         self._reads = {key: value for key, value in self._reads.items() if value is not done}
+        self._confirmed_reads = [read for read in self._confirmed_reads if read[1] is not done]
 
     def process_events(self) -> None:
         """Process events until the core has nothing more to do.
@@ -168,11 +182,14 @@ class Driver:
             self.pending.send_queued()
             if self._commit_notifier.is_due:
                 self.flush_commit_updates()
+            self.incoming.install_synced()
             while True:
+                self._send_persisted(self.log_writer.finish())
                 self._batcher.release_if_due()
-                if not self.core.has_ready:
+                if self.core.has_ready:
+                    self._handle_ready(self.core.take_ready())
+                elif not self.log_writer.start():
                     break
-                self._handle_ready(self.core.take_ready())
         finally:
             self._processing = False
 
@@ -183,7 +200,7 @@ class Driver:
 
     def release_delayed(self) -> None:
         """Let the next ``process_events`` send the delayed proposals and commit updates."""
-        self._batcher.release()
+        self._batcher.release_unless_syncing()
         self._commit_notifier.release()
 
     def flush_commit_updates(self) -> None:
@@ -196,7 +213,7 @@ class Driver:
         self.closed = True
         self.outgoing.close()
         self.incoming.discard()
-        self._wal.close()
+        self.log_writer.close()
 
     def forked(self) -> None:
         """Disable the driver in a forked child: files and connections belong to the parent."""
@@ -219,40 +236,49 @@ class Driver:
         last_removed = self._index_map.last_log_index_covered(self._position.index - kept)
         if self.restoring or last_removed <= self.core.log.snapshot.index:
             return False
-        too_large = 0 < self._config.log_bytes_max <= 3 * self._index_map.bytes_up_to(last_removed)
+        # A large state is not written again before the log has grown by its size.
+        limit = self._config.log_bytes_max
+        growth = max(limit * (1 - KEPT_SHARE), self._snapshot_bytes)
+        too_large = limit > 0 and self._index_map.bytes_up_to(last_removed) >= int(growth)
         return too_large or self.log_commands >= self._config.snapshot_entries + kept
 
     def _kept_commands(self) -> int:
         """Return the number of applied commands that other members may still need."""
-        kept = self._config.catch_up_entries
-        if self._config.log_bytes_max:
-            log_index = self._index_map.last_log_index_before(self._config.log_bytes_max * 2 // 3)
-            kept = min(kept, max(0, self._position.index - self.command_index_at(log_index)))
-        return kept + self.outgoing.held_commands
+        kept = min(self._config.catch_up_entries, self._commands_within(KEPT_SHARE))
+        limit = self._commands_within(self.outgoing.kept_share)
+        return min(kept + self.outgoing.held_commands, limit)
 
-    def take_snapshot(self) -> Iterator[None]:
+    def _commands_within(self, share: float) -> int:
+        """Return the number of newest applied commands in a share of the log's byte limit."""
+        if not self._config.log_bytes_max:
+            return self._position.index
+        log_index = self._index_map.last_log_index_before(int(self._config.log_bytes_max * share))
+        return max(0, self._position.index - self.command_index_at(log_index))
+
+    def take_snapshot(self) -> Steps[None]:
         """Write a snapshot of the state machine to disk in steps, then compact the log."""
         if self.restoring:
             return  # from a snapshot that is on disk
         position, frozen = self._host.snapshot()
-        if position.index <= self.command_index_at(self.core.log.snapshot.index):
-            frozen.release()
-            return
         try:
-            writer = self.snapshots.writer(attrs.evolve(self._meta_at(position), preferred=True))
+            if position.index <= self.command_index_at(self.core.log.snapshot.index):
+                return
+            meta = attrs.evolve(self._meta_at(position), preferred=True)
+            file = SnapshotFile(self.snapshots, meta, self._run_snapshot_job)
             try:
                 for chunk in frozen.chunks():
-                    writer.write(chunk)
-                    yield
-                writer.finish()
+                    file.write(chunk)
+                    yield file.backlog
             except BaseException:
-                writer.abort()
+                file.abort()
                 raise
-        except OSError as error:
-            raise StorageError(f"writing a snapshot failed: {error}") from error
         finally:
             frozen.release()
-        self.snapshots.remove_before(self._index_map.last_log_index_covered(position.index))
+        file.finish()
+        yield file.future
+        file.future.result()
+        self._snapshot_bytes = file.size
+        self.log_writer.add_job(partial(self.snapshots.remove_before, meta.raft.index))
         self.compact_log(position.index)
 
     def compact_log(self, command_index: int) -> None:
@@ -265,26 +291,14 @@ class Driver:
         log_index = index_map.last_log_index_covered(
             min(command_index, self._position.index - kept)
         )
-        if log_index <= core.log.snapshot.index:
-            return
-        base_command_index = index_map.command_index_at(log_index)
-        snapshot_log_index = index_map.last_log_index_covered(command_index)
-        meta = core.compact(log_index)
-        index_map.compact(log_index)
-        self._wal.append([base_of(meta, base_command_index), self._storable_hard_state()])
-        self._wal.purge_before(log_index)
-        self.snapshots.remove_before(snapshot_log_index)
-
-    def store_commit_index(self) -> None:
-        """Write the commit index, so that the next start applies up to it without a leader."""
-        self._wal.append([self._storable_hard_state()])
-
-    def _storable_hard_state(self) -> HardState:
-        # Committed entries may be missing on this disk, with others in their place.
-        core = self.core
-        hard_state = core.hard_state
-        on_disk = min(hard_state.commit_index, core.log.persisted_index)
-        return attrs.evolve(hard_state, commit_index=on_disk)
+        if log_index > core.log.snapshot.index:
+            base = base_of(core.compact(log_index), index_map.command_index_at(log_index))
+            covered = index_map.last_log_index_covered(command_index)
+            index_map.compact(log_index)
+            self.log_writer.compact(base)
+            self.log_writer.add_job(partial(self.snapshots.remove_before, covered))
+        if not self.closed:
+            self.log_writer.start()
 
     @property
     def restoring(self) -> bool:
@@ -318,26 +332,27 @@ class Driver:
         for message in messages:
             self._send(message)
 
+    def _send_persisted(self, messages: Sequence[AnyMessage]) -> None:
+        """Send messages that depend on finished writes."""
+        if messages:
+            failpoints.hit("send.before")
+            self._send_all(self._commit_notifier.delay_updates(messages))
+            self._flush()
+            failpoints.hit("send.after")
+
     def _handle_ready(self, ready: Ready) -> None:
         self._send_all(self._commit_notifier.delay_updates(ready.messages))
         if ready.snapshot is not None:
             self._install_snapshot(ready.snapshot)
+        self._flush()  # the other members write and sync at the same time
+        writer = self.log_writer
         if ready.must_sync:
-            self._flush()  # the other members write and sync at the same time
-            records: list[Record] = list(ready.entries)
-            if ready.hard_state is not None:
-                records.append(ready.hard_state)
-            if records:
-                self._wal.append(records)
+            writer.add(ready)
             self._index_map.append(ready.entries)
-            self.core.persisted(ready.number)
-        if ready.messages_after_persist:
-            failpoints.hit("send.before")
-            self._send_all(self._commit_notifier.delay_updates(ready.messages_after_persist))
-            self._flush()
-            failpoints.hit("send.after")
-        else:
-            self._flush()
+        if ready.messages_after_persist and not writer.hold(ready.messages_after_persist):
+            self._send_persisted(ready.messages_after_persist)
+        if writer.start():
+            self._send_persisted(writer.finish())
         if ready.committed:
             if self.restoring:
                 self._unapplied += ready.committed
@@ -384,15 +399,24 @@ class Driver:
         if stored is None or stored.raft != snapshot:
             raise DataDamaged(f"the data of the snapshot at index {snapshot.index} is missing")
         self.outgoing.release_kept()  # they are of the state that is being replaced
-        self._wal.reset(base_of(snapshot, stored.command_index), self.core.hard_state)
+        self.log_writer.reset(base_of(snapshot, stored.command_index))
         self._index_map = IndexMap(snapshot.index, stored.command_index)
         position = Position(stored.command_index, snapshot.term, stored.clock_ms)
         steps = chain(
-            self.snapshots.verify_steps(snapshot),
+            self._verify_steps(snapshot, self._restore),
             self._host.restore_steps(position, self.snapshots.contents(snapshot)),
         )
         self._restore, self._unapplied = self._restore_steps(steps, position), []
         self.pending.fail_unknown()
+
+    def _verify_steps(
+        self, snapshot: SnapshotMeta, replaced: Iterator[Step] | None
+    ) -> Iterator[Step]:
+        """Read a snapshot in a job, which also brings it into the page cache for the restore."""
+        del replaced  # ends an unfinished restore, now that its last future is done
+        verified = self._run_snapshot_job(partial(self.snapshots.verify, snapshot))
+        yield verified
+        verified.result()
 
     def _restore_steps(self, steps: Iterator[Step], position: Position) -> Iterator[Step]:
         """Restore the state machine, then apply the entries that were committed meanwhile."""

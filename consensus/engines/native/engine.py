@@ -157,6 +157,10 @@ class NativeEngine(Engine):
             raise SnapshotFailed("the engine was not started")
         await self._member.background.save_snapshot()
 
+    def set_machine_stalled(self, stalled: bool) -> None:
+        if self._member is not None:
+            self._member.driver.core.machine_stalled = stalled
+
     def redirect(self, addresses: Mapping[NodeId, str]) -> None:
         """Connect to these members at other addresses than the stored ones."""
         self._running().peers.redirect(addresses)

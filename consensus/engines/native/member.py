@@ -2,6 +2,7 @@
 
 Every event (a tick, a message, a proposal) is passed to the driver. ``Driver.process_events`` is
 called once at the end of the loop's turn, so that all its events share one write and one sync.
+One thread writes the log, and another one the snapshots.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import asyncio
 import random
 import time
 from collections.abc import Coroutine
+from concurrent.futures import Future
 from typing import Final
 
 import attrs
@@ -29,14 +31,15 @@ from consensus.engines.native.snapshots.streams import SnapshotStreams
 from consensus.engines.native.startup.repair import repair_instructions
 from consensus.errors import ConsensusError, DataDamaged, Removed, Stopped, StorageError
 from consensus.raft.configuration import InvalidConfiguration
-from consensus.raft.invariants import InvariantViolated
+from consensus.raft.invariants import InvariantViolated, LogRolledBack
 from consensus.raft.messages import AnyMessage, InstallSnapshot, Propose
 from consensus.runtime import forksafety
 from consensus.runtime.logs import get_logger
 from consensus.runtime.stats import Durations, EngineStats
-from consensus.runtime.steps import wait_step
+from consensus.runtime.steps import call_when_done, wait_step
 from consensus.storage.directory import DataDirectory
 from consensus.storage.files import RealFileSystem
+from consensus.storage.jobs import DiskThread, Job
 from consensus.storage.segments import segment_numbers
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import EntryPacker, from_wire, to_wire
@@ -87,6 +90,8 @@ class RunningMember:
         self.transport = TcpTransport(attrs.evolve(config.transport, origin=origin), self)
         directory_ids = self._open_directory_ids(data)
         self.driver = driver = self._open_driver(data)
+        self._log_thread = DiskThread("raftyard-log")
+        self._snapshot_thread = DiskThread("raftyard-snapshots")
         services = Services(self.wake, self._spawn, self._halt)
         self.peers = Peers(
             config, driver.core, self.transport, directory_ids, services, self._removed
@@ -106,9 +111,12 @@ class RunningMember:
     def _open_directory_ids(self, data: DataDirectory) -> DirectoryIds:
         if self._policy.reusable_ids:
             return ChangingDirectoryIds(
-                data, self._config.node_id, lambda peer: self.driver.core.reset_progress(peer)
+                data,
+                self._config.node_id,
+                self.store,
+                lambda peer: self.driver.core.reset_progress(peer),
             )
-        return DirectoryIds(data, self._config.node_id)
+        return DirectoryIds(data, self._config.node_id, self.store)
 
     def _open_driver(self, data: DataDirectory) -> Driver:
         config = self._config
@@ -120,6 +128,8 @@ class RunningMember:
             storage = Storage(
                 log_files=log_files,
                 snapshot_files=RealFileSystem(directory / "snap"),
+                run_log_job=self._run_log_job,
+                run_snapshot_job=self._run_snapshot_job,
                 incarnation=data.next_incarnation(at_least=min(int(time.time()), START_TIME_MAX)),
                 rebuild_reason=data.rebuild_reason,
                 has_log=data.has_log,
@@ -143,6 +153,20 @@ class RunningMember:
             raise StorageError(f"data directory {directory} cannot be used: {error}") from error
         return driver
 
+    def _run_log_job(self, job: Job) -> Future[None]:
+        future = self._log_thread.run(job)
+        if not future.done():
+            call_when_done(future, self._loop, self.wake)
+        return future
+
+    def _run_snapshot_job(self, job: Job) -> Future[None]:
+        return self._snapshot_thread.submit(job)
+
+    def store(self, job: Job) -> None:
+        """Run a file operation in order with the log's writes; the member stops if it fails."""
+        self.driver.log_writer.add_job(job)
+        self.wake()
+
     async def start(self) -> None:
         driver = self.driver
         while driver.restore_slice():
@@ -160,17 +184,23 @@ class RunningMember:
         self._tick_handle = self._loop.call_at(self._tick_due, self._tick)
         if driver.core.configuration.voters == (self._config.node_id,):
             driver.core.campaign()
-        self.wake()
+        # Apply what is known to be committed, so that the first local read sees it.
+        self._process_events()
+        while driver.core.is_leader and driver.core.writes and not driver.closed:
+            await wait_step(driver.log_writer.future)
 
     async def stop(self) -> None:
         """Stop taking part, and close all connections and files."""
         if not self.driver.closed:
             self.driver.flush_commit_updates()
+            self.driver.log_writer.store_commit_index()
         self._close(Stopped("the engine was stopped"))
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         await self.transport.stop()
+        for stopped in (self._log_thread.stop(), self._snapshot_thread.stop()):
+            await wait_step(stopped)
 
     def status(self) -> EngineStatus:
         """Return the current status, or the last one of a member that has halted."""
@@ -202,6 +232,9 @@ class RunningMember:
             try:
                 if self._policy.accepts(message):
                     self.driver.receive(message)
+            except LogRolledBack as error:
+                self._rolled_back(error)
+                return
             except (InvariantViolated, InvalidConfiguration) as error:
                 self._halt(f"invalid message from {sender}: {error}")
                 return
@@ -350,6 +383,14 @@ class RunningMember:
         """Stop after an unexpected error, which may have interrupted a write to disk."""
         log.error("the engine failed", exc_info=error)
         self._halt(f"the engine failed: {type(error).__name__}: {error}")
+
+    def _rolled_back(self, error: LogRolledBack) -> None:
+        self.driver.log_writer.require_repair()
+        self._halt(
+            f"{error}: {self._config.directory} was replaced by an older copy, or the disk does "
+            "not keep synced data. Start the member again: a majority of the others then repairs "
+            "it, and it does not vote until then"
+        )
 
     def _removed(self) -> None:
         if self.driver.closed:

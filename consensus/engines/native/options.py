@@ -24,7 +24,7 @@ ELECTION_HEARTBEATS_MIN: Final = 5
 """Shortest election timeout in heartbeats, as in etcd: a lost heartbeat causes no election."""
 
 
-class EngineOptions(TypedDict, total=False):
+class MemberOptions(TypedDict, total=False):
     """The optional settings of a member.
 
     Args:
@@ -36,7 +36,6 @@ class EngineOptions(TypedDict, total=False):
         snapshot_entries: number of applied commands after which the log is compacted.
         dial: replaces peers' addresses when connecting to them, for proxies.
         listen: "host:port" to listen on, if it differs from this member's address.
-        join: start without members, and learn them from the leader of an existing group.
         contexts: the application's data about the founding members, the same on all of them.
         pre_vote: ask the other members before an election whether it can be won.
         strict_reconfig_check: refuse changes that depend on members which have not started.
@@ -53,8 +52,8 @@ class EngineOptions(TypedDict, total=False):
         network: for members with several addresses or unix sockets, or only some with TLS;
             replaces ``listen`` and ``dial``.
         log_bytes_max: size above which the log, which is also in memory, is compacted before it has
-            ``snapshot_entries`` commands; 0 for no limit. It is exceeded while a member receives a
-            snapshot and needs the entries after it.
+            ``snapshot_entries`` commands; 0 for no limit. The log may have twice this size while
+            a member receives a snapshot, and the size of the last snapshot file in addition.
         shared_port: makes and accepts the connections, if the port also serves other protocols.
     """
 
@@ -65,7 +64,6 @@ class EngineOptions(TypedDict, total=False):
     snapshot_entries: int
     dial: Mapping[str, str] | None
     listen: str | None
-    join: bool
     contexts: Mapping[NodeId, bytes] | None
     pre_vote: bool
     strict_reconfig_check: bool
@@ -79,6 +77,16 @@ class EngineOptions(TypedDict, total=False):
     network: PeerNetwork | None
     log_bytes_max: int
     shared_port: SharedPort | None
+
+
+class EngineOptions(MemberOptions, total=False):
+    """The optional arguments of ``NativeEngine``: those of ``MemberOptions``, and one more.
+
+    Args:
+        join: start without members, and learn them from the leader of an existing group.
+    """
+
+    join: bool
 
 
 DEFAULTS: Final = EngineOptions(
@@ -101,7 +109,7 @@ DEFAULTS: Final = EngineOptions(
     tls_client=None,
     command_bytes_max=COMMAND_BYTES_MAX,
     network=None,
-    log_bytes_max=0,
+    log_bytes_max=64 * 1024 * 1024,
     shared_port=None,
 )
 

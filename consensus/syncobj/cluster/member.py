@@ -15,7 +15,6 @@ from consensus.errors import (
     OutcomeUnknown,
     ProposalDropped,
     ReadFailed,
-    StorageError,
 )
 from consensus.node.node import Node
 from consensus.runtime.logs import get_logger
@@ -33,9 +32,6 @@ from consensus.syncobj.state.machine import SyncObjMachine
 from consensus.types import AddMember, RemoveMember, Role
 
 log = get_logger(__name__)
-
-COMMIT_INDEX_INTERVAL_S: Final = 1.0
-"""Seconds between writes of the commit index."""
 
 COMPACTION_CHECK_S: Final = 0.1
 
@@ -76,7 +72,6 @@ class Member:
         self._compaction = CompactionSchedule(conf, address)
         self._feed = ReaderFeed(self, self._node, machine, conf, loop)
         self._tasks: list[asyncio.Task[None]] = []
-        self._stored_commit_index = 0
         self._ready = False
         self._log_is_long = asyncio.Event()
         machine.on_applied, machine.on_restored = self._on_applied, self._on_restored
@@ -92,15 +87,13 @@ class Member:
         self._network.handlers[Purpose.LOG_STATE] = survey.answer
         self._network.handlers[Purpose.READ_ONLY] = self._feed.serve
         await self._network.serve()
-        work = (self._become_ready(survey), self._compact_when_due(), self._store_commit_indexes())
+        work = (self._become_ready(survey), self._compact_when_due())
         self._tasks = [self._loop.spawn(each) for each in work]
 
     async def stop(self) -> None:
         for task in self._tasks:
             task.cancel()
         try:
-            if self._tasks:
-                self._store_commit_index()
             await self._node.stop()
         finally:
             self._directory.close()
@@ -224,20 +217,3 @@ class Member:
                 self._engine.compact()
                 await running.background.wait_compacted()
                 schedule.finished(index, time.monotonic() - began_s)
-
-    async def _store_commit_indexes(self) -> None:
-        while True:
-            await asyncio.sleep(COMMIT_INDEX_INTERVAL_S)
-            self._store_commit_index()
-
-    def _store_commit_index(self) -> None:
-        """Let the next start show the state before there is a leader, as PySyncObj does."""
-        driver = self._engine.member.driver
-        index = driver.core.applied_index
-        if self._directory.durable and not driver.closed and index != self._stored_commit_index:
-            self._stored_commit_index = index
-            try:
-                driver.process_events()
-                driver.store_commit_index()
-            except StorageError as error:
-                self.halt(str(error))

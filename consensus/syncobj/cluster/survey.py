@@ -57,7 +57,7 @@ class LogSurvey:
             if not self._has_caught_up():  # under load, the newest answers are always ahead
                 guard.record(answers)
             if self._has_caught_up():
-                self._directory.set_joined()
+                self._engine.member.store(self._directory.set_joined)  # after that vote
                 guard.joining = False
             else:
                 await asyncio.sleep(RETRY_S)

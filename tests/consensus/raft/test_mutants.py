@@ -21,6 +21,8 @@ SIMULATED = (
     "a vote alone is not synced",
     "the log is not synced",
     "messages that depend on a sync are sent before it",
+    "an acknowledgement waits only for the previous sync",
+    "a repeated acknowledgement does not wait for the sync in flight",
 )
 """Mutants that the simulator must find, too."""
 

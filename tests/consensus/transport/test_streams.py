@@ -52,6 +52,9 @@ class Kept:
             raise SnapshotRefused("the received data are damaged")
         self.finished = (size, checksum)
 
+    async def drain(self) -> None:
+        pass
+
     def close(self) -> None:
         self.closed += 1
 

@@ -10,32 +10,38 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
-from consensus.errors import StorageError
 from consensus.storage.directory import DataDirectory
+from consensus.storage.jobs import Job
 from consensus.types import NodeId
 
 ID_BYTES: Final = 8
 
 
 class DirectoryIds:
-    """The directory ids that a member knows, its own included; ``data`` stores them."""
+    """The directory ids that a member knows, its own included; ``data`` stores them.
 
-    def __init__(self, data: DataDirectory, node_id: NodeId) -> None:
+    ``store`` queues a job that is done before this member next votes or acknowledges an entry.
+    """
+
+    def __init__(
+        self, data: DataDirectory, node_id: NodeId, store: Callable[[Job], object]
+    ) -> None:
         self._data = data
         self._node_id = node_id
-        if not self.of(node_id):
+        self._store = store
+        if node_id not in data.directory_ids:
             data.set_directory_id(node_id, secrets.token_hex(ID_BYTES))
+        self._ids = dict(data.directory_ids)
 
     def of(self, node: NodeId) -> str:
         """Return a member's directory id; empty if this member has never connected to it."""
-        return self._data.directory_ids.get(node, "")
+        return self._ids.get(node, "")
 
     def refusal(self, sender: NodeId, sender_id: str, own_id: str) -> str:
         """Return why a peer must be refused; empty if it need not.
-
-        A new peer's id is stored before any of its messages is handled.
 
         Args:
             sender: the peer.
@@ -51,10 +57,8 @@ class DirectoryIds:
                     "again as a new member, and start that with an empty directory"
                 )
         if sender_id and not self.of(sender):
-            try:
-                self._data.set_directory_id(sender, sender_id)
-            except StorageError as error:
-                return f"{self._node_id} cannot store the id of a new peer's directory: {error}"
+            self._ids[sender] = sender_id
+            self._store(partial(self._data.set_directory_id, sender, sender_id))
         return ""
 
 
@@ -62,9 +66,13 @@ class ChangingDirectoryIds(DirectoryIds):
     """Accepts a peer with another directory, and calls ``changed``. The first id stays stored."""
 
     def __init__(
-        self, data: DataDirectory, node_id: NodeId, changed: Callable[[NodeId], None]
+        self,
+        data: DataDirectory,
+        node_id: NodeId,
+        store: Callable[[Job], object],
+        changed: Callable[[NodeId], None],
     ) -> None:
-        super().__init__(data, node_id)
+        super().__init__(data, node_id, store)
         self._changed = changed
         self._latest: dict[NodeId, str] = {}
 

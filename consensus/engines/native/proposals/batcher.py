@@ -8,7 +8,9 @@ once: only it can report the outcome.
 A new commit index is sent at once only to followers whose own callers wait for it. The others get
 it with the next entries. For the core that looks like a slow network.
 
-Nothing waits longer than ``DELAY_S``, so that several rounds are in flight on a slow network.
+While the leader's own sync is in flight, a new entry could not be written anyway, so all members
+begin their next sync together. After that sync nothing waits longer than ``DELAY_S``, so that
+several rounds are in flight on a slow network.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ DELAY_S: Final = 0.004
 """Longest delay of a proposal or a commit update, in seconds."""
 
 DELAYED_COMMANDS_MAX: Final = 64
-"""Commands that are delayed together. Larger rounds would only take longer."""
+"""Commands that are delayed together, except during a sync. Larger rounds only take longer."""
 
 DELAYED_BYTES_MAX: Final = 1024 * 1024
 """Bytes of commands that are delayed together."""
@@ -48,7 +50,8 @@ class ProposalBatcher:
 
     @property
     def has_delayed(self) -> bool:
-        return bool(self._delayed)
+        """Whether proposals wait for anything but this member's disk."""
+        return bool(self._delayed) and not self._core.writes
 
     def add(self, proposals: Sequence[Proposal]) -> None:
         """Take proposals of this node."""
@@ -75,6 +78,10 @@ class ProposalBatcher:
     def release_if_due(self) -> None:
         """Append what is delayed if the round has ended, or this leader is being replaced."""
         if self._delayed and not self._is_replicating():
+            self.release()
+
+    def release_unless_syncing(self) -> None:
+        if self.has_delayed:
             self.release()
 
     def release(self) -> None:
@@ -104,7 +111,8 @@ class ProposalBatcher:
     def _fits(self, commands: int, size: int) -> bool:
         self._commands += commands
         self._bytes += size
-        return self._commands <= DELAYED_COMMANDS_MAX and self._bytes <= DELAYED_BYTES_MAX
+        few = self._commands <= DELAYED_COMMANDS_MAX or bool(self._core.writes)
+        return few and self._bytes <= DELAYED_BYTES_MAX
 
 
 @attrs.define(eq=False)

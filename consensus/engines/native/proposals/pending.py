@@ -192,10 +192,7 @@ class PendingProposals:
             yield message
 
     def _may_send(self, size: int) -> bool:
-        """Whether ``size`` more bytes are within the limit of bytes in flight.
-
-        A leader writes and syncs them at once, and sends no heartbeats meanwhile.
-        """
+        """Whether ``size`` more bytes are within the limit of bytes in flight."""
         core = self._core
         in_flight = core.uncommitted_bytes if core.is_leader else self._forwarded_bytes
         return not in_flight or in_flight + size <= core.config.inflight_bytes_max

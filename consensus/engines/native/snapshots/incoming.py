@@ -6,17 +6,18 @@ snapshot, it continues there. A restart removes unfinished snapshots.
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections import deque
+from collections.abc import Callable
 
 import attrs
 
-from consensus.errors import SnapshotRefused, StorageError
+from consensus.engines.native.snapshots.file import SnapshotFile
+from consensus.errors import SnapshotRefused
 from consensus.raft.core import Core
 from consensus.raft.messages import InstallSnapshot
 from consensus.runtime.checksums import extend_crc32c
-from consensus.storage.snapshots import SnapshotStore, SnapshotWriter, StoredMeta
+from consensus.storage.jobs import RunJob
+from consensus.storage.snapshots import SnapshotStore, StoredMeta
 from consensus.types import NodeId
 
 
@@ -44,7 +45,7 @@ class SnapshotReceiver:
 
     _snapshots: IncomingSnapshots
     header: SnapshotHeader
-    writer: SnapshotWriter
+    file: SnapshotFile
     offset: int = 0
     checksum: int = 0
     is_open: bool = True
@@ -54,11 +55,9 @@ class SnapshotReceiver:
 
         Raises:
             SnapshotRefused: another stream replaced this one, or the snapshot is obsolete.
-            StorageError: the disk failed. The node must stop.
         """
         self._snapshots.check_current(self)
-        with _storage_errors():
-            self.writer.write(chunk)
+        self.file.write(chunk)
         self.offset += len(chunk)
         self.checksum = extend_crc32c(self.checksum, chunk)
 
@@ -66,7 +65,7 @@ class SnapshotReceiver:
         """Install the snapshot if all data have arrived undamaged; otherwise discard it.
 
         Raises:
-            SnapshotRefused, StorageError: see ``write``.
+            SnapshotRefused: see ``write``.
         """
         self._snapshots.check_current(self)
         if (size, checksum) != (self.offset, self.checksum):
@@ -75,9 +74,7 @@ class SnapshotReceiver:
                 f"the received data are damaged: {self.offset} bytes of {size}, checksum "
                 f"{self.checksum:08x} instead of {checksum:08x}"
             )
-        with _storage_errors():
-            self.writer.finish()
-        self._snapshots.install(self.header)
+        self._snapshots.finish(self)
 
     def close(self) -> None:
         """End the stream. The next one may continue it."""
@@ -92,9 +89,11 @@ class IncomingSnapshots:
     """
 
     _store: SnapshotStore
+    _run: RunJob
     _core: Core
     _install: Callable[[InstallSnapshot, StoredMeta], None]
     _current: SnapshotReceiver | None = attrs.field(default=None, init=False)
+    _finishing: deque[SnapshotReceiver] = attrs.field(factory=deque, init=False)
 
     def begin(self, header: SnapshotHeader) -> SnapshotReceiver:
         """Accept a leader's snapshot.
@@ -104,7 +103,6 @@ class IncomingSnapshots:
 
         Raises:
             SnapshotRefused: it is obsolete, or a later leader is sending one.
-            StorageError: the disk failed. The node must stop.
         """
         core, current = self._core, self._current
         known_term = core.term
@@ -119,8 +117,9 @@ class IncomingSnapshots:
             receiver = attrs.evolve(current, header=header, is_open=True)
         else:
             self.discard()
-            with _storage_errors():
-                receiver = SnapshotReceiver(self, header, self._store.writer(header.meta))
+            receiver = SnapshotReceiver(
+                self, header, SnapshotFile(self._store, header.meta, self._run)
+            )
         self._current = receiver
         return receiver
 
@@ -129,17 +128,28 @@ class IncomingSnapshots:
         if self._current is not receiver:
             raise SnapshotRefused("it is obsolete, or another stream has replaced this one")
 
-    def install(self, header: SnapshotHeader) -> None:
-        """Pass a complete snapshot to the core."""
+    def finish(self, receiver: SnapshotReceiver) -> None:
+        """Begin to sync a complete snapshot."""
         self._current = None
-        self._install(self._message(header), header.meta)
+        receiver.file.finish()
+        self._finishing.append(receiver)
+
+    def install_synced(self) -> None:
+        """Pass the next snapshot that is on disk to the core.
+
+        Raises:
+            StorageError: the disk failed. The node must stop.
+        """
+        if self._finishing and self._finishing[0].file.future.done():
+            receiver = self._finishing.popleft()
+            receiver.file.future.result()
+            self._install(self._message(receiver.header), receiver.header.meta)
 
     def discard(self) -> None:
         """Remove an unfinished snapshot; its stream is refused."""
         current, self._current = self._current, None
         if current is not None:
-            with contextlib.suppress(OSError):  # the next start removes the file
-                current.writer.abort()
+            current.file.abort()
 
     def discard_covered(self) -> None:
         """Remove an unfinished snapshot if its entries arrived as log entries meanwhile."""
@@ -154,11 +164,3 @@ class IncomingSnapshots:
             term=header.term,
             snapshot=header.meta.raft,
         )
-
-
-@contextmanager
-def _storage_errors() -> Iterator[None]:
-    try:
-        yield
-    except OSError as error:
-        raise StorageError(f"writing a snapshot failed: {error}") from error

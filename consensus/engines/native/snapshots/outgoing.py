@@ -29,6 +29,9 @@ KEPT_ELECTION_TIMEOUTS: Final = 60
 HELD_COMMANDS_MAX: Final = 50_000
 """Commands that the log keeps, at most, for members that receive a snapshot."""
 
+KEPT_SHARE: Final = 2 / 3
+"""Share of its byte limit that the log keeps when it is compacted."""
+
 
 @attrs.define(slots=True, eq=False)
 class OutgoingSnapshot:
@@ -56,12 +59,14 @@ class OutgoingSnapshots:
         incarnation: differs for each start of this member.
         freeze: freezes the state machine; may raise ``ReadFailed``.
         command_index_at: returns the index of the last command up to a log index.
+        commands_within: returns the number of applied commands in a share of the log's byte limit.
     """
 
     _core: Core
     _incarnation: str
     _freeze: Callable[[], tuple[StoredMeta, StateSnapshot]]
     _command_index_at: Callable[[int], int]
+    _commands_within: Callable[[float], int]
     _number: int = attrs.field(default=0, init=False)
     _closed: bool = attrs.field(default=False, init=False)
     _snapshots: dict[NodeId, OutgoingSnapshot] = attrs.field(factory=dict, init=False)
@@ -78,6 +83,22 @@ class OutgoingSnapshots:
         )
         held = self._command_index_at(core.applied_index) - self._command_index_at(needed)
         return min(max(0, held), HELD_COMMANDS_MAX)
+
+    @property
+    def kept_share(self) -> float:
+        """Share of its byte limit that the log may keep; more while a member is catching up."""
+        core = self._core
+        since_tick = core.now_ticks - core.config.election_timeout_ticks
+        for peer, snapshot in self._snapshots.items():
+            progress = core.progress.get(peer)
+            answers = progress is not None and (progress.active_tick or 0) >= since_tick
+            if snapshot.ended is None or (snapshot.arrived and answers):
+                return 1 + KEPT_SHARE
+        return KEPT_SHARE
+
+    def is_urgent(self) -> bool:
+        """Whether the log soon cannot keep the entries that follow the snapshots being sent."""
+        return self.held_commands > min(HELD_COMMANDS_MAX // 2, self._commands_within(KEPT_SHARE))
 
     def open(self, peer: NodeId) -> OutgoingSnapshot:
         """Return the snapshot that a member has begun to receive, or a new one.

@@ -6,8 +6,6 @@ See ``incoming`` and ``outgoing`` for how an interrupted transfer is resumed.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import Final
 
 import attrs
@@ -19,12 +17,13 @@ from consensus.engines.native.snapshots.incoming import (
     SnapshotHeader,
     SnapshotReceiver,
 )
-from consensus.engines.native.snapshots.outgoing import HELD_COMMANDS_MAX, OutgoingSnapshots
+from consensus.engines.native.snapshots.outgoing import OutgoingSnapshots
 from consensus.errors import ConsensusError, SnapshotRefused, StorageError
 from consensus.raft.configuration import Configuration, InvalidConfiguration
 from consensus.raft.core import Core
 from consensus.raft.messages import SnapshotMeta
 from consensus.runtime.logs import get_logger
+from consensus.runtime.steps import wait_step
 from consensus.storage.snapshots import StoredMeta
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import BadFrame
@@ -63,8 +62,7 @@ class SnapshotStreams:
         raft_meta = SnapshotMeta(header.index, header.term, configuration)
         meta = StoredMeta(raft_meta, header.command_index, header.clock_ms)
         try:
-            with _halt_on_storage_error(self._services):
-                receiver = self._incoming.begin(SnapshotHeader(header.id, sender, term, meta))
+            receiver = self._incoming.begin(SnapshotHeader(header.id, sender, term, meta))
         except SnapshotRefused:
             self._services.wake()  # the core may have an acknowledgement to send
             raise
@@ -102,7 +100,7 @@ class SnapshotStreams:
         report = outgoing.refused
         try:
             await self._transport.send_snapshot(
-                peer, self._core.term, header, snapshot.chunks(), self._is_urgent
+                peer, self._core.term, header, snapshot.chunks(), outgoing.is_urgent
             )
             report = outgoing.arrived
         except CONNECTION_ERRORS as error:
@@ -115,10 +113,6 @@ class SnapshotStreams:
         finally:
             report(peer)
         return report == outgoing.arrived
-
-    def _is_urgent(self) -> bool:
-        """Whether the log soon cannot keep the entries that follow the snapshots being sent."""
-        return self._outgoing.held_commands > HELD_COMMANDS_MAX // 2
 
 
 @attrs.frozen(eq=False)
@@ -133,22 +127,21 @@ class _Sink:
         return self._receiver.offset
 
     def write(self, chunk: bytes) -> None:
-        with _halt_on_storage_error(self._services):
-            self._receiver.write(chunk)
+        self._receiver.write(chunk)
 
     def finish(self, size: int, checksum: int) -> None:
-        with _halt_on_storage_error(self._services):
-            self._receiver.finish(size, checksum)
-        self._services.wake()
+        self._receiver.finish(size, checksum)
+
+    async def drain(self) -> None:
+        backlog = self._receiver.file.backlog
+        await wait_step(backlog)
+        try:
+            backlog.result()
+        except StorageError as error:
+            self._services.halt(str(error))
+            raise
+        self._services.wake()  # a complete snapshot is installed before the sender learns of it
+        await asyncio.sleep(0)
 
     def close(self) -> None:
         self._receiver.close()
-
-
-@contextmanager
-def _halt_on_storage_error(services: Services) -> Iterator[None]:
-    try:
-        yield
-    except StorageError as error:
-        services.halt(str(error))
-        raise

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from consensus.engines.native.driver import Driver
+from consensus.engines.native.log_writer import LogWriter
 from consensus.engines.native.proposals.batcher import ProposalBatcher
 from consensus.engines.native.proposals.index_map import IndexMap
 from consensus.engines.native.proposals.pending import PendingProposals
@@ -14,6 +15,7 @@ from tests.consensus.engines.native import (
     test_batches,
     test_driver,
     test_recovery,
+    test_slow_disk,
     test_snapshots,
 )
 from tests.mutation import Mutant
@@ -29,9 +31,9 @@ ENGINE_BUGS = (
     ),
     Mutant(
         "the hard state is written before its entries",
-        Driver._handle_ready,
-        "records.append(ready.hard_state)",
-        "records.insert(0, ready.hard_state)",
+        LogWriter.add,
+        "records.append(",
+        "records.insert(0, ",
         test_recovery.test_commit_index_after_a_crash_covers_only_written_entries,
     ),
     Mutant(
@@ -58,7 +60,7 @@ ENGINE_BUGS = (
     ),
     Mutant(
         "compaction stores a commit index beyond the log on disk",
-        Driver._storable_hard_state,
+        LogWriter._storable_hard_state,
         "commit_index=on_disk",
         "commit_index=hard_state.commit_index",
         test_recovery.test_compaction_stores_only_the_commit_index_on_disk,
@@ -141,5 +143,40 @@ ENGINE_BUGS = (
         "OutcomeUnknown(",
         "ProposalDropped(",
         test_recovery.test_proposals_covered_by_a_snapshot_are_unknown,
+    ),
+    Mutant(
+        "a repeated acknowledgement does not wait for the sync in flight",
+        LogWriter.hold,
+        "elif self.future is not None:",
+        "elif False:",
+        test_slow_disk.test_acknowledgements_wait_for_their_own_sync,
+    ),
+    Mutant(
+        "an acknowledgement waits only for the previous sync",
+        LogWriter.hold,
+        "if self._next.operations:",
+        "if self._next.operations and self.future is None:",
+        test_slow_disk.test_acknowledgements_wait_for_their_own_sync,
+    ),
+    Mutant(
+        "queued entries count as synced",
+        LogWriter.finish,
+        "self._current.ready_number",
+        "max(self._current.ready_number, self._next.ready_number)",
+        test_slow_disk.test_acknowledgements_wait_for_their_own_sync,
+    ),
+    Mutant(
+        "a failed sync is acknowledged",
+        LogWriter.finish,
+        "self.future.result()",
+        "pass",
+        test_slow_disk.test_nothing_is_acknowledged_or_written_after_a_failed_batch,
+    ),
+    Mutant(
+        "the log is compacted before its snapshot is synced",
+        Driver.take_snapshot,
+        "yield file.future\n    file.future.result()",
+        "pass",
+        test_slow_disk.test_log_is_compacted_after_the_sync_of_its_snapshot,
     ),
 )

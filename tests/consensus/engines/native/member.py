@@ -25,6 +25,7 @@ from consensus.raft.messages import (
     RequestVoteResponse,
 )
 from consensus.statemachine import BytesSnapshot, StateSnapshot
+from consensus.storage.jobs import RunJob, run_now
 from consensus.storage.snapshots import StoredMeta
 from consensus.types import Committed, NodeId, Position, Proposal, ProposalId
 from tests.consensus.storage.images import MemoryFiles
@@ -102,6 +103,7 @@ class Member:
         snapshot_entries: int = 10_000,
         rebuild_reason: str = "",
         log_bytes_max: int = 0,
+        run_job: RunJob = run_now,
     ) -> None:
         self.log_files = log_files or MemoryFiles()
         self.snapshot_files = snapshot_files or MemoryFiles()
@@ -118,6 +120,8 @@ class Member:
         storage = Storage(
             log_files=self.log_files,
             snapshot_files=self.snapshot_files,
+            run_log_job=run_job,
+            run_snapshot_job=run_job,
             incarnation=incarnation,
             rebuild_reason=rebuild_reason,
         )

@@ -143,7 +143,7 @@ def test_a_log_above_its_size_limit_is_compacted_to_two_thirds() -> None:
 
     for number in range(1, 201):
         propose(member, number)
-        assert size() < 3200
+        assert size() < 2200 + max(1000, len(member.host.snapshot()[1].data))
         if driver.needs_compaction:
             assert size() > 3000
             list(driver.take_snapshot())

@@ -9,11 +9,11 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-import pytest
 from structlog.testing import capture_logs
 
 from consensus.engines.native.membership.directory_ids import DirectoryIds
 from consensus.storage.directory import DataDirectory
+from consensus.storage.jobs import run_now
 from consensus.types import RemoveMember
 from tests.consensus.engines.native.groups import NAMES, PATIENCE_S, Group, group
 from tests.waiting import wait_until
@@ -25,7 +25,7 @@ LOST = "bob restarted with a different data directory"
 def directory_ids_of(path: Path, name: str) -> Iterator[DirectoryIds]:
     data = DataDirectory(path / name, {"engine": "native", "member": name}, data="*.wal")
     try:
-        yield DirectoryIds(data, name)
+        yield DirectoryIds(data, name, run_now)
     finally:
         data.close()
 
@@ -126,11 +126,9 @@ def test_id_of_a_refused_peer_is_not_stored(tmp_path: Path) -> None:
         assert (ann.of("ann"), ann.of("bob")) == (own, "b2")
 
 
-@pytest.mark.parametrize("known", [False, True])
-def test_disk_error_refuses_only_new_peers(tmp_path: Path, known: bool) -> None:
+def test_known_peers_need_no_write(tmp_path: Path) -> None:
     with directory_ids_of(tmp_path, "ann") as ann:
-        if known:
-            assert ann.refusal("bob", "b1", "") == ""
-        shutil.rmtree(tmp_path / "ann")
-        said = ann.refusal("bob", "b1", "")
-        assert ("ann cannot store the id of a new peer's directory" in said) is not known
+        assert ann.refusal("bob", "b1", "") == ""
+        (tmp_path / "ann" / "identity.json").unlink()
+        assert ann.refusal("bob", "b1", "") == ""
+        assert not (tmp_path / "ann" / "identity.json").exists()

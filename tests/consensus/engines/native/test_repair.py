@@ -288,14 +288,14 @@ def flip_log(running: Group, name: str) -> None:
     """Flip a bit in the middle of a stopped member's log."""
     segment = max((running.directory / name / "wal").glob("*.wal"))
     data = bytearray(segment.read_bytes())
-    used = len(bytes(data).rstrip(b"\0"))
-    data[(4_096 + used) // 2] ^= 4
+    data[data.index(b"c10")] ^= 4
     segment.write_bytes(data)
 
 
 async def test_damaged_follower_is_repaired_by_a_running_group(tmp_path: Path) -> None:
     async with group(tmp_path) as running:
         await running.propose(20)
+        await running.caught_up()
         victim = await running.follower()
         await running.stop(victim)
         await running.propose(5)
@@ -311,6 +311,7 @@ async def test_damaged_follower_is_repaired_by_a_running_group(tmp_path: Path) -
 async def test_damaged_leader_is_repaired_by_a_running_group(tmp_path: Path) -> None:
     async with group(tmp_path) as running:
         await running.propose(20)
+        await running.caught_up()
         old = await running.led()
         await running.stop(old)
         flip_log(running, old)

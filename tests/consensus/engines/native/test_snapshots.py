@@ -14,7 +14,7 @@ import pytest
 
 from chaos.toxid.registry import Registry
 from consensus.engines.native.config import Services
-from consensus.engines.native.snapshots import outgoing, streams
+from consensus.engines.native.snapshots import outgoing
 from consensus.engines.native.snapshots.incoming import (
     IncomingSnapshots,
     SnapshotHeader,
@@ -212,7 +212,7 @@ def sending(member: Member, monkeypatch: pytest.MonkeyPatch) -> OutgoingSnapshot
     def freeze() -> tuple[StoredMeta, StateSnapshot]:
         return attrs.evolve(META, raft=SnapshotMeta(next(indexes), 1, ABC)), Frozen(DATA)
 
-    return OutgoingSnapshots(member.driver.core, "1", freeze, lambda place: place)
+    return OutgoingSnapshots(member.driver.core, "1", freeze, lambda place: place, lambda share: 0)
 
 
 def test_interrupted_transfer_offers_the_same_snapshot(sending: OutgoingSnapshots) -> None:
@@ -302,10 +302,28 @@ def test_limit_on_entries_kept_for_a_member(monkeypatch: pytest.MonkeyPatch) -> 
     assert log.snapshot.index == log.last_index - 12
 
 
+def test_limit_on_bytes_kept_for_a_member() -> None:
+    member = leader(log_bytes_max=3000)
+    driver, log = member.driver, member.driver.core.log
+
+    def compacted_bytes() -> int:
+        assert driver.needs_compaction
+        driver.compact_log(200)
+        return sum(len(entry.data) for entry in log.slice(log.first_index, log.last_index + 1))
+
+    go_on(member, 1)
+    driver.outgoing.open("c")
+    go_on(member, *range(2, 201))
+    assert driver.outgoing.is_urgent()
+    assert 3000 < compacted_bytes() < 6000
+    driver.outgoing.broke("c")
+    assert compacted_bytes() < 3000
+
+
 async def test_transfer_becomes_urgent_near_the_limit(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(streams, "HELD_COMMANDS_MAX", 12)
+    monkeypatch.setattr(outgoing, "HELD_COMMANDS_MAX", 12)
     member = leader(snapshot_entries=10)
     go_on(member, *range(1, 6))
     hurried: list[bool] = []

@@ -1,0 +1,80 @@
+"""Writes a snapshot file in jobs, outside the event loop."""
+
+from __future__ import annotations
+
+import contextlib
+from concurrent.futures import Future
+from functools import partial
+from typing import Final
+
+from consensus.errors import StorageError
+from consensus.storage.jobs import Job, RunJob
+from consensus.storage.snapshots import SnapshotStore, SnapshotWriter, StoredMeta
+
+JOB_BYTES: Final = 1024 * 1024
+"""Bytes that are collected for one job, because a machine's chunks may be short."""
+
+
+class SnapshotFile:
+    """An unfinished snapshot. Call ``write`` for each chunk, then ``finish`` or ``abort``.
+
+    ``future`` is that of the last job; it has a ``StorageError`` if any job failed. A caller waits
+    for ``backlog`` before the next chunk, so that at most two jobs hold data.
+    """
+
+    def __init__(self, store: SnapshotStore, meta: StoredMeta, run: RunJob) -> None:
+        self._run = run
+        self._writer: SnapshotWriter | None = None
+        self._chunks: list[bytes] = []
+        self._submitted = 0
+        self.size = 0
+        self.future = self.backlog = run(
+            partial(self._after, None, partial(self._open, store, meta))
+        )
+
+    def write(self, chunk: bytes) -> None:
+        self._chunks.append(chunk)
+        self.size += len(chunk)
+        if self.size - self._submitted >= JOB_BYTES:
+            self._submit(is_last=False)
+
+    def finish(self) -> None:
+        """Make the snapshot durable under its final name."""
+        self._submit(is_last=True)
+        self.backlog = self.future
+
+    def abort(self) -> None:
+        """Remove the file, unless it is complete."""
+        self._run(self._remove)
+
+    def _submit(self, *, is_last: bool) -> None:
+        job = partial(self._write, self._chunks, is_last=is_last)
+        self._chunks, self._submitted, self.backlog = [], self.size, self.future
+        self.future = self._run(partial(self._after, self.backlog, job))
+
+    # -- in the thread of snapshots -----------------------------------------------------------
+
+    def _after(self, previous: Future[None] | None, job: Job) -> None:
+        if previous is not None:
+            previous.result()
+        try:
+            job()
+        except OSError as error:
+            self._remove()
+            raise StorageError(f"writing a snapshot failed: {error}") from error
+
+    def _open(self, store: SnapshotStore, meta: StoredMeta) -> None:
+        self._writer = store.writer(meta)
+
+    def _write(self, chunks: list[bytes], *, is_last: bool) -> None:
+        assert self._writer is not None, "it was finished or aborted"
+        self._writer.write(b"".join(chunks))
+        if is_last:
+            self._writer.finish()
+            self._writer = None
+
+    def _remove(self) -> None:
+        writer, self._writer = self._writer, None
+        if writer is not None:
+            with contextlib.suppress(OSError):  # the next start removes the file
+                writer.abort()

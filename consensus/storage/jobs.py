@@ -1,0 +1,95 @@
+"""Runs file operations outside the event loop, so that a slow disk delays nothing else."""
+
+from __future__ import annotations
+
+import queue
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import Future
+from typing import Final
+
+from consensus.runtime import forksafety
+
+Job = Callable[[], object]
+
+RunJob = Callable[[Job], Future[None]]
+"""Runs a job after all earlier ones. The future may be done on return."""
+
+FAST_JOB_S: Final = 0.002
+"""Longest time that ``DiskThread.run`` waits for a job, in seconds."""
+
+START_S: Final = 0.0001
+"""Time for which ``DiskThread.run`` releases the GIL, so that a slow job reaches its sync."""
+
+SLOW_JOBS: Final = 3
+"""After this many slow jobs in a row, the next one is expected to be slow."""
+
+
+def run_now(job: Job) -> Future[None]:
+    """Run a job in this thread, for files in memory."""
+    future: Future[None] = Future()
+    complete(future, job)
+    return future
+
+
+def complete(future: Future[None], job: Job) -> None:
+    """Run a job, and set its future."""
+    try:
+        job()
+    except Exception as error:
+        future.set_exception(error)
+    else:
+        future.set_result(None)
+
+
+class DiskThread:
+    """A thread that runs jobs in order. Unlike an executor, it outlives the main thread."""
+
+    def __init__(self, name: str) -> None:
+        self._jobs: queue.SimpleQueue[tuple[Future[None], Job, threading.Lock | None] | None]
+        self._jobs = queue.SimpleQueue()
+        self._slow_jobs = 0
+        self._stopped: Future[None] | None = None
+        forksafety.notify_in_children(self)
+        threading.Thread(target=self._run_jobs, name=name, daemon=True).start()
+
+    def submit(self, job: Job) -> Future[None]:
+        """Queue a job, and return at once."""
+        future: Future[None] = Future()
+        self._jobs.put((future, job, None))
+        return future
+
+    def run(self, job: Job) -> Future[None]:
+        """Queue a job, and wait up to ``FAST_JOB_S`` for it if recent jobs were that fast.
+
+        A job needs the GIL after each system call, and a busy caller would keep it for milliseconds
+        each time. The wait also saves the caller a wakeup through its event loop.
+        """
+        future: Future[None] = Future()
+        finished = threading.Lock()
+        finished.acquire()
+        self._jobs.put((future, job, finished))
+        finished.acquire(timeout=FAST_JOB_S if self._slow_jobs < SLOW_JOBS else START_S)
+        return future
+
+    def stop(self) -> Future[None]:
+        """End the thread after the queued jobs; the future is done when these are."""
+        if self._stopped is None:
+            self._stopped = self.submit(lambda: None)
+            self._jobs.put(None)
+        return self._stopped
+
+    def forked(self) -> None:
+        """Do not let ``stop`` wait in a forked child, which has no such thread."""
+        self._stopped = run_now(lambda: None)
+
+    def _run_jobs(self) -> None:
+        for future, job, finished in iter(self._jobs.get, None):
+            began_s = time.perf_counter()
+            complete(future, job)
+            is_slow = time.perf_counter() - began_s > FAST_JOB_S
+            self._slow_jobs = self._slow_jobs + 1 if is_slow else 0
+            del job  # it refers to the written data
+            if finished is not None:
+                finished.release()
