@@ -135,6 +135,12 @@ class LeaseExpiry:
             raise ValueError("a leader request of an unknown kind; run one release on all members")
         renew = kind == "keep_alive"
         lease_id = message.keep_alive.ID if renew else message.lease_remaining.id
+        if renew and not lease_id and message.more_keep_alives:
+            # A batch of several streams, which must not wait.
+            self._check_leading()
+            return LeaderResponse(
+                more_ttls_s=self._renew_live(message.more_keep_alives)
+            ).SerializeToString()
         lease = await self._find(lease_id)
         if lease is not None and renew and lease.deadline_s <= self._clock():
             await self._wait_revoked(lease_id)
