@@ -101,6 +101,9 @@ class Refused(Exception):
 class CommandFailed(ConsensusError):
     """A command of the state machine raised an exception. What it changed before that remains.
 
+    Through a proxy, the exception is also an instance of the class that the command raised. An
+    atomic command has changed nothing.
+
     Args:
         error: name of the exception's class.
         message: message of the exception.
@@ -110,6 +113,10 @@ class CommandFailed(ConsensusError):
         super().__init__(f"{error}: {message}" if message else error)
         self.error = error
         self.message = message
+
+
+class EventsCompacted(ConsensusError):
+    """Events after this position have left the history. Read the state and subscribe again."""
 
 
 class BadTransferTarget(ConsensusError):

@@ -157,7 +157,7 @@ class _CallerChannel(Channel):
 
     def __init__(self, caller: Caller | BlockingCaller, table: MethodTable, prefix: bytes) -> None:
         self._caller = caller
-        self._codec = table.codec
+        self._codec, self._table = table.codec, table
         self._prefix = prefix
         if not isinstance(caller, BlockingCaller):
             try:
@@ -198,4 +198,4 @@ class _CallerChannel(Channel):
             result = await caller.query(request, options.consistency, options.timeout_s)
         else:
             result = await propose_with_retries(caller, request, options.timeout_s)
-        return decode_result(result, self._codec)
+        return decode_result(result, self._table)

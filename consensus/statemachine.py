@@ -11,8 +11,10 @@ from __future__ import annotations
 
 import abc
 import hashlib
+import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, wait
+from pathlib import Path
 from typing import Any, ClassVar, Final, TypeVar
 
 import attrs
@@ -21,6 +23,9 @@ from consensus.types import Entry, Position
 
 SNAPSHOT_CHUNK_BYTES_MAX: Final = 256 * 1024
 """Largest chunk of a snapshot, so that writing or sending one does not block the event loop."""
+
+SLICE_S: Final = 0.005
+"""Longest time for which work in steps should occupy the event loop, in seconds."""
 
 T = TypeVar("T")
 
@@ -79,6 +84,20 @@ class BytesSnapshot(StateSnapshot):
             yield self.data[start : start + SNAPSHOT_CHUNK_BYTES_MAX]
 
 
+Hashes = Mapping[str, bytes] | Future[Any] | StateSnapshot
+"""The result of ``StateMachine.hash_steps``."""
+
+
+@attrs.frozen(slots=True)
+class ClassOptions:
+    """The class arguments of a machine. Subclasses inherit all but ``former_names``."""
+
+    former_names: tuple[str, ...] = ()
+    adapter: Any = None
+    halt_on_error: bool = False
+    atomic: bool = False
+
+
 @attrs.frozen(slots=True)
 class MachineIdentity:
     """What a data directory records about the machine to which its data belong.
@@ -93,6 +112,11 @@ class MachineIdentity:
     former_names: tuple[str, ...] = ()
     commands: Mapping[str, Sequence[str]] = attrs.field(factory=dict)
 
+    @property
+    def names(self) -> set[str]:
+        """The current name and the former ones."""
+        return {self.name, *self.former_names}
+
 
 @attrs.frozen(slots=True)
 class NodeContext:
@@ -103,11 +127,28 @@ class NodeContext:
             directory, with their arguments.
         skipped_calls: names of logged calls that are skipped if the machine does not know them.
         supports_tags: ``Engine.supports_tagged_values``.
+        upgraded: whether all members understand the formats of release 0.2.0.
+        clock_ms: the member's clock, for queries.
+        checking: whether each call is checked against the rules for commands.
+        publish: receives the index of a command and its encoded events.
+        report: receives a topic and its problem for the status; "" if the problem is solved.
+        trace: in checking mode, receives the index and name of a command, and checksums of the
+            state before and after it.
+        in_set: whether the machine is one of a ``MachineSet``, as in a ``Replica``.
+        stores_results: results become part of the state, so they must be equal on all members.
     """
 
     recorded_commands: Mapping[str, Sequence[str]] = attrs.field(factory=dict)
     skipped_calls: frozenset[str] = frozenset()
     supports_tags: Callable[[], bool] = lambda: True
+    upgraded: Callable[[], bool] = lambda: True
+    clock_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000
+    checking: bool = False
+    publish: Callable[[int, Sequence[str]], None] = lambda index, events: None
+    report: Callable[[str, str], None] = lambda topic, problem: None
+    trace: Callable[[int, str, int, int], None] = lambda index, call, before, after: None
+    in_set: bool = False
+    stores_results: bool = False
 
 
 class StateMachine(abc.ABC):
@@ -132,19 +173,33 @@ class StateMachine(abc.ABC):
                 self.value = int(data)
 
     ``MethodMachine`` does this for classes whose methods are the commands. A durable machine, which
-    keeps its state on disk, also overrides ``position``, ``apply_batch``, ``restore_steps`` and
-    ``discard``.
+    keeps its state on disk, also overrides ``open_storage``, ``position``, ``apply_batch``,
+    ``restore_steps`` and ``discard``.
 
     The data directory of a machine in memory can only be opened by a machine of the same name. A
     renamed class declares its former name, or all former names, the oldest first:
     ``class Tally(StateMachine, renamed_from="Counter")``.
     """
 
-    _raftyard_former_names: ClassVar[tuple[str, ...]] = ()
+    _raftyard_options: ClassVar[ClassOptions] = ClassOptions()
 
-    def __init_subclass__(cls, *, renamed_from: str | Sequence[str] = (), **options: Any) -> None:
+    def __init_subclass__(
+        cls, *, renamed_from: str | Sequence[str] = (), adapter: Any = None, **options: Any
+    ) -> None:
         super().__init_subclass__(**options)
-        cls._raftyard_former_names = names_of(renamed_from)
+        # To add slots, attrs and dataclasses create a class again, without its class arguments.
+        if "_raftyard_options" not in vars(cls):
+            inherited = cls._raftyard_options
+            cls._raftyard_options = attrs.evolve(
+                inherited, former_names=names_of(renamed_from), adapter=adapter or inherited.adapter
+            )
+
+    def open_storage(self, directory: Path) -> None:
+        """Open the state of a durable machine. The node calls it first, at each start.
+
+        Args:
+            directory: an existing directory of this machine, inside the member's data directory.
+        """
 
     def prepare_command(self, command: bytes) -> bytes:
         """Check a command before it is logged, and return the bytes to log.
@@ -182,12 +237,16 @@ class StateMachine(abc.ABC):
 
         For work in another thread, yield its ``concurrent.futures.Future``.
         """
-        yield from ()
-        return self.apply_batch(entries)
+        if type(self).apply_batch is not StateMachine.apply_batch:
+            return self.apply_batch(entries)
+        return (yield from apply_in_slices(self.apply, entries))
 
     @abc.abstractmethod
     def query(self, request: Any) -> Any:
-        """Answer a read-only request from the current state."""
+        """Answer a read-only request from the current state.
+
+        For work in another thread, return its ``concurrent.futures.Future``.
+        """
 
     @abc.abstractmethod
     def snapshot(self) -> StateSnapshot:
@@ -208,7 +267,7 @@ class StateMachine(abc.ABC):
             position: that of the last entry in the snapshot.
         """
         data = b"".join(chunks)
-        yield
+        yield None
         self.restore(data)
 
     def position(self) -> Position:
@@ -223,42 +282,56 @@ class StateMachine(abc.ABC):
 
     def state_hash(self) -> bytes:
         """Return a hash that is equal on all members at the same applied index."""
-        snapshot = self.snapshot()
-        digest = hashlib.sha256()
-        try:
-            for chunk in snapshot.chunks():
-                digest.update(chunk)
-        finally:
-            snapshot.release()
-        return digest.digest()
+        digest: bytes = run_steps(digest_steps(self.snapshot()))
+        return digest
+
+    def hash_steps(self) -> Steps[Hashes]:
+        """Return a hash of each part of the state by its name, for the comparison of members.
+
+        No command is applied before the last step. To let commands continue, return a future of the
+        hashes, or a frozen snapshot whose bytes are equal on all members.
+        """
+        if type(self).state_hash is not StateMachine.state_hash:
+            return {"": self.state_hash()}
+        return (yield from freeze(self.snapshot()))
 
     def close(self) -> None:
         """Release resources such as files. The node calls it last."""
 
-    # -- for nodes and for machines that wrap another one; the prefix keeps the names free ---------
 
-    def _raftyard_identity(self) -> MachineIdentity | None:
-        """Return what the data directory records; None for a durable machine."""
-        if type(self).position is not StateMachine.position:
-            return None
-        return MachineIdentity(type(self).__name__, self._raftyard_former_names)
+def apply_in_slices(apply: Callable[[Entry], Any], entries: Sequence[Entry]) -> Steps[list[Any]]:
+    """Apply entries one by one, with a new step after each ``SLICE_S``."""
+    results: list[Any] = []
+    deadline_s = time.monotonic() + SLICE_S
+    for entry in entries:
+        if results and time.monotonic() > deadline_s:
+            yield None
+            deadline_s = time.monotonic() + SLICE_S
+        results.append(apply(entry))
+    return results
 
-    def _raftyard_attach(self, context: NodeContext) -> None:
-        """Called once by the node to which the machine belongs from now on."""
 
-    def _raftyard_prepare_restore(
-        self, chunks: Iterable[bytes], position: Position
-    ) -> Generator[None, None, Callable[[], object]]:
-        """Read a snapshot in steps; return the function that replaces the state with it."""
-        kept = []
-        for chunk in chunks:
-            kept.append(chunk)
-            yield
-        return lambda: list(self.restore_steps(kept, position))
+def freeze(snapshot: StateSnapshot) -> Steps[StateSnapshot]:
+    """Freeze a snapshot and return it; release it if that does not finish."""
+    try:
+        yield from snapshot.freeze_steps()
+    except BaseException:
+        snapshot.release()
+        raise
+    return snapshot
 
-    def _raftyard_due_commands(self, now_ms: int) -> list[bytes]:
-        """Return the commands that the leader proposes because their time has come."""
-        return []
+
+def digest_steps(snapshot: StateSnapshot) -> Steps[bytes]:
+    """Return the hash of a snapshot's bytes, and release it."""
+    digest = hashlib.sha256()
+    try:
+        yield from snapshot.freeze_steps()
+        for chunk in snapshot.chunks():
+            digest.update(chunk)
+            yield None
+    finally:
+        snapshot.release()
+    return digest.digest()
 
 
 def names_of(names: str | Sequence[str]) -> tuple[str, ...]:

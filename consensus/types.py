@@ -269,6 +269,8 @@ class NodeStatus:
         pending_proposals: proposals whose callers wait.
         halted: why the node applies no further commands; empty for a healthy node.
         removed: whether it halted because the member was removed from its group.
+        problems: what needs attention although the node runs, such as a state that differs from
+            that of other members or cannot be stored.
     """
 
     engine: EngineStatus
@@ -277,3 +279,4 @@ class NodeStatus:
     pending_proposals: int
     halted: str = ""
     removed: bool = False
+    problems: tuple[str, ...] = ()

@@ -11,12 +11,15 @@ from __future__ import annotations
 import abc
 import copy
 import json
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 import attrs
 
 from consensus import MethodMachine, Position, StateSnapshot
+from consensus.machines.adapter import ReplaceState
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.statemachine import Step, Steps
 
 FORMAT: Final = 1
 """Version of the snapshot format, written in the first line."""
@@ -98,14 +101,21 @@ def parse_first_line(name: str, line: bytes) -> tuple[int, Any]:
     return count, head
 
 
-class RowsMachine(MethodMachine, halt_on_error=True):
+class RowsAdapter(MethodAdapter):
+    """The adapter of a ``RowsMachine``."""
+
+    json_only = True  # rows are stored as JSON
+
+    def prepare_restore(self, chunks: Iterable[bytes], position: Position) -> Steps[ReplaceState]:
+        return _read_rows(self.machine, chunks)
+
+
+class RowsMachine(MethodMachine, halt_on_error=True, adapter=RowsAdapter):
     """A method machine whose state is a head and rows.
 
     An exception in a command halts the member, because it may leave attributes that are derived
     from the rows, and not in the snapshot, in a wrong state.
     """
-
-    _raftyard_json_only = True  # rows are stored as JSON
 
     def __init__(self) -> None:
         self.reset()
@@ -135,35 +145,34 @@ class RowsMachine(MethodMachine, halt_on_error=True):
         for _ in self.restore_steps([data], Position()):
             pass
 
-    def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[None]:
+    def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
         """Load a snapshot in steps; the state changes in the last one.
 
         Raises:
             ValueError: it is a snapshot of another machine or format, or incomplete.
         """
-        replace_state = yield from self._raftyard_prepare_restore(chunks, position)
+        replace_state = yield from _read_rows(self, chunks)
         replace_state()
 
-    def _raftyard_prepare_restore(
-        self, chunks: Iterable[bytes], position: Position
-    ) -> Generator[None, None, Callable[[], object]]:
-        loaded = copy.copy(self)
-        loaded.reset()
-        name = type(self).__name__
-        missing: int | None = None
-        rest = b""
-        for chunk in chunks:
-            *lines, rest = (rest + chunk).split(b"\n")
-            if missing is None and lines:
-                missing, head = parse_first_line(name, lines.pop(0))
-                loaded.load_head(head)
-            if missing is not None:
-                missing -= len(lines)
-                if missing < 0:
-                    raise ValueError(f"not a snapshot of {name}: it has too many rows")
-            for line in lines:
-                loaded.load_row(*json.loads(line))
-            yield
-        if missing != 0 or rest:
-            raise ValueError(f"not a snapshot of {name}: it is incomplete")
-        return lambda: vars(self).update(vars(loaded))
+
+def _read_rows(machine: RowsMachine, chunks: Iterable[bytes]) -> Steps[ReplaceState]:
+    loaded = copy.copy(machine)
+    loaded.reset()
+    name = type(machine).__name__
+    missing: int | None = None
+    rest = b""
+    for chunk in chunks:
+        *lines, rest = (rest + chunk).split(b"\n")
+        if missing is None and lines:
+            missing, head = parse_first_line(name, lines.pop(0))
+            loaded.load_head(head)
+        if missing is not None:
+            missing -= len(lines)
+            if missing < 0:
+                raise ValueError(f"not a snapshot of {name}: it has too many rows")
+        for line in lines:
+            loaded.load_row(*json.loads(line))
+        yield None
+    if missing != 0 or rest:
+        raise ValueError(f"not a snapshot of {name}: it is incomplete")
+    return lambda: vars(machine).update(vars(loaded))

@@ -23,8 +23,9 @@ from typing import Any, Final
 import attrs
 
 from consensus import Entry, InvalidCommand, Position, Refused, StateMachine, StateSnapshot
+from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.results import is_failure, refusal_result, without_message
-from consensus.statemachine import MachineIdentity, NodeContext
+from consensus.statemachine import Hashes, MachineIdentity, NodeContext, Step, Steps
 from statemachines.checks import TTL_MS_MAX, check_integer
 from statemachines.rows import Rows, RowsSnapshot, parse_first_line
 from statemachines.timed import Deadlines
@@ -113,7 +114,7 @@ class _SessionSnapshot(StateSnapshot):
         yield from self._sessions.chunks()
         yield from self._inner.chunks()
 
-    def freeze_steps(self) -> Iterator[None]:
+    def freeze_steps(self) -> Iterator[Step]:
         return self._inner.freeze_steps()
 
     def release(self) -> None:
@@ -121,7 +122,24 @@ class _SessionSnapshot(StateSnapshot):
         self._inner.release()
 
 
-class SessionMachine(StateMachine):
+class _SessionAdapter(Adapter):
+    def identity(self) -> MachineIdentity:
+        inner, name = adapter_of(self.machine.inner).identity(), type(self.machine).__name__
+        former = tuple(f"{name}({each})" for each in inner.former_names)
+        return MachineIdentity(f"{name}({inner.name})", former, inner.commands)
+
+    @property
+    def default_name(self) -> str:
+        return adapter_of(self.machine.inner).default_name
+
+    def attach(self, context: NodeContext) -> None:
+        adapter_of(self.machine.inner).attach(attrs.evolve(context, stores_results=True))
+
+    def due_commands(self, now_ms: int) -> list[bytes]:
+        return [encode_plain(each) for each in adapter_of(self.machine.inner).due_commands(now_ms)]
+
+
+class SessionMachine(StateMachine, adapter=_SessionAdapter):
     """A machine in memory with client sessions.
 
     ::
@@ -146,7 +164,7 @@ class SessionMachine(StateMachine):
     """
 
     def __init__(self, inner: StateMachine) -> None:
-        if type(inner).position is not StateMachine.position:
+        if adapter_of(inner).is_durable:
             raise TypeError(
                 f"{type(inner).__name__} keeps its state on disk; "
                 "SessionMachine wraps machines in memory only"
@@ -166,7 +184,9 @@ class SessionMachine(StateMachine):
             raise InvalidCommand("not a session command: see statemachines.sessions.encode_run")
         if command[0] not in (_RUN, _PLAIN):
             return command
-        return command[: _HEADER.size] + self.inner.prepare_command(command[_HEADER.size :])
+        return command[: _HEADER.size] + adapter_of(self.inner).prepare_command(
+            command[_HEADER.size :]
+        )
 
     def apply(self, entry: Entry) -> Any:
         """End the sessions that have expired, then apply the command."""
@@ -191,7 +211,7 @@ class SessionMachine(StateMachine):
 
     def query(self, request: Any) -> Any:
         """Return the answer of the wrapped machine."""
-        return self.inner.query(request)
+        return adapter_of(self.inner).query(request)
 
     def snapshot(self) -> StateSnapshot:
         """Return a snapshot of the sessions and the wrapped machine."""
@@ -200,14 +220,14 @@ class SessionMachine(StateMachine):
             for session, each in self._sessions.items()
         }
         sessions = RowsSnapshot(type(self).__name__, Rows.of(None, table))
-        return _SessionSnapshot(sessions, self.inner.snapshot())
+        return _SessionSnapshot(sessions, adapter_of(self.inner).snapshot())
 
     def restore(self, data: bytes) -> None:
         """Replace the state with that of a snapshot."""
         for _ in self.restore_steps([data], Position()):
             pass
 
-    def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[None]:
+    def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
         """Load the sessions, then the wrapped machine in its own steps.
 
         Raises:
@@ -227,14 +247,18 @@ class SessionMachine(StateMachine):
                 if chunk is None:
                     raise ValueError("the snapshot ends inside its table of sessions")
                 rest += chunk
-                yield
+                yield None
         rows = [json.loads(line) for line in lines[1:]]
-        yield from self.inner.restore_steps(itertools.chain([rest], source), position)
+        yield from adapter_of(self.inner).restore_steps(itertools.chain([rest], source), position)
         self._load(rows)
+
+    def hash_steps(self) -> Steps[Hashes]:
+        """Return the hashes of the wrapped machine."""
+        return adapter_of(self.inner).hash_steps()
 
     def close(self) -> None:
         """Close the wrapped machine."""
-        self.inner.close()
+        adapter_of(self.inner).close()
 
     def _load(self, rows: list[Any]) -> None:
         self._size = 0
@@ -297,18 +321,7 @@ class SessionMachine(StateMachine):
 
     def _apply_inner(self, entry: Entry) -> Any:
         command = entry.command[_HEADER.size :]
-        return self.inner.apply_batch([entry._replace(command=command)])[0]
-
-    def _raftyard_identity(self) -> MachineIdentity | None:
-        inner = self.inner._raftyard_identity()
-        if inner is None:
-            return None
-        name = type(self).__name__
-        former = tuple(f"{name}({each})" for each in inner.former_names)
-        return MachineIdentity(f"{name}({inner.name})", former, inner.commands)
-
-    def _raftyard_attach(self, context: NodeContext) -> None:
-        self.inner._raftyard_attach(context)
+        return adapter_of(self.inner).apply_batch([entry._replace(command=command)])[0]
 
 
 def _key(session_id: int) -> tuple[str]:

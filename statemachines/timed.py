@@ -2,8 +2,7 @@
 
 A machine must not read a clock. It knows the time only from ``entry.clock_ms``, the timestamp of
 each command, which never decreases. Every command first ends what has expired by its timestamp.
-Without commands nothing expires, so ``tick_while_leading`` proposes a ``tick`` when something is
-due.
+Without commands nothing expires, so the leader proposes a ``tick`` when something is due.
 
 A lease therefore never ends during a command, and it ends at the same entry on all members. It may
 end late, if nobody proposes, or early, by the difference of the members' clocks, which do not jump
@@ -14,16 +13,13 @@ end late, if nobody proposes, or early, by the difference of the members' clocks
 from __future__ import annotations
 
 import abc
-import asyncio
 import heapq
 from collections.abc import Iterator
 from typing import Any, Final
 
-from consensus import ConsensusError, Consistency, Entry, Node, Role, command, query
-from consensus.runtime.logs import get_logger
-from statemachines.rows import RowsMachine
-
-log = get_logger(__name__)
+from consensus import Entry, Node, command, query
+from consensus.node.timers import propose_due_commands
+from statemachines.rows import RowsAdapter, RowsMachine
 
 TICK_INTERVAL_S: Final = 0.5
 """Seconds between two checks of ``tick_while_leading``."""
@@ -75,13 +71,23 @@ class Deadlines:
             yield key
 
 
-class TimedMachine(RowsMachine):
+class TimedAdapter(RowsAdapter):
+    """The adapter of a ``TimedMachine``."""
+
+    @property
+    def takes_only_calls(self) -> bool:
+        return self.hook("apply").__func__ is TimedMachine.apply
+
+    def due_commands(self, now_ms: int) -> list[bytes]:
+        due_ms = self.machine.deadlines.next_ms()
+        return [self.table.encode("tick", {})] if due_ms is not None and due_ms <= now_ms else []
+
+
+class TimedMachine(RowsMachine, adapter=TimedAdapter):
     """A machine that ends what has expired before it runs a command.
 
     Subclasses set deadlines in ``self.deadlines`` and implement ``lapse``.
     """
-
-    _raftyard_checks = True  # ``apply`` takes only calls
 
     def reset(self) -> None:
         """Assign the initial value to every attribute. Subclasses extend it."""
@@ -96,10 +102,6 @@ class TimedMachine(RowsMachine):
         for key in self.deadlines.pop_due(entry.clock_ms):
             self.lapse(key, entry.clock_ms)
         return super().apply(entry)
-
-    def _raftyard_due_commands(self, now_ms: int) -> list[bytes]:
-        due_ms = self.deadlines.next_ms()
-        return [self.encode("tick")] if due_ms is not None and due_ms <= now_ms else []
 
     @command
     def tick(self) -> dict[str, Any]:
@@ -117,20 +119,11 @@ async def tick_while_leading(
 ) -> None:
     """Propose a ``tick`` when something has expired while this node leads.
 
-    Run it as a task on every member. It ends when the node halts.
+    Only a bare ``Node`` needs it, as a task on every member. It ends when the node halts.
 
     Args:
         node: a node of such a machine.
         machine: the machine's class.
         interval_s: seconds between two checks, and so the longest delay of an expiry.
     """
-    while not node.status().halted:
-        if node.status().engine.role is Role.LEADER:
-            try:
-                upcoming = await node.query(machine.encode("next_expiry"), Consistency.SERIALIZABLE)
-                due_ms = upcoming["next_expiry_ms"]
-                if due_ms is not None and due_ms <= node.clock_ms():
-                    await node.propose(machine.encode("tick"), leader_timeout_s=0)
-            except ConsensusError as error:
-                log.debug("tick not applied", reason=str(error))  # the next one replaces it
-        await asyncio.sleep(interval_s)
+    await propose_due_commands(node, interval_s)

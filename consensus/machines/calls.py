@@ -6,6 +6,10 @@
   first release ignores this key, and calls that it logged do not have it.
 - ``"values"`` instead of ``"args"``: the arguments contain tagged values (see ``values``).
 - ``"encode_result": true``: the caller wants the result as text (see ``results.encoded_result``).
+  With ``2`` instead of ``true`` it also wants the class and the arguments of an exception.
+- ``"defaults"``: the encoded defaults of omitted arguments. A member ignores those of arguments
+  that its release of the machine does not have.
+- ``"atomic": true``: an exception undoes the command's changes.
 """
 
 from __future__ import annotations
@@ -18,7 +22,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.errors import InvalidCommand
-from consensus.machines.values import SCALARS, InvalidValue, ValueCodec, dumps_json, dumps_scalar
+from consensus.machines.codec import SCALARS, InvalidValue, ValueCodec, dumps_json, dumps_scalar
 
 CALL_DEPTH_MAX: Final = 100
 """Deepest nesting of lists and objects in a call. Python's own limit depends on the stack of the
@@ -44,6 +48,10 @@ class Call:
     encode_result: bool = False
     tagged_text: str = ""
     """The text of a call with tagged values; ``decode_values`` returns its real arguments."""
+    encode_exception: bool = True
+    """Only with ``encode_result``."""
+    defaults: dict[str, str] | None = None
+    atomic: bool = False
 
     def encode(self, codec: ValueCodec | None) -> bytes:
         """Return the call with the exact types of its arguments; without ``codec`` as JSON.
@@ -52,10 +60,11 @@ class Call:
             TypeError: an argument has an unsupported type.
         """
         if SCALARS.issuperset(map(type, self.arguments.values())):
-            items = [
-                f"{_quote(name)}:{dumps_scalar(each)}" for name, each in self.arguments.items()
-            ]
-            text = f'"args":{{{",".join(items)}}}'
+            try:
+                items = [f"{_quote(k)}:{dumps_scalar(each)}" for k, each in self.arguments.items()]
+                text = f'"args":{{{",".join(items)}}}'
+            except ValueError:  # an integer with too many digits for JSON
+                text = f'"values":{(codec or ValueCodec()).tagged_text(self.arguments)}'
         elif codec is None:
             text = f'"args":{dumps_json(self.arguments)}'
         elif plain := codec.plain_text(self.arguments):
@@ -65,7 +74,12 @@ class Call:
         if self.checked:
             text += ',"checked":true'
         if self.encode_result:
-            text += ',"encode_result":true'
+            text += ',"encode_result":2' if self.encode_exception else ',"encode_result":true'
+        if self.defaults:
+            items = [f"{_quote(name)}:{_quote(each)}" for name, each in self.defaults.items()]
+            text += f',"defaults":{{{",".join(items)}}}'
+        if self.atomic:
+            text += ',"atomic":true'
         return f'{{{text},"method":{_quote(self.method)}}}'.encode()
 
     def decode_values(self, codec: ValueCodec) -> dict[str, Any]:
@@ -113,7 +127,13 @@ def decode_call(data: bytes) -> Call:
     if type(method) is not str or type(arguments) is not dict:
         raise InvalidCommand("not a call: 'method' must be text and 'args' an object")
     checked = call.get(CHECKED) is True
-    return Call(method, arguments, checked, "encode_result" in call, text if tagged else "")
+    decoded = Call(method, arguments, checked, "encode_result" in call, text if tagged else "")
+    if len(call) > 2 + checked:
+        decoded.encode_exception = call.get("encode_result") == 2
+        decoded.atomic = call.get("atomic") is True
+        if checked and type(defaults := call.get("defaults")) is dict:
+            decoded.defaults = defaults
+    return decoded
 
 
 def _nests_too_deep(text: str) -> bool:

@@ -6,33 +6,37 @@ have no result: they halt the member.
 
 from __future__ import annotations
 
+import contextlib
 import copy
+import json
 import re
 from collections.abc import ItemsView, Iterator, KeysView, ValuesView
 from typing import Any, Final
 
-from consensus.errors import CommandFailed, Refused, StorageError
-from consensus.machines.values import ValueCodec
+from consensus.errors import CommandFailed, OutcomeUnknown, Refused
+from consensus.machines.codec import InvalidValue, ValueCodec
+from consensus.machines.exceptions import create_exception, describe_exception
+from consensus.machines.signatures import MethodTable
 
 MESSAGE_CHARACTERS_MAX: Final = 1000
 
 _IMMUTABLE: Final = frozenset({bool, int, float, str, bytes, type(None)})
-_ERRORS_OF_ONE_MEMBER: Final = (
-    MemoryError,
-    RecursionError,
-    OSError,
-    ImportError,
-    SystemError,
-    StorageError,
-)
-_STORAGE_MODULES: Final = frozenset({"lmdb", "sqlite3", "dbm"})
 _ADDRESS: Final = re.compile(r" at 0x[0-9a-fA-F]+")
 _FAILED: Final = "failed"
 _ENCODED: Final = "$encoded"
+_EXCEPTION: Final = "$exception"
+_UNKNOWN: Final = "$unknown"
 
 
 class ErrorResult(dict[str, Any]):
     """A refusal or failure. The type distinguishes it from an equal result of a method."""
+
+    exception: dict[str, Any] | None = None
+    """See ``describe_exception``. It is not a key, because programs compare the keys."""
+
+
+class EncodedResult(dict[str, Any]):
+    """A result as text, in which it keeps its types through HTTP and sessions."""
 
 
 def copy_result(value: Any) -> Any:
@@ -78,23 +82,12 @@ def _copy_object(value: Any) -> Any:
         return value  # it cannot be copied, like a lock or a file, so it is not part of the state
 
 
-def depends_on_member(error: BaseException) -> bool:
-    """Return whether an error, or one of its causes, may occur on one member only."""
-    cause: BaseException | None = error
-    while cause is not None:
-        modules = {kind.__module__.partition(".")[0] for kind in type(cause).__mro__}
-        if isinstance(cause, _ERRORS_OF_ONE_MEMBER) or modules & _STORAGE_MODULES:
-            return True
-        cause = cause.__cause__ or cause.__context__
-    return False
-
-
-def refusal_result(reason: str) -> dict[str, str]:
+def refusal_result(reason: str) -> ErrorResult:
     """Return the result of a refused command."""
     return ErrorResult(refused=reason)
 
 
-def failure_result(error: BaseException) -> dict[str, Any]:
+def failure_result(error: BaseException) -> ErrorResult:
     """Return the result of a command that raised ``error``, without memory addresses."""
     try:
         message = _ADDRESS.sub("", str(error))[:MESSAGE_CHARACTERS_MAX]
@@ -103,12 +96,36 @@ def failure_result(error: BaseException) -> dict[str, Any]:
     return ErrorResult({_FAILED: {"error": type(error).__name__, "message": message}})
 
 
+def exception_result(error: BaseException, table: MethodTable) -> ErrorResult:
+    """Return the result of a method that raised ``error``, with the exception's class."""
+    result = refusal_result(str(error)) if isinstance(error, Refused) else failure_result(error)
+    if type(error) is not Refused:
+        result.exception = describe_exception(error, table)
+    return result
+
+
+def unknown_result(reason: str) -> ErrorResult:
+    """Return the result of a repeated call whose original result is not available."""
+    return ErrorResult({_UNKNOWN: reason})
+
+
+def portable(result: Any) -> Any:
+    """Return a result whose JSON includes the class and the arguments of its exception."""
+    if type(result) is ErrorResult and result.exception:
+        return ErrorResult({**result, _EXCEPTION: result.exception})
+    return result
+
+
 def is_failure(result: Any) -> bool:
     """Return whether a result is one of ``failure_result``."""
-    if not isinstance(result, dict) or result.keys() != {_FAILED}:
+    if not isinstance(result, dict) or not _has_only(result, _FAILED):
         return False
     failure = result[_FAILED]
     return isinstance(failure, dict) and failure.keys() == {"error", "message"}
+
+
+def _has_only(result: dict[Any, Any], key: str) -> bool:
+    return key in result and len(result) == 1 + (_EXCEPTION in result)
 
 
 def raise_failure(result: Any) -> None:
@@ -117,29 +134,67 @@ def raise_failure(result: Any) -> None:
         raise CommandFailed(result[_FAILED]["error"], result[_FAILED]["message"])
 
 
-def raise_error(result: Any) -> None:
-    """Raise ``Refused`` or ``CommandFailed`` if a result stands for one of them."""
-    raise_failure(result)
-    if isinstance(result, dict) and result.keys() == {"refused"}:
-        raise Refused(result["refused"])
+def raise_error(result: Any, table: MethodTable | None = None) -> None:
+    """Raise the exception for which a result stands, if any; with ``table`` as its own class."""
+    if not isinstance(result, dict):
+        return
+    description = result.get(_EXCEPTION) or getattr(result, "exception", None)
+    error: Refused | CommandFailed
+    if is_failure(result):
+        error = CommandFailed(result[_FAILED]["error"], result[_FAILED]["message"])
+        description = description or {"classes": [error.error], "values": {}}
+    elif _has_only(result, "refused"):
+        error = Refused(result["refused"])
+    elif _has_only(result, _UNKNOWN):
+        raise OutcomeUnknown(result[_UNKNOWN])
+    else:
+        return
+    raise create_exception(error, description, table) if table and description else error
 
 
 def encoded_result(value: Any, codec: ValueCodec) -> dict[str, Any]:
-    """Return a result as text, in which it keeps its types through HTTP and sessions."""
+    """Return a result as ``EncodedResult``, or a failure if it has an unsupported type."""
     try:
-        return {_ENCODED: codec.dumps(value)}
+        return EncodedResult({_ENCODED: codec.dumps(value)})
     except (TypeError, ValueError) as error:
         return failure_result(
             TypeError(f"the method ran, but its result is not supported: {error}")
         )
 
 
-def decode_result(result: Any, codec: ValueCodec) -> Any:
+def decode_result(result: Any, table: MethodTable) -> Any:
     """Return the value of an ``encoded_result``, or raise the error for which ``result`` stands."""
     if isinstance(result, dict) and result.keys() == {_ENCODED}:
-        return codec.loads(result[_ENCODED])
-    raise_error(result)
+        return table.codec.loads(result[_ENCODED])
+    raise_error(result, table)
     return result
+
+
+def dump_result(result: Any, codec: ValueCodec) -> str | None:
+    """Return a result as text for ``load_result``; None if it has an unsupported type."""
+    kind = type(result)
+    if kind is int and -(2**63) < result < 2**63:
+        return str(result)
+    if result is None:
+        return "null"
+    if kind is EncodedResult:
+        return str(result[_ENCODED])
+    if kind is ErrorResult:
+        return "!" + json.dumps(portable(result))
+    try:
+        return codec.dumps(result)
+    except (TypeError, ValueError):
+        return None
+
+
+def load_result(text: str | None, codec: ValueCodec | None) -> Any:
+    """Return the result for a text of ``dump_result``; without ``codec`` as ``EncodedResult``."""
+    if text is not None:
+        if text.startswith("!"):
+            return ErrorResult(json.loads(text[1:]))
+        with contextlib.suppress(InvalidValue):
+            return codec.loads(text) if codec else EncodedResult({_ENCODED: text})
+    return unknown_result("the call was applied before, but its result was not kept")
 
 
 def without_message(failure: dict[str, Any]) -> dict[str, Any]:

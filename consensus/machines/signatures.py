@@ -6,21 +6,23 @@ which members and clients of all releases understand.
 
 from __future__ import annotations
 
+import contextlib
 import inspect
 import types
 import typing
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, Final
 
 import attrs
 
 from consensus.errors import InvalidCommand
-from consensus.machines.calls import Call
-from consensus.machines.classes import ClassTable
-from consensus.machines.values import ValueCodec
+from consensus.machines.calls import Call, encode_call
+from consensus.machines.codec import ClassTable, InvalidValue, ValueCodec
 
 MARK: Final = "_raftyard_method"
 """Attribute of a decorated method that holds its ``MethodMark``."""
+BODY: Final = "_raftyard_body"
+"""Attribute of a decorated method that holds itself and the undecorated function."""
 
 _ANY_TYPE: Final = (object,)
 _BY_NAME: Final = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY)
@@ -35,11 +37,16 @@ class MethodMark:
         kind: "command" or "query".
         former_names: names in earlier releases, the oldest first.
         former_arguments: former names of arguments with the current ones, the oldest first.
+        atomic: whether an exception undoes the command; None for the class's default.
     """
 
     kind: str
     former_names: tuple[str, ...] = ()
     former_arguments: Mapping[str, str] = attrs.field(factory=dict)
+    atomic: bool | None = None
+
+    def is_atomic(self, machine: Any) -> bool:
+        return bool(machine._raftyard_options.atomic if self.atomic is None else self.atomic)
 
 
 @attrs.frozen(slots=True)
@@ -55,15 +62,22 @@ class Method:
     required: frozenset[str]
     by_name: frozenset[str]
     by_position: tuple[str, ...]
+    body: Callable[..., Any]
+    """``function`` without the check for direct calls, unless another decorator wraps that."""
+    atomic: bool
+    codec: ValueCodec
+    _defaults: dict[str, str | None] = attrs.field(factory=dict, init=False, eq=False)
 
     @classmethod
-    def of(cls, machine: str, name: str, function: Callable[..., Any]) -> Method:
+    def of(cls, owner: type, name: str, function: Callable[..., Any], codec: ValueCodec) -> Method:
         """Inspect a decorated method. Annotations that cannot be resolved are not checked.
 
         Raises:
             TypeError: the method is a coroutine or generator, or ``renamed_arguments`` is wrong.
         """
         mark: MethodMark = getattr(function, MARK)
+        machine = owner.__name__
+        decorated, body = getattr(function, BODY)
         undecorated = getattr(function, "__wrapped__", function)
         if inspect.iscoroutinefunction(undecorated) or inspect.isgeneratorfunction(undecorated):
             raise TypeError(
@@ -97,6 +111,9 @@ class Method:
             by_position=tuple(
                 each.name for each in parameters if each.kind is each.POSITIONAL_OR_KEYWORD
             ),
+            body=body if decorated is function else function,
+            atomic=mark.is_atomic(owner),
+            codec=codec,
         )
 
     @property
@@ -119,14 +136,19 @@ class Method:
             raise InvalidCommand(str(error)) from None
         raise InvalidCommand("arguments are logged by name: *args and / are not supported")
 
-    def current_arguments(self, arguments: dict[str, Any]) -> dict[str, Any]:
+    def current_arguments(
+        self, arguments: dict[str, Any], unchecked: Collection[str] = ()
+    ) -> dict[str, Any]:
         """Return the arguments of a call by their current names.
+
+        The types of the arguments ``unchecked`` are accepted: defaults often have other ones.
 
         Raises:
             InvalidCommand: they do not match the signature.
         """
         former = self.mark.former_arguments
         if former:
+            unchecked = [former.get(name, name) for name in unchecked]
             names = [former.get(name, name) for name in arguments]
             twice = next((name for name in names if names.count(name) > 1), None)
             if twice is not None:
@@ -139,7 +161,7 @@ class Method:
                 raise InvalidCommand(str(error)) from None
         for name, value in arguments.items():
             expected = self.types.get(name)
-            if expected is None or type(value) in expected:
+            if expected is None or type(value) in expected or name in unchecked:
                 continue
             if type(value) is bool or not isinstance(value, expected):
                 names = ["null" if kind is type(None) else kind.__name__ for kind in expected]
@@ -156,6 +178,44 @@ class Method:
             arguments = {oldest.get(name, name): value for name, value in arguments.items()}
         return Call(mark.former_names[0] if mark.former_names else self.name, arguments)
 
+    def logged_call(self, arguments: dict[str, Any]) -> Call:
+        """Return a checked call of this command with its defaults, which a release may change."""
+        call = self.oldest_names(arguments)
+        call.checked, call.atomic = True, self.atomic
+        if len(self.by_name) > len(self.required):
+            omitted = sorted(self.by_name.difference(arguments))
+            texts = {name: text for name in omitted if (text := self._default_text(name))}
+            call.defaults = self.oldest_names(texts).arguments
+        return call
+
+    def with_defaults(self, arguments: dict[str, Any], logged: Mapping[str, str]) -> dict[str, Any]:
+        """Return the arguments of a logged call together with its logged defaults."""
+        arguments, former = dict(arguments), self.mark.former_arguments
+        for logged_name, text in logged.items():
+            name = former.get(logged_name, logged_name)
+            if name not in self.by_name or logged_name in arguments:
+                continue
+            # An unchanged default keeps its identity, unless the command could modify it.
+            is_mutable = isinstance(self.signature.parameters[name].default, list | dict | set)
+            if is_mutable or text != self._default_text(name):
+                with contextlib.suppress(InvalidValue, ValueError, AttributeError):
+                    arguments[logged_name] = self.codec.loads(text)
+        return arguments
+
+    def _default_text(self, name: str) -> str | None:
+        if name not in self._defaults:
+            try:
+                self._defaults[name] = self.codec.dumps(self.signature.parameters[name].default)
+            except (TypeError, ValueError):  # such as a sentinel object
+                self._defaults[name] = None
+        return self._defaults[name]
+
+
+def matches_types(value: Any, names: Collection[str]) -> bool:
+    """Return whether ``Method.current_arguments`` accepts a value for types with these names."""
+    kinds = [bool] if type(value) is bool else type(value).__mro__
+    return any(kind.__name__ in names for kind in kinds)
+
 
 class MethodTable:
     """All commands and queries of one class, by current and former names.
@@ -169,13 +229,14 @@ class MethodTable:
     """
 
     def __init__(self, machine: type, *, json_only: bool = False) -> None:
+        self.machine = machine
         classes = ClassTable(machine)
         self.codec = ValueCodec(classes)
         self.compatible_codec = ValueCodec(classes, exact=False)
         self._json_only = json_only
         self._machine = machine.__name__
         self._methods = {
-            name: Method.of(self._machine, name, function)
+            name: Method.of(machine, name, function, self.codec)
             for name, function in inspect.getmembers(machine, inspect.isfunction)
             if hasattr(function, MARK)
         }
@@ -195,6 +256,20 @@ class MethodTable:
     def get(self, name: str) -> Method | None:
         """Return a method by its current name or a former one."""
         return self._by_any_name.get(name)
+
+    def encode(self, method: str, arguments: dict[str, Any]) -> bytes:
+        """Do the work of ``MethodMachine.encode``."""
+        try:
+            resolved, arguments = self.resolve(Call(method, arguments))
+        except InvalidCommand as error:
+            raise TypeError(str(error)) from None
+        call = resolved.oldest_names(arguments)
+        try:
+            return encode_call(call.method, call.arguments)
+        except TypeError:
+            if self._json_only:
+                raise
+        return call.encode(self.codec)
 
     def resolve(self, call: Call, kind: str | None = None) -> tuple[Method, dict[str, Any]]:
         """Return the method that a call names, and the arguments by their current names.
@@ -216,7 +291,9 @@ class MethodTable:
                     "arguments must be JSON: text, numbers, lists, dictionaries with text as keys"
                 )
             arguments = call.decode_values(self.codec) if call.tagged_text else call.arguments
-            arguments = method.current_arguments(arguments)
+            if call.defaults:
+                arguments = method.with_defaults(arguments, call.defaults)
+            arguments = method.current_arguments(arguments, call.defaults or ())
         except InvalidCommand as error:
             raise InvalidCommand(f"{self._machine}.{method.name}: {error}") from None
         if kind is not None and method.mark.kind != kind:

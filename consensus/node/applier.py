@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import heapq
 import math
 import time
@@ -15,19 +14,16 @@ from itertools import accumulate, count, repeat
 from typing import Any, Final
 
 from consensus.errors import ConsensusError, DataDamaged, OutcomeUnknown, SnapshotFailed
-from consensus.machines.json_snapshot import snapshot_error
+from consensus.machines.codec import InvalidValue, snapshot_error
 from consensus.machines.unknown_calls import UnknownCall
-from consensus.machines.values import InvalidValue
 from consensus.node.proposals import ProposalQueue
 from consensus.runtime.clock import SteadyClock
 from consensus.runtime.logs import get_logger, without_message
-from consensus.statemachine import StateMachine, StateSnapshot, Step, Steps, T
+from consensus.runtime.steps import call_when_done
+from consensus.statemachine import SLICE_S, StateMachine, StateSnapshot, Step, Steps, T, freeze
 from consensus.types import Committed, Entry, Position
 
 log = get_logger(__name__)
-
-SLICE_S: Final = 0.005
-"""Longest time that freezing a snapshot occupies the event loop without a break, in seconds."""
 
 SLOW_APPLY_S: Final = 0.5
 """A batch that takes longer to apply is logged: the member sends no heartbeats meanwhile."""
@@ -50,7 +46,7 @@ class Applier:
     which the state must not change. Batches that are committed meanwhile wait.
 
     Args:
-        machine: the state machine.
+        machine: the state machine; ``start`` replaces it.
         clock: follows the timestamps of applied commands.
         proposals: receives the results.
         halt: ``Node.halt``, called if the machine fails; nothing is applied afterwards.
@@ -67,6 +63,7 @@ class Applier:
         rebuild: Callable[[str], None],
     ) -> None:
         self._machine = machine
+        self._name = type(machine).__name__
         self._clock = clock
         self._proposals = proposals
         self._halt = halt
@@ -89,9 +86,10 @@ class Applier:
         self._slow_apply_logged_s = -math.inf
         self._failed: ConsensusError | None = None
 
-    def start(self) -> None:
+    def start(self, machine: StateMachine) -> None:
         """Continue from the position that the machine has on disk."""
-        self._set_applied(self._machine.position())
+        self._machine = machine
+        self._set_applied(machine.position())
 
     def close(self) -> None:
         """Stop freezing snapshots: the machine is about to be closed."""
@@ -187,11 +185,8 @@ class Applier:
                 raise
         if self._awaited is not None:
             self._merges = True
-            self._awaited.add_done_callback(partial(self._wake, asyncio.get_running_loop()))
-
-    def _wake(self, loop: asyncio.AbstractEventLoop, done: Future[Any]) -> None:
-        with contextlib.suppress(RuntimeError):  # the loop is closed
-            loop.call_soon_threadsafe(self._resume, done)
+            resume = partial(self._resume, self._awaited)
+            call_when_done(self._awaited, asyncio.get_running_loop(), resume)
 
     def _resume(self, done: Future[Any]) -> None:
         if self._awaited is done:
@@ -238,7 +233,8 @@ class Applier:
         """Halt with ``error`` in ``reason``. Messages that may quote user data are not logged."""
         log.error("the state machine failed", exc_info=without_message(error))
         kind = type(error).__name__
-        loggable = isinstance(error, UnknownCall | InvalidValue | ConsensusError | OSError)
+        of_system = isinstance(error, OSError) and error.errno is not None
+        loggable = of_system or isinstance(error, UnknownCall | InvalidValue | ConsensusError)
         self._halt(reason.format(f"{kind}: {error}"), "" if loggable else reason.format(kind))
 
     def _set_applied(self, position: Position) -> None:
@@ -286,12 +282,7 @@ class Applier:
 
     def snapshot_steps(self) -> Steps[tuple[Position, StateSnapshot]]:
         """Return the same as ``snapshot``, frozen completely; for ``run_between_batches``."""
-        snapshot = self._begin_snapshot()
-        try:
-            yield from snapshot.freeze_steps()
-        except BaseException:
-            snapshot.release()
-            raise
+        snapshot = yield from freeze(self._begin_snapshot())
         return self.applied, snapshot
 
     def _begin_snapshot(self) -> StateSnapshot:
@@ -300,7 +291,7 @@ class Applier:
         except ConsensusError:
             raise
         except Exception as error:
-            raise snapshot_error(type(self._machine).__name__, error) from error
+            raise snapshot_error(self._name, error) from error
 
     def _run_slice(self) -> None:
         """Run tasks, then apply deferred batches, for up to ``SLICE_S``."""

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
+from concurrent.futures import Future
 from functools import cached_property, partial
 from typing import Any, Final
 
@@ -26,8 +27,10 @@ from consensus.engine import Engine
 from consensus.errors import (
     CommandTooLarge,
     ConsensusError,
+    DataDamaged,
     FeatureUnavailable,
     Halted,
+    InvalidCommand,
     NotLeader,
     OutcomeUnknown,
     ProposalDropped,
@@ -38,16 +41,18 @@ from consensus.errors import (
     StorageError,
     Unsupported,
 )
-from consensus.machines.machine_record import MachineRecord
+from consensus.group import members
+from consensus.group.group import Group
 from consensus.node.applier import Applier
+from consensus.node.attachment import Attachment
 from consensus.node.leadership import LeaderRetry
 from consensus.node.proposals import ProposalQueue, TimeoutGroup
 from consensus.node.reads import LinearizableReads
 from consensus.runtime import failpoints, forksafety
 from consensus.runtime.clock import Clock, SteadyClock, SystemClock
 from consensus.runtime.deadlines import Deadlines
-from consensus.runtime.logs import get_logger
-from consensus.statemachine import StateMachine, StateSnapshot, Step
+from consensus.runtime.logs import get_logger, without_message
+from consensus.statemachine import NodeContext, StateMachine, StateSnapshot, Step
 from consensus.types import (
     Applied,
     Committed,
@@ -92,6 +97,8 @@ class Node:
         answer_waits: call ``answer`` only after ``wait_delivered``.
         skip_calls: names of logged calls that a ``MethodMachine`` skips if it does not know them;
             otherwise such a call halts the node. Set the same names on all members.
+        checking: check each call against the rules for commands, at a cost that grows with the
+            state. A call that breaks one raises ``AssertionError``.
         clock: wall clock for the timestamps of commands; simulations replace it.
 
     Raises:
@@ -106,6 +113,7 @@ class Node:
         answer: AnswerHandler | None = None,
         answer_waits: bool = True,
         skip_calls: Sequence[str] = (),
+        checking: bool = False,
         clock: Clock | None = None,
     ) -> None:
         if isinstance(machine, type):
@@ -114,13 +122,12 @@ class Node:
             )
         self.machine = machine
         self.engine = engine
-        # None if the machine accepts any bytes, because the call would slow down every proposal.
-        checks = type(machine).prepare_command is not StateMachine.prepare_command
-        self._prepare_command = machine.prepare_command if checks else None
+        self.group: Group | None = None
+        """From ``start`` on, for a ``MethodMachine`` or a ``MachineSet``."""
+        self._prepare_command: Callable[[bytes], bytes] | None = None
         self._command_bytes_max = engine.command_bytes_max
         self._answer = answer
         self._answer_waits = answer_waits
-        self._skip_calls = tuple(skip_calls)
         self._clock = SteadyClock(clock or SystemClock())
         deadlines = Deadlines()
         self._leader_retry = LeaderRetry(engine, deadlines)
@@ -128,6 +135,10 @@ class Node:
         self._applier = Applier(
             machine, self._clock, self._proposals, halt=self.halt, rebuild=self.rebuild
         )
+        context = NodeContext(
+            skipped_calls=frozenset(skip_calls), clock_ms=self._clock.now_ms, checking=checking
+        )
+        self._attachment = Attachment(machine, engine, self._applier, context)
         self._reads = LinearizableReads(engine, self._applier, deadlines, READ_TIMEOUT_S)
         self._running = False
         self._stopped = False
@@ -153,29 +164,37 @@ class Node:
         self._loop = asyncio.get_running_loop()
         self._halted = self._loop.create_future()
         self._running = True
-        self._applier.start()
-        record = MachineRecord(self.engine.data_directory, self.machine)
-        context = record.context(self._skip_calls, self.engine.supports_tagged_values)
-        self.machine._raftyard_attach(context)
+        attachment = self._attachment
+        self.group = attachment.attach()
+        # Not for a machine that accepts any bytes, because the call would slow down every proposal.
+        if self.group is not None or attachment.adapter.overrides("prepare_command"):
+            self._prepare_command = attachment.machine.prepare_command
         await self.engine.start(self)
-        record.write()
+        await attachment.engine_started(self._task_failed)
 
     async def stop(self) -> None:
-        """Stop the engine, fail all pending calls and close the machine. Safe to call twice."""
+        """Stop the engine, fail all pending calls and close the machine. Safe to call twice.
+
+        A ``MethodMachine`` or ``MachineSet`` is saved first, so that the next start, perhaps of a
+        new release, applies no command again.
+        """
         if self._stopped:
             return
         self._stopped = True
         self._running = False
         self._proposals.close()
         self._leader_retry.close()
-        await self.engine.stop()
+        try:
+            await self._attachment.prepare_stop(save=not self._halted_reason)
+        finally:
+            await self.engine.stop()
         self._applier.close()
         self._proposals.fail_sent(
             OutcomeUnknown("the node was stopped before the proposal was applied")
         )
         self._fail_reads(Stopped("the node was stopped"))
         self._reads.close()
-        self.machine.close()
+        self._attachment.close()
 
     async def __aenter__(self) -> Node:
         await self.start()
@@ -183,6 +202,14 @@ class Node:
 
     async def __aexit__(self, *exc_info: object) -> None:
         await self.stop()
+
+    def prepare_command(self, command: bytes) -> bytes:
+        """Check a command and return it as ``propose_batch`` takes it.
+
+        Raises:
+            InvalidCommand: the machine does not accept the command.
+        """
+        return self._attachment.machine.prepare_command(command)
 
     async def propose(
         self,
@@ -212,7 +239,8 @@ class Node:
                 ``feature_level``).
             OutcomeUnknown: the command may have been applied, or may be applied later.
             Halted, Stopped: this node accepts no proposals any more.
-            InvalidCommand: the machine does not accept the command; it was not logged.
+            InvalidCommand: the machine does not accept the command, here or in the release of
+                another member; it was not logged.
             CommandTooLarge: it exceeds ``Engine.command_bytes_max``; it was not logged.
             TypeError: the command is not bytes.
         """
@@ -223,6 +251,11 @@ class Node:
                 f"a command is bytes, not {type(command).__name__}: use the machine's encode()"
             )
         checked = command if self._prepare_command is None else self._prepare_command(command)
+        if self.group is not None and not self.group.exchange.uniform:
+            (admitted,), timeout_s = await self.group.exchange.admit([checked], timeout_s)
+            if isinstance(admitted, InvalidCommand):
+                raise admitted
+            checked = admitted
         if len(checked) > self._command_bytes_max:
             raise self._too_large(checked)
         if feature_level and self.engine.status().feature_level < feature_level:
@@ -253,16 +286,21 @@ class Node:
         """Propose each command once; return its result, or the error that ``propose`` raises.
 
         It is faster than a task for each command. It does not wait for a leader, and the commands
-        must be results of the machine's ``prepare_command``.
+        must be results of ``prepare_command``.
         """
         if not self._running:
             return [self._not_running() for _ in commands]
+        admitted: Sequence[bytes | InvalidCommand] = commands
+        if self.group is not None and not self.group.exchange.uniform:
+            admitted, timeout_s = await self.group.exchange.admit(commands, timeout_s)
         proposals = self._proposals
         room = PROPOSALS_PENDING_MAX - len(proposals.pending) - len(self._leader_retry.waiting)
         futures: list[asyncio.Future[Applied]] = [asyncio.Future(loop=self._loop) for _ in commands]
         added: list[tuple[int, TimeoutGroup]] = []
-        for command, future in zip(commands, futures, strict=True):
-            if len(command) > self._command_bytes_max:
+        for command, future in zip(admitted, futures, strict=True):
+            if not isinstance(command, bytes):
+                future.set_exception(command)
+            elif len(command) > self._command_bytes_max:
                 future.set_exception(self._too_large(command))
             elif len(added) >= room:
                 future.set_exception(_queue_full())
@@ -299,9 +337,25 @@ class Node:
         """
         if not self._running:
             raise self._not_running()
-        if Consistency(consistency) is Consistency.LINEARIZABLE:
+        if type(consistency) is not Consistency:
+            consistency = Consistency(consistency)
+        if consistency is Consistency.LINEARIZABLE:
             await self._reads.wait(timeout_s)
-        return self.machine.query(request)
+        answer = self._attachment.machine.query(request)
+        return await self._finish_query(answer, timeout_s) if type(answer) is Future else answer
+
+    async def _finish_query(self, answer: Future[Any], timeout_s: float) -> Any:
+        """Wait for a query that runs in another thread."""
+        try:
+            async with asyncio.timeout(timeout_s) as timeout:
+                return await asyncio.wrap_future(answer)
+        except DataDamaged as error:
+            self.rebuild(str(error))
+            raise self._not_running() from error
+        except TimeoutError:
+            if timeout.expired():
+                raise ReadFailed(f"the query did not end within {timeout_s:g} s") from None
+            raise
 
     async def read_index(self, timeout_s: float = READ_TIMEOUT_S) -> int:
         """Wait until this machine has applied every write acknowledged before the call.
@@ -419,6 +473,7 @@ class Node:
             pending_proposals=len(self._proposals.pending) + len(self._leader_retry.waiting),
             halted=self._halted_reason,
             removed=self._removed,
+            problems=self._attachment.problems.texts(),
         )
 
     def watch_status(self) -> AsyncIterator[EngineStatus]:
@@ -431,7 +486,7 @@ class Node:
         For tests: it reads the whole state and blocks the event loop meanwhile.
         """
         self._applier.finish_applying()
-        return self._applier.applied.index, self.machine.state_hash()
+        return self._applier.applied.index, self._attachment.adapter.state_hash()
 
     async def wait_halted(self) -> str:
         """Wait until the node halts and return the reason."""
@@ -486,7 +541,16 @@ class Node:
         self._stopped = True
         self._halted_reason = "this process was forked; only its parent may use the node"
 
+    def _task_failed(self, error: Exception) -> None:
+        if isinstance(error, DataDamaged):
+            self.rebuild(str(error))
+        else:
+            log.error("a task of the node failed", exc_info=without_message(error))
+            self.halt(f"a task of the node failed: {type(error).__name__}: {error}")
+
     def _fail_reads(self, error: ConsensusError) -> None:
+        if self.group is not None:
+            self.group.fail(error)
         self._applier.fail(error)
         self._reads.fail(error)
 
@@ -507,10 +571,12 @@ class Node:
 
     def position(self) -> Position:
         """Return the position up to which the machine's state is on disk."""
-        return self.machine.position()
+        self._attachment.open_storage()
+        return self._attachment.machine.position()
 
     def discard(self, reason: str) -> None:
         """Discard the machine's state, which belongs to another log."""
+        self._attachment.open_storage()
         self._applier.discard(reason)
 
     def committed(self, batch: Sequence[Committed]) -> None:
@@ -543,6 +609,8 @@ class Node:
         Raises:
             ReadFailed: this node was created without an ``answer`` handler.
         """
+        if self.group is not None and request.startswith(members.REQUEST):
+            return self.group.exchange.answer(request)
         if self._answer is None:
             raise ReadFailed("the leader's node has no `answer` handler")
         if self._answer_waits:

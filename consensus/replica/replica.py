@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Final, Self, TypeVar
 
 from consensus.errors import ConfigError, ConsensusError, Stopped
+from consensus.machines.adapter import adapter_of
 from consensus.machines.machine_set import MachineSet
 from consensus.methods import MethodMachine
 from consensus.node.node import Node
@@ -108,7 +109,7 @@ class Replica:
         if not isinstance(machine, MethodMachine):
             raise TypeError(f"{machine!r} is not an instance of a MethodMachine, as Counter() is")
         check_state(machine)
-        name = name or next(iter(machine._raftyard_former_names), type(machine).__name__)
+        name = name or adapter_of(machine).default_name
         self._machines.add(name, machine)
         channel = ReplicaChannel(name, machine, self._started)
         return create_proxy(type(machine), channel, self._options)

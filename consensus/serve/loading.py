@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from consensus.errors import ConfigError
+from consensus.machines.adapter import adapter_of
 from consensus.statemachine import StateMachine
 
 
@@ -82,7 +83,7 @@ def cluster_token(name: str, machine: StateMachine) -> str:
     For a renamed class it is the oldest name, so that members of all releases have the same token.
     """
     path = name.partition(":")[2]
-    identity = machine._raftyard_identity()
-    if identity is None or identity.name != path:
+    identity = adapter_of(machine).identity()
+    if adapter_of(machine).is_durable or identity.name != path:
         return path
     return next(iter(identity.former_names), path)

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from consensus.statemachine import BytesSnapshot, StateMachine, StateSnapshot
+from consensus.statemachine import BytesSnapshot, StateMachine, StateSnapshot, Step
 from consensus.types import Entry, Position
 
 POISON: Final = b"poison"
@@ -43,7 +43,7 @@ class RecordingMachine(StateMachine):
         self.restored += 1
         self.commands = [bytes.fromhex(text) for text in json.loads(data)]
 
-    def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[None]:
+    def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
         """Replace the list, and the file in the last step."""
         yield from super().restore_steps(chunks, position)
         self._position = position

@@ -5,6 +5,7 @@ from datetime import date
 import pytest
 
 from consensus import Entry, InvalidCommand, MachineSet
+from consensus.machines.adapter import adapter_of
 from consensus.machines.calls import encode_call
 from consensus.machines.unknown_calls import UnknownCall
 from consensus.statemachine import NodeContext
@@ -46,7 +47,7 @@ def test_state_of_an_unknown_machine_is_discarded_only_on_request():
     for use in (lambda: machines.restore(data), lambda: machines.apply(entry)):
         with pytest.raises(UnknownCall, match=r'skip_calls=\["a"\]'):
             use()
-    machines._raftyard_attach(NodeContext(skipped_calls=frozenset("a")))
+    adapter_of(machines).attach(NodeContext(skipped_calls=frozenset("a")))
     machines.restore(data)
     assert "refused" in machines.apply(entry) and kept.value == "b"
     with pytest.raises(ValueError, match="not a complete snapshot"):

@@ -104,12 +104,14 @@ class Member:
         return Node(machine, engine, skip_calls=skip_calls)
 
     async def run(self, machine: type[MethodMachine], *commands: bytes, **options: Any) -> int:
-        """Start, propose, stop; return what the machine has counted."""
+        """Start, propose, stop without a snapshot; return what the machine has counted."""
         async with self.node(machine(), **options) as node:
             await node.read_index(timeout_s=20)
             for each in commands:
                 await node.propose(each, timeout_s=20)
-            return int(await node.query(machine.encode("read")))
+            value = await node.query(machine.encode("read"))
+            node.halt("as in a crash")
+            return int(value)
 
 
 @pytest.fixture

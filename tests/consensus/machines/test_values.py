@@ -19,6 +19,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from consensus import Entry, InvalidCommand, MethodMachine, Position, command
+from consensus.machines.adapter import adapter_of
 from consensus.machines.codec import InvalidValue
 from consensus.machines.unknown_calls import UnknownCall
 from consensus.statemachine import NodeContext
@@ -207,7 +208,7 @@ def test_a_logged_call_with_a_removed_class_halts():
 
 def test_tagged_calls_that_the_first_release_logged_are_refused_as_there():
     machine = Box()
-    machine._raftyard_attach(NodeContext())
+    adapter_of(machine).attach(NodeContext())
     call = Box.encode("put", value=[date(2024, 2, 29), datetime(2024, 2, 29)])
     assert "refused" in machine.apply(Entry(1, 1, 1, call))
     machine.apply(Entry(1, 2, 1, machine.prepare_command(call)))

@@ -1,0 +1,91 @@
+"""Finds the members whose states or programs differ, from their reports."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping
+
+from consensus.group.members import MemberTable, StateHashes
+from consensus.group.programs import Program, changed_commands
+from consensus.types import NodeId
+
+
+class StateDifferences:
+    """The results of the latest comparison with each other member."""
+
+    def __init__(self) -> None:
+        self._found: dict[NodeId, dict[str, str]] = {}
+        self.compared_index = 0
+        """The highest index at which this member's state was compared with another."""
+
+    def update(self, table: MemberTable) -> dict[str, str]:
+        """Return a problem for each part of the state that differs."""
+        hashes = {name: dict(report["hashes"]) for name, report in table.others.items()}
+        own = hashes[table.node_id] = dict(table.own["hashes"])
+        programs = table.programs()
+        for name in table.others:
+            if index := max(own.keys() & hashes[name].keys(), default=0):
+                at_index = {member: each[index] for member, each in hashes.items() if index in each}
+                self.compared_index = max(self.compared_index, index)
+                self._found[name] = {
+                    f"{machine}.{part}": _describe(at_index, index, machine, part)
+                    for machine, part in _differing(at_index, programs, table.node_id, name)
+                }
+        self._found = {name: found for name, found in self._found.items() if name in table.others}
+        return {topic: text for found in self._found.values() for topic, text in found.items()}
+
+
+def _differing(
+    hashes: Mapping[NodeId, StateHashes],
+    programs: Mapping[NodeId, Program],
+    one: NodeId,
+    other: NodeId,
+) -> list[tuple[str, str]]:
+    differing = []
+    for machine in sorted(hashes[one].keys() & hashes[other].keys()):
+        ours, theirs = hashes[one][machine], hashes[other][machine]
+        # Another release of the machine may have other attributes.
+        same_release = programs[one].get(machine) == programs[other].get(machine)
+        parts = ours.keys() | theirs.keys() if same_release else ours.keys() & theirs.keys()
+        differing += [(machine, k) for k in sorted(parts) if ours.get(k) != theirs.get(k)]
+    return differing
+
+
+def _describe(hashes: Mapping[NodeId, StateHashes], index: int, machine: str, part: str) -> str:
+    by_hash = defaultdict(list)
+    for member in sorted(hashes):
+        if machine in hashes[member]:
+            by_hash[hashes[member][machine].get(part)].append(member)
+    fewest, *others = (", ".join(each) for each in sorted(by_hash.values(), key=len))
+    return (
+        f"the state differs between members at index {index}: {machine}{part and '.'}{part} on "
+        f"{fewest} is not as on {' or '.join(others)}. A command is not deterministic, or the "
+        "state was changed outside a command. Find the call with checking=True, correct it, and "
+        "rebuild the members that are wrong"
+    )
+
+
+def code_differences(table: MemberTable) -> dict[str, str]:
+    """Return a problem for each command whose code is another on some member."""
+    return {
+        f"{machine}.{method}": (
+            f"member {member} has other code for the command {machine}.{method}. If its effect has "
+            "changed, a call makes the states differ: give the new behaviour a new name"
+        )
+        for member, report in table.others.items()
+        for machine, method in changed_commands(table.own["program"], report["program"])
+    }
+
+
+def diverging_calls(table: MemberTable, calls: Mapping[int, str]) -> dict[str, str]:
+    """Return a problem for each of the ``calls``, by index, that made equal states differ."""
+    own = {index: (before, after) for index, before, after in table.own["trace"]}
+    return {
+        f"diverging {calls[index]}": (
+            f"{calls[index]} at index {index} is not deterministic: it had another effect on "
+            f"member {member}. Does it depend on the order of a set, or on the environment?"
+        )
+        for member, report in table.others.items()
+        for index, before, after in report["trace"]
+        if index in calls and index in own and before == own[index][0] and after != own[index][1]
+    }

@@ -1,0 +1,168 @@
+"""The machine that a node applies if some of the user's machines keep their state on disk."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from consensus.errors import DataDamaged, SnapshotFailed
+from consensus.group.checkpoints import (
+    Checkpoint,
+    read_checkpoint,
+    remove_checkpoint,
+    write_checkpoint,
+)
+from consensus.group.machine import GroupMachine
+from consensus.machines.results import load_result
+from consensus.runtime.logs import get_logger
+from consensus.runtime.threadpool import ThreadPool
+from consensus.statemachine import StateSnapshot, Step, Steps, freeze, run_steps
+from consensus.storage.durable import sync_directory
+from consensus.types import Entry, Position
+
+log = get_logger(__name__)
+
+MACHINES_DIRECTORY: Final = "machines"
+
+
+def machine_directory(directory: Path, name: str) -> Path:
+    """Create the directory of a durable machine in a data directory, and return it."""
+    path = directory / MACHINES_DIRECTORY / name
+    if not path.is_dir():
+        path.parent.mkdir(0o700, exist_ok=True)
+        path.mkdir(0o700)
+        sync_directory(path.parent)
+        sync_directory(directory)
+    return path
+
+
+class DurableGroupMachine(GroupMachine):
+    """Its position is that of its checkpoint; see ``checkpoints``."""
+
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*args)
+        self._directory = Path()
+        self._position = self._applied = Position()
+        self._required: dict[str, int] = {}
+        self._ahead: dict[str, Position] = {}
+        """The positions of machines that have applied more than ``applied_index``."""
+        self._waiting: Checkpoint | None = None
+        """It is written when all machines have the required index on disk."""
+
+    def open_storage(self, directory: Path) -> None:
+        """Open the machines, and continue from the checkpoint in the data ``directory``."""
+        self._directory = directory
+        for name in sorted(self._durable):
+            own = self._router.former_name if name == self._router.unnamed else name
+            own = name if (directory / MACHINES_DIRECTORY / name).is_dir() else own
+            self._router.adapters[name].open_storage(machine_directory(directory, own or name))
+        stored = self._stored_positions()
+        checkpoint = read_checkpoint(directory)
+        if checkpoint is not None and self._is_complete(checkpoint):
+            run_steps(super().restore_steps(checkpoint.chunks, checkpoint.position))
+            self._position, self._required = checkpoint.position, dict(checkpoint.required)
+        elif checkpoint is not None:
+            log.error("a machine has lost data that it had on disk", directory=str(directory))
+        self._applied = self._position
+        self._ahead = {name: at for name, at in stored.items() if at.index > self._position.index}
+
+    def adopt(self) -> str:
+        """Continue from the position of the machine that used the log alone; return its name."""
+        if len(self._ahead) != 1 or self._position.index:
+            return ""
+        name, self._position = self._ahead.popitem()
+        self._applied = self._position
+        self.applied_index = self._required[name] = self._position.index
+        self._router.used.add(name)
+        chunks = list(self._snapshot_without(self._durable).chunks())
+        write_checkpoint(self._directory, Checkpoint(self._position, self._required, chunks))
+        return name
+
+    def position(self) -> Position:
+        return self._position
+
+    def is_consistent(self) -> bool:
+        return all(at.index <= self.applied_index for at in self._ahead.values())
+
+    def _apply_part(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
+        if entries[0].index == 1:  # without a checkpoint, nothing shows that it is the same log
+            while self._ahead:
+                self._router.adapters[self._ahead.popitem()[0]].discard()
+        for name, at in self._ahead.items():
+            offset = at.index - entries[0].index
+            if 0 <= offset < len(entries) and at.clock_ms not in (0, entries[offset].clock_ms):
+                raise DataDamaged(f"the state of the machine {name} belongs to another log.")
+        results = yield from super()._apply_part(entries)
+        term, index, clock_ms, _ = entries[-1]
+        self._applied = Position(index, term, clock_ms, self._applied.group_id)
+        return results
+
+    def _apply_run(self, name: str, entries: Sequence[Entry]) -> Steps[list[Any]]:
+        results: list[Any] = []
+        if name in self._durable:
+            self._required[name] = entries[-1].index
+        if name in self._ahead and entries[0].index <= (stored := self._ahead[name].index):
+            skipped = [entry for entry in entries if entry.index <= stored]
+            replayed = self._router.adapters[name].replay(skipped)
+            results = replayed or [load_result(None, None)] * len(skipped)
+            self._router.used.add(name)
+        if len(results) < len(entries):
+            results += yield from super()._apply_run(name, entries[len(results) :])
+        return results
+
+    def snapshot(self) -> StateSnapshot:
+        if not self.is_consistent():
+            raise SnapshotFailed("the member has not applied its log again yet")
+        return super().snapshot()
+
+    def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
+        self._waiting = None
+        yield from super().restore_steps(chunks, position)
+        stored = self._stored_positions()  # the snapshot lacks machines that were added later
+        self._applied = position
+        self._required = {name: min(at.index, position.index) for name, at in stored.items()}
+        self._ahead = {name: at for name, at in stored.items() if at.index > position.index}
+
+    def discard(self) -> None:
+        remove_checkpoint(self._directory)
+        super().discard()
+        self._position = self._applied = Position()
+        self._required, self._ahead, self._waiting = {}, {}, None
+
+    async def checkpoint(
+        self, between_batches: Callable[[Steps[Any]], Awaitable[Any]], files: ThreadPool
+    ) -> None:
+        """Write a checkpoint of the applied state, unless a machine has not stored enough yet.
+
+        Raises:
+            SnapshotFailed: the state cannot be stored, or was replaced.
+            OSError: the file cannot be written.
+        """
+        if self._waiting is None and self._applied != self._position:
+            position, required, snapshot = await between_batches(self._freeze_steps())
+            try:
+                chunks = [await asyncio.sleep(0, chunk) for chunk in snapshot.chunks()]
+            finally:
+                snapshot.release()
+            self._waiting = Checkpoint(position, required, chunks)
+        if (checkpoint := self._waiting) is not None and self._is_complete(checkpoint):
+            self._waiting = None
+            await asyncio.wrap_future(files.submit(write_checkpoint, self._directory, checkpoint))
+            self._position = checkpoint.position
+            for name in self._durable:
+                self._router.adapters[name].checkpointed(checkpoint.position.index)
+
+    def _freeze_steps(self) -> Steps[tuple[Position, dict[str, int], StateSnapshot]]:
+        for name in self._durable:
+            yield from self._router.adapters[name].sync_steps()
+        snapshot = yield from freeze(self._snapshot_without(self._durable))
+        return self._applied, dict(self._required), snapshot
+
+    def _stored_positions(self) -> dict[str, Position]:
+        return {name: self._router.adapters[name].position() for name in self._durable}
+
+    def _is_complete(self, checkpoint: Checkpoint) -> bool:
+        stored = self._stored_positions()
+        return all(at.index >= checkpoint.required.get(name, 0) for name, at in stored.items())

@@ -1,0 +1,164 @@
+"""Hashes the state at indexes on which the members agree without a message.
+
+A member hashes its state before the first command whose timestamp reaches a multiple of its
+interval, or shortly after that time if there is no such command. Intervals are powers of two, so
+the times of a member with a long interval are times of all others, too. The interval grows until
+hashing takes at most ``CPU_SHARE`` of the process's CPU time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future
+from functools import partial
+from typing import Final
+
+from consensus.errors import SnapshotFailed
+from consensus.group.members import StateHashes
+from consensus.machines.adapter import Adapter
+from consensus.runtime.logs import get_logger
+from consensus.runtime.steps import wait_step
+from consensus.statemachine import Hashes, StateSnapshot, Steps, T, digest_steps
+
+log = get_logger(__name__)
+
+CPU_SHARE: Final = 0.02
+INTERVAL_MS_MIN: Final = 1024
+INTERVAL_MS_MAX: Final = 2**26
+"""About 19 hours."""
+NEGLIGIBLE_SHARE: Final = 0.001
+"""Share of the elapsed time that hashing may also take in an idle process."""
+
+_NEVER: Final = 2**62
+
+
+def interval_ms(cost_s: float, cpu_load: float) -> int:
+    """Return the interval for hashes of that cost, in a process that uses that share of a core."""
+    needed_ms = 1000 * cost_s / max(CPU_SHARE * min(cpu_load, 1), NEGLIGIBLE_SHARE)
+    interval = INTERVAL_MS_MIN
+    while interval < min(needed_ms, INTERVAL_MS_MAX):
+        interval *= 2
+    return interval
+
+
+class Hasher:
+    """Hashes the machines of one member, in two stages; commands wait for the first one only.
+
+    Args:
+        adapters: the machines by name.
+        clock_ms: the member's clock.
+        storable: receives a machine's name and why its state cannot be stored, or "".
+    """
+
+    def __init__(
+        self,
+        adapters: Mapping[str, Adapter],
+        clock_ms: Callable[[], int],
+        storable: Callable[[str, str], None],
+    ) -> None:
+        self._adapters = adapters
+        self._clock_ms = clock_ms
+        self._storable = storable
+        self.due_ms = _NEVER
+        self.seconds = 0.0
+        """Total cost."""
+        self._interval_ms = INTERVAL_MS_MIN
+        self._begun: tuple[int, dict[str, Hashes]] | None = None
+        self._measured = time.monotonic(), time.process_time(), 0.0
+
+    def schedule(self) -> None:
+        """Set ``due_ms`` to the next multiple of the interval."""
+        if self._begun is None:
+            self.due_ms = (self._clock_ms() // self._interval_ms + 1) * self._interval_ms
+
+    def begin_steps(self, index: int) -> Steps[None]:
+        """Do the part of the work during which the state at ``index`` must not change."""
+        if self._begun is not None:
+            return
+        results: dict[str, Hashes] = {}
+        try:
+            for name, adapter in self._adapters.items():
+                try:
+                    results[name] = yield from self._timed(adapter.hash_steps())
+                except Exception as error:
+                    self._failed(name, error)
+        except BaseException:
+            _release(results)
+            raise
+        self.due_ms, self._begun = _NEVER, (index, results)
+        for result in results.values():
+            if isinstance(result, Future):
+                result.add_done_callback(partial(self._add_time_since, time.monotonic()))
+
+    def _add_time_since(self, began_s: float, _: object) -> None:
+        self.seconds += time.monotonic() - began_s
+
+    async def finish(self) -> tuple[int, StateHashes] | None:
+        """Return the index and the hashes of ``begin_steps``, if it has run."""
+        if self._begun is None:
+            return None
+        index, results = self._begun
+        hashes: StateHashes = {}
+        for name in list(results):
+            try:
+                parts = await self._resolve(results.pop(name))
+                hashes[name] = {part: digest[:12].hex() for part, digest in parts.items()}
+                self._storable(name, "")
+            except Exception as error:
+                self._failed(name, error)
+        self._begun = None
+        now = time.monotonic(), time.process_time(), self.seconds
+        elapsed_s, cpu_s, cost_s = (new - old for new, old in zip(now, self._measured, strict=True))
+        self._interval_ms = interval_ms(cost_s, (cpu_s - cost_s) / max(elapsed_s, 1e-3))
+        self._measured = now
+        self.schedule()
+        return index, hashes
+
+    def close(self) -> None:
+        if self._begun is not None:
+            _release(self._begun[1])
+        self.due_ms, self._begun = _NEVER, None
+
+    async def _resolve(self, result: Hashes) -> Mapping[str, bytes]:
+        if isinstance(result, Future):
+            parts: Mapping[str, bytes] = await asyncio.wrap_future(result)
+            return parts
+        if not isinstance(result, StateSnapshot):
+            return result
+        steps = self._timed(digest_steps(result))
+        try:
+            while True:
+                await wait_step(next(steps))
+        except StopIteration as end:
+            return {"": end.value}
+        finally:
+            steps.close()
+
+    def _timed(self, steps: Steps[T]) -> Steps[T]:
+        try:
+            while True:
+                began_s = time.thread_time()
+                try:
+                    step = next(steps)
+                except StopIteration as end:
+                    value: T = end.value
+                    return value
+                finally:
+                    self.seconds += time.thread_time() - began_s
+                yield step
+        finally:
+            steps.close()
+
+    def _failed(self, name: str, error: Exception) -> None:
+        if isinstance(error, TypeError | SnapshotFailed) and not self._adapters[name].is_durable:
+            self._storable(name, str(error))
+        else:
+            log.info("a state was not hashed", machine=name, error=type(error).__name__)
+
+
+def _release(results: dict[str, Hashes]) -> None:
+    while results:
+        if isinstance(result := results.popitem()[1], StateSnapshot):
+            result.release()

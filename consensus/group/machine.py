@@ -1,0 +1,213 @@
+"""The machine that a node applies: the user's machines, the records of calls, and the events."""
+
+from __future__ import annotations
+
+import bisect
+import contextlib
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from operator import itemgetter
+from time import monotonic
+from typing import Any, Final
+
+from consensus.errors import InvalidCommand
+from consensus.group import headers
+from consensus.group.events import EventHistory, position_after
+from consensus.group.hashing import Hasher
+from consensus.group.records import CallRecords
+from consensus.group.snapshots import CALLS, EVENTS
+from consensus.machines.adapter import ReplaceState
+from consensus.machines.calls import decode_call
+from consensus.machines.codec import ValueCodec
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.results import dump_result, load_result
+from consensus.machines.router import Router
+from consensus.statemachine import SLICE_S, StateMachine, StateSnapshot, Step, Steps, run_steps
+from consensus.types import Entry, Position
+
+PART_ENTRIES: Final = 1000
+"""A longer batch is applied in parts, because routing it would take too long for one step."""
+
+_new: Final = tuple.__new__
+_clock_of: Final = itemgetter(2)
+_PLAIN_CODEC: Final = ValueCodec()
+
+Run = tuple[str, list[Entry]]
+"""Commands of one machine."""
+
+
+class GroupMachine(StateMachine):
+    """All replicated state of a member whose machines are in memory.
+
+    Args:
+        router: the user's machines.
+        hasher: hashes them when that is due.
+        upgraded: whether all members can read the framework's sections of a snapshot.
+        applied: called with a machine's name and commands after they were applied, and without
+            commands after its state was replaced.
+    """
+
+    def __init__(
+        self,
+        router: Router,
+        hasher: Hasher,
+        upgraded: Callable[[], bool],
+        applied: Callable[[str, Sequence[Entry]], None],
+    ) -> None:
+        self._router = router
+        self._hasher = hasher
+        self._upgraded = upgraded
+        self._notify = applied
+        self._durable = {name for name, each in router.adapters.items() if each.is_durable}
+        self._codecs = {
+            name: each.table.codec
+            for name, each in router.adapters.items()
+            if isinstance(each, MethodAdapter)
+        }
+        self.records = CallRecords()
+        self.events = EventHistory()
+        self.applied_index = 0
+        self.restored_index = 0
+        self.was_used = False
+        """Whether there was a command or query since the last hash."""
+
+    def prepare_command(self, command: bytes) -> bytes:
+        header, command = headers.split(command)
+        return header + self._router.prepare_command(command)
+
+    def query(self, request: Any) -> Any:
+        self.was_used = True
+        return self._router.query(request)
+
+    def apply(self, entry: Entry) -> Any:
+        return run_steps(self.apply_steps([entry]))[0]
+
+    def apply_steps(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
+        if len(entries) <= PART_ENTRIES and entries[-1].clock_ms < self._hasher.due_ms:
+            return self._apply_part(entries)
+        return self._apply_parts(entries)
+
+    def _apply_parts(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
+        results: list[Any] = []
+        while part := entries[len(results) : len(results) + PART_ENTRIES]:
+            if results:
+                yield None
+            before = bisect.bisect_left(part, self._hasher.due_ms, key=_clock_of)
+            if not before:
+                yield from self.begin_hashing()
+            results += yield from self._apply_part(part[:before] or part)
+        return results
+
+    def begin_hashing(self) -> Steps[None]:
+        """Let the hasher begin with the current state."""
+        if self.applied_index and self.was_used and self.is_consistent():
+            self.was_used = False
+            yield from self._hasher.begin_steps(self.applied_index)
+        else:
+            self._hasher.schedule()
+
+    def is_consistent(self) -> bool:
+        """Return whether all machines have the state of ``applied_index``."""
+        return True
+
+    def _apply_part(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
+        first, records = entries[0].index, self.records
+        results: list[Any] = [None] * len(entries)
+        runs, repetitions = self._route(entries)
+        deadline_s = monotonic() + SLICE_S
+        for name, run in runs:
+            if len(runs) > 1 and monotonic() > deadline_s:
+                yield None
+                deadline_s = monotonic() + SLICE_S
+            codec = self._codecs.get(name, _PLAIN_CODEC)
+            outcomes = yield from self._apply_run(name, run)
+            for (_, index, _, _), result in zip(run, outcomes, strict=True):
+                results[index - first] = result
+                if records.needs_result(index):
+                    records.keep(index, dump_result(result, codec))
+        for index, name, command, original in repetitions:
+            if type(original) is int:
+                original = load_result(records.result(original), self._decoder(name, command))
+            results[index - first] = original
+        self.applied_index, self.was_used = entries[-1].index, True
+        for name, run in runs:
+            self._notify(name, run)
+        return results
+
+    def _apply_run(self, name: str, entries: Sequence[Entry]) -> Steps[list[Any]]:
+        return self._router.apply_steps(name, entries)
+
+    def _route(self, entries: Sequence[Entry]) -> tuple[list[Run], list[Any]]:
+        """Return the commands to apply, and the others with the result of ``CallRecords.admit``.
+
+        All commands of a durable machine form one run, which is one transaction.
+        """
+        runs: list[Run] = []
+        repetitions = []
+        durable_runs: dict[str, list[Entry]] = {}
+        run: list[Entry] = []
+        current, route, records = None, self._router.route_logged, self.records
+        for term, index, clock_ms, logged in entries:
+            if logged.startswith(headers.NUMBERED_KIND):
+                name, command = route(logged[headers.NUMBERED.size :])
+                original = records.admit_numbered(logged, index, clock_ms)
+            else:
+                header, logged = headers.split(logged)
+                name, command = route(logged)
+                original = (
+                    records.admit(header, index, clock_ms, name, command) if header else index
+                )
+            if original != index:
+                repetitions.append((index, name, command, original))
+                continue
+            if name != current:
+                current = name
+                run = durable_runs.setdefault(name, []) if name in self._durable else []
+                if not run:
+                    runs.append((name, run))
+            run.append(_new(Entry, (term, index, clock_ms, command)))
+        return runs, repetitions
+
+    def _decoder(self, name: str, command: bytes) -> ValueCodec | None:
+        """Return the codec for the result of a repeated call; None if its caller wants text."""
+        with contextlib.suppress(InvalidCommand):
+            if name in self._codecs and decode_call(command).encode_result:
+                return None
+        return self._codecs.get(name, _PLAIN_CODEC)
+
+    def snapshot(self) -> StateSnapshot:
+        if self.records or (self.events and self._upgraded()):
+            return self._snapshot_without(())
+        return self._router.snapshot()
+
+    def _snapshot_without(self, omitted: Collection[str]) -> StateSnapshot:
+        sections = {CALLS: self.records.snapshot(), EVENTS: self.events.snapshot()}
+        return self._router.snapshot(sections, omitted)
+
+    def restore(self, data: bytes) -> None:
+        run_steps(self.restore_steps([data], Position()))
+
+    def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
+        records, events = CallRecords(), EventHistory(position_after(position.index))
+        readers = {CALLS: records.load_steps, EVENTS: events.load_steps}
+        replace_states: ReplaceState = yield from self._router.prepare_restore(
+            chunks, position, readers
+        )
+        replace_states()
+        self._replaced(records, events, position.index)
+
+    def discard(self) -> None:
+        for adapter in self._router.adapters.values():
+            adapter.discard()
+        self._router.used = set()
+        self._replaced(CallRecords(), EventHistory(), 0)
+
+    def _replaced(self, records: CallRecords, events: EventHistory, index: int) -> None:
+        self.records, self.events = records, events
+        self.applied_index = self.restored_index = index
+        self.was_used = True
+        for name in self._router.adapters:
+            self._notify(name, ())
+
+    def close(self) -> None:
+        self._hasher.close()
+        self._router.close()

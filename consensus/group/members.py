@@ -1,0 +1,103 @@
+"""What the members know about each other: their programs and the hashes of their states.
+
+Each member sends its table of reports to the leader, which answers with its own. Nothing of this is
+logged, so members before 0.2.0 are not affected; they only never report. ``group.json`` keeps the
+programs, because a member that is down still has to apply every call later.
+"""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Collection, Mapping
+from pathlib import Path
+from typing import Any, Final, TypedDict
+
+from consensus.group.programs import Program
+from consensus.runtime.logs import get_logger
+from consensus.types import NodeId
+
+log = get_logger(__name__)
+
+FILE_NAME: Final = "group.json"
+REQUEST: Final = b"\xffRYm"
+"""Beginning of the request for ``Engine.ask_leader``, and of its answer."""
+
+StateHashes = dict[str, dict[str, str]]
+"""The hash of each part of each machine."""
+
+
+class Report(TypedDict):
+    """What one member tells the others."""
+
+    version: int
+    """Grows with each change, also across restarts."""
+    program: Program
+    hashes: list[tuple[int, StateHashes]]
+    """The latest hashes with their indexes."""
+    trace: list[tuple[int, int, int]]
+    """In checking mode: the latest commands' indexes, with checksums before and after them."""
+
+
+class MemberTable:
+    """The latest report of each member."""
+
+    def __init__(self, node_id: NodeId, program: Program) -> None:
+        self.node_id = node_id
+        self.own = Report(version=time.time_ns(), program=program, hashes=[], trace=[])
+        self.others: dict[NodeId, Report] = {}
+        self.upgraded = False
+        self.original: Program | None = None
+        """The program of the last run, if its log was applied again with changed commands."""
+
+    def load(self, directory: Path | None) -> Program:
+        """Read the file, if there is one; return this member's program of its last run."""
+        if directory is None:
+            return {}
+        try:
+            stored = json.loads((directory / FILE_NAME).read_bytes())
+            self._merge(stored)
+            previous: Program = stored["reports"].get(self.node_id, self.own)["program"]
+            return {} if stored.get("original") == self.own["program"] else previous
+        except (FileNotFoundError, NotADirectoryError):
+            pass
+        except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
+            log.warning(f"ignored {FILE_NAME}: the members report again", error=repr(error))
+        return {}
+
+    def programs(self) -> dict[NodeId, Program]:
+        return {name: report["program"] for name, report in self._reports().items()}
+
+    def file_text(self) -> str:
+        reports = {
+            name: {**report, "hashes": [], "trace": []} for name, report in self._reports().items()
+        }
+        return json.dumps(
+            {"format": 1, "upgraded": self.upgraded, "reports": reports, "original": self.original}
+        )
+
+    def message(self) -> bytes:
+        table = {"upgraded": self.upgraded, "reports": self._reports()}
+        return REQUEST + json.dumps(table).encode()
+
+    def receive(self, message: bytes) -> None:
+        """Take the newer reports of another member's ``message``."""
+        if message.startswith(REQUEST):
+            self._merge(json.loads(message[len(REQUEST) :]))
+
+    def keep_only(self, members: Collection[NodeId]) -> None:
+        self.others = {name: report for name, report in self.others.items() if name in members}
+
+    def _reports(self) -> dict[NodeId, Report]:
+        return {**self.others, self.node_id: self.own}
+
+    def _merge(self, table: Mapping[str, Any]) -> None:
+        self.upgraded = self.upgraded or table["upgraded"] is True
+        for name, report in table["reports"].items():
+            if not report.keys() >= self.own.keys():
+                raise ValueError("a report is incomplete")
+            if name == self.node_id:
+                if report["version"] > self.own["version"]:  # the clock was set back
+                    self.own["version"] = report["version"] + 1
+            elif name not in self.others or report["version"] > self.others[name]["version"]:
+                self.others[name] = report

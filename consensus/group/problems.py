@@ -1,0 +1,35 @@
+"""Problems of a running member, for its log and its status."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from consensus.runtime.logs import get_logger
+
+log = get_logger(__name__)
+
+
+class Problems:
+    """The current problem of each topic. Their texts must not quote the state or arguments."""
+
+    def __init__(self) -> None:
+        self._texts: dict[str, str] = {}
+
+    def texts(self) -> tuple[str, ...]:
+        return tuple(self._texts.values())
+
+    def report(self, topic: str, problem: str) -> None:
+        """Set the problem of a topic, and log it if it is new; "" means that it is solved."""
+        if not problem:
+            self._texts.pop(topic, None)
+        elif topic not in self._texts:
+            log.warning(problem)
+        if problem:
+            self._texts[topic] = problem
+
+    def replace(self, kind: str, problems: Mapping[str, str]) -> None:
+        """Set all problems of one kind, by their topics."""
+        current = {f"{kind}: {topic}": problem for topic, problem in problems.items()}
+        solved = {topic: "" for topic in self._texts if topic.startswith(f"{kind}: ")}
+        for topic, problem in {**solved, **current}.items():
+            self.report(topic, problem)

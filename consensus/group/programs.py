@@ -1,0 +1,101 @@
+"""What the program of each member can apply, so that no call is logged that stops a member."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import TypedDict
+
+from consensus.machines.adapter import Adapter
+from consensus.machines.calls import Call
+from consensus.machines.code import fingerprint, has_changed
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.shapes import Shape, missing_shape, shapes_of
+from consensus.machines.signatures import Method, matches_types
+
+
+class Command(TypedDict):
+    """A command, with its arguments by every name that it accepts."""
+
+    arguments: list[str] | None
+    """None if it has ``**kwargs``."""
+    required: list[list[str]]
+    types: dict[str, list[str]]
+    code: str
+
+
+class Machine(TypedDict):
+    """A machine, with its commands by every name; None if it accepts other commands than calls."""
+
+    commands: dict[str, Command] | None
+    classes: dict[str, Shape]
+    code: str
+
+
+Program = dict[str, Machine]
+
+
+def describe_program(adapters: Mapping[str, Adapter]) -> Program:
+    """Return the description of this member's machines."""
+    return {name: _describe_machine(adapter) for name, adapter in adapters.items()}
+
+
+def _describe_machine(adapter: Adapter) -> Machine:
+    if not isinstance(adapter, MethodAdapter) or not adapter.takes_only_calls:
+        return {"commands": None, "classes": {}, "code": ""}
+    kind = type(adapter.machine)
+    commands = {
+        name: _describe_command(kind, method)
+        for method in adapter.table
+        if method.mark.kind == "command"
+        for name in (method.name, *method.mark.former_names)
+    }
+    classes = shapes_of(adapter.table.codec.classes)
+    return {"commands": commands, "classes": classes, "code": fingerprint(kind, "__init__")}
+
+
+def _describe_command(machine: type, method: Method) -> Command:
+    current = {**{name: name for name in method.by_name}, **method.mark.former_arguments}
+    takes_any = any(each.kind is each.VAR_KEYWORD for each in method.signature.parameters.values())
+    return {
+        "arguments": None if takes_any else sorted(current),
+        "required": [
+            sorted(name for name in current if current[name] == each)
+            for each in sorted(method.required)
+        ],
+        "types": {
+            name: [kind.__name__ for kind in method.types[each]]
+            for name, each in current.items()
+            if each in method.types
+        },
+        "code": fingerprint(machine, method.name),
+    }
+
+
+def missing_part(program: Program, name: str, call: Call | None) -> str:
+    """Return what a program lacks to apply a call with decoded arguments, or ""."""
+    if name not in program:
+        return f"has no machine {name!r}"
+    commands = program[name]["commands"]
+    if commands is None or call is None:
+        return ""
+    command = commands.get(call.method)
+    if command is None:
+        return f"has no command {name}.{call.method}"
+    for argument, value in call.arguments.items():
+        if command["arguments"] is not None and argument not in command["arguments"]:
+            return f"has no argument {argument!r} in {name}.{call.method}"
+        if argument in command["types"] and not matches_types(value, command["types"][argument]):
+            return f"accepts no {type(value).__name__} as {argument!r} of {name}.{call.method}"
+    for names in command["required"]:
+        if {*call.arguments, *(call.defaults or ())}.isdisjoint(names):
+            return f"requires the argument {names[0]!r} of {name}.{call.method}"
+    return call.tagged_text and missing_shape(call.tagged_text, program[name]["classes"])
+
+
+def changed_commands(one: Program, other: Program) -> Iterator[tuple[str, str]]:
+    """Yield the machine and the name of each command whose code differs between two programs."""
+    for name in one.keys() & other.keys():
+        ours, theirs = one[name]["commands"] or {}, other[name]["commands"] or {}
+        for method in ours.keys() & theirs.keys():
+            if has_changed(ours[method]["code"], theirs[method]["code"]):
+                yield name, method

@@ -1,0 +1,206 @@
+"""Records of applied calls, with which a repeated call returns its original result.
+
+Which calls have a record decides whether a command is applied. That depends on the log alone, so it
+is equal on all members. The results are kept apart from the records: their sizes may differ between
+members, and a member that has dropped one still does not apply the call again.
+"""
+
+from __future__ import annotations
+
+import json
+import zlib
+from collections import OrderedDict
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from typing import Any, Final
+
+import attrs
+
+from consensus.errors import InvalidCommand
+from consensus.group import headers
+from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
+from consensus.machines.calls import decode_call
+from consensus.machines.results import ErrorResult, refusal_result, unknown_result
+from consensus.statemachine import StateSnapshot, Steps
+
+# These four are part of the log's meaning: all members of all releases must have the same.
+CALLERS_MAX: Final = 10_000
+NUMBERED_MAX: Final = 1_000_000
+KEYS_MAX: Final = 100_000
+CLOCK_DIFFERENCE_MS: Final = 60_000
+
+RESULT_BYTES_MAX: Final = 64 * 1024 * 1024
+
+_NEVER: Final = -(2**62)
+_FIRST_ATTEMPT: Final = 2**62
+
+
+@attrs.define
+class _Caller:
+    evicted_ms: int
+    """Calls up to this time may belong to an earlier record of this caller."""
+    used_ms: int = 0
+    finished: int = 0
+    indexes: dict[int, int] = attrs.Factory(dict)
+    """The index at which each sequence number was applied."""
+
+
+class CallRecords:
+    """The calls with a header that were applied, and their results by index."""
+
+    def __init__(self) -> None:
+        self._callers: OrderedDict[bytes, _Caller] = OrderedDict()
+        self._numbered = 0
+        self._keys: OrderedDict[str, tuple[int, int, int]] = OrderedDict()
+        """Index, time and checksum of the call, by key."""
+        self._evicted_caller_ms = self._evicted_key_ms = _NEVER
+        self._results: dict[int, str] = {}
+        self._result_bytes = 0
+
+    def __bool__(self) -> bool:
+        return bool(self._callers or self._keys)
+
+    def admit_numbered(
+        self, header: bytes, index: int, clock_ms: int, sent_ms: int = _FIRST_ATTEMPT
+    ) -> int | ErrorResult:
+        """Do the work of ``admit`` for a numbered header."""
+        _, name, sequence, finished = headers.NUMBERED.unpack_from(header)
+        caller = self._callers.get(name)
+        if caller is None:
+            caller = self._callers[name] = _Caller(self._evicted_caller_ms)
+            if len(self._callers) > CALLERS_MAX:
+                self._evict_caller()
+        else:
+            self._callers.move_to_end(name)
+        caller.used_ms = clock_ms
+        if finished > caller.finished:
+            self._finish(caller, finished)
+        if sequence in caller.indexes:
+            return caller.indexes[sequence]
+        if sequence < caller.finished or sent_ms <= caller.evicted_ms + CLOCK_DIFFERENCE_MS:
+            return _forgotten()
+        caller.indexes[sequence] = index
+        self._results[index] = ""
+        self._numbered += 1
+        while self._numbered > NUMBERED_MAX:
+            self._evict_caller()
+        return index
+
+    def admit(
+        self, header: bytes, index: int, clock_ms: int, machine: str, command: bytes
+    ) -> int | ErrorResult:
+        """Return the index at which a call is or was applied, or why it is not applied."""
+        sent_ms = _FIRST_ATTEMPT
+        if header.startswith(headers.REPEATED_KIND):
+            sent_ms = headers.REPEATED.unpack_from(header)[1]
+            header = header[headers.REPEATED.size :]
+        if header.startswith(headers.NUMBERED_KIND):
+            return self.admit_numbered(header, index, clock_ms, sent_ms)
+        key, checksum = headers.KEYED.unpack(header)[1].hex(), _checksum(machine, command)
+        if key in self._keys:
+            if self._keys[key][2] != checksum:
+                return refusal_result("the idempotency key was used for another call")
+            return self._keys[key][0]
+        if sent_ms <= self._evicted_key_ms + CLOCK_DIFFERENCE_MS:
+            return _forgotten()
+        self._keys[key] = index, clock_ms, checksum
+        self._results[index] = ""
+        if len(self._keys) > KEYS_MAX:
+            evicted, self._evicted_key_ms, _ = self._keys.popitem(last=False)[1]
+            self._drop_results([evicted])
+        return index
+
+    def needs_result(self, index: int) -> bool:
+        """Return whether the command at ``index`` has a record."""
+        return index in self._results
+
+    def keep(self, index: int, result: str | None) -> None:
+        """Keep the encoded result of a call. Beyond the limit, the oldest ones are dropped."""
+        if result:
+            self._results[index] = result
+            self._result_bytes += len(result)
+            if self._result_bytes > RESULT_BYTES_MAX:
+                for oldest in list(self._results):
+                    self._drop_results([oldest])
+                    if self._result_bytes <= RESULT_BYTES_MAX * 0.9:
+                        break
+
+    def result(self, index: int) -> str | None:
+        """Return the encoded result of the command at ``index``, if it is kept."""
+        return self._results.get(index) or None
+
+    def _finish(self, caller: _Caller, finished: int) -> None:
+        indexes = caller.indexes
+        few = finished - caller.finished <= len(indexes)
+        numbers = range(caller.finished, finished) if few else list(indexes)
+        ended = [indexes.pop(each) for each in numbers if each < finished and each in indexes]
+        caller.finished = finished
+        self._numbered -= len(ended)
+        self._drop_results(ended)
+
+    def _evict_caller(self) -> None:
+        caller = self._callers.popitem(last=False)[1]
+        self._evicted_caller_ms = caller.used_ms
+        self._numbered -= len(caller.indexes)
+        self._drop_results(caller.indexes.values())
+
+    def _drop_results(self, indexes: Iterable[int]) -> None:
+        for index in indexes:
+            self._result_bytes -= len(self._results.pop(index, ""))
+
+    def snapshot(self) -> StateSnapshot:
+        """Return a frozen copy for ``load_steps``."""
+        evicted = ["evicted", [self._evicted_caller_ms, self._evicted_key_ms]]
+        callers = [
+            (name.hex(), each.evicted_ms, each.used_ms, each.finished, each.indexes.copy())
+            for name, each in self._callers.items()
+        ]
+        keys, results = dict(dict.items(self._keys)), self._results.copy()
+
+        def lines() -> Iterator[Any]:
+            yield evicted
+            for *fields, indexes in callers:
+                yield "caller", fields
+                yield from _lines("numbers", indexes)
+            yield from _lines("keys", keys)
+            yield from _lines("results", results)
+
+        return LinesSnapshot(lines)
+
+    def load_steps(self, chunks: Iterable[bytes]) -> Steps[None]:
+        """Fill new records from a snapshot."""
+        return read_lines(chunks, self._load)
+
+    def _load(self, kind: str, items: list[Any]) -> None:
+        match kind:
+            case "evicted":
+                self._evicted_caller_ms, self._evicted_key_ms = items
+            case "caller":
+                self._callers[bytes.fromhex(items[0])] = _Caller(*items[1:])
+            case "numbers":
+                next(reversed(self._callers.values())).indexes.update(items)
+                self._numbered += len(items)
+            case "keys":
+                self._keys.update(items)
+            case "results":
+                for index, result in items:
+                    self.keep(index, result)
+
+
+def _lines(kind: str, table: dict[Any, Any]) -> Iterator[Any]:
+    items = iter(table.items())
+    while batch := list(islice(items, LINE_ITEMS)):
+        yield kind, batch
+
+
+def _forgotten() -> ErrorResult:
+    return unknown_result("the call was not repeated, because its record may have been dropped")
+
+
+def _checksum(machine: str, command: bytes) -> int:
+    """Return a checksum of a call that does not depend on the kind of its caller."""
+    try:
+        call = decode_call(command)
+    except InvalidCommand:
+        return zlib.crc32(machine.encode() + command)
+    return zlib.crc32(json.dumps([machine, call.method, call.arguments], sort_keys=True).encode())

@@ -1,0 +1,130 @@
+"""``@command`` and ``@query``, and what a direct call of such a method does."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+from collections.abc import Callable, Mapping, Sequence
+from contextvars import Context
+from typing import Any, Concatenate, cast, overload
+
+from consensus.machines.adapter import adapter_of
+from consensus.machines.decorator_types import Decorator, P, R, ReplicatedMethod
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.results import copy_result
+from consensus.machines.running import RUNNING, UNIT_TEST, RunningCommand, direct_entry
+from consensus.machines.signatures import BODY, MARK, MethodMark
+from consensus.statemachine import names_of
+
+Function = Callable[..., Any]
+Names = str | Sequence[str]
+Renames = Mapping[str, str]
+
+
+@overload
+def command(function: Callable[Concatenate[Any, P], R], /) -> ReplicatedMethod[P, R]: ...
+@overload
+def command(
+    *,
+    renamed_from: Names = (),
+    renamed_arguments: Renames | None = None,
+    atomic: bool | None = None,
+) -> Decorator: ...
+def command(
+    function: Function | None = None,
+    /,
+    *,
+    renamed_from: Names = (),
+    renamed_arguments: Renames | None = None,
+    atomic: bool | None = None,
+) -> Any:
+    """Mark a method as a command: it may change the state and is replicated.
+
+    Example::
+
+        @command(renamed_from="add", renamed_arguments={"amount": "by"})
+        def increase(self, by: int) -> int: ...
+
+    Args:
+        renamed_from: the name of the method in earlier releases of the machine, or all such names,
+            the oldest first. Calls are logged with the oldest name.
+        renamed_arguments: former names of arguments with the current ones.
+        atomic: undo the command's changes if it raises. Each call copies the machine's state. The
+            default is the class argument of the same name.
+    """
+    mark = MethodMark("command", names_of(renamed_from), dict(renamed_arguments or {}), atomic)
+    return _decorate(mark, function)
+
+
+@overload
+def query(function: Callable[Concatenate[Any, P], R], /) -> ReplicatedMethod[P, R]: ...
+@overload
+def query(*, renamed_from: Names = (), renamed_arguments: Renames | None = None) -> Decorator: ...
+def query(
+    function: Function | None = None,
+    /,
+    *,
+    renamed_from: Names = (),
+    renamed_arguments: Renames | None = None,
+) -> Any:
+    """Mark a method as a query: it only reads the state and is answered by one member.
+
+    Args:
+        renamed_from, renamed_arguments: see ``command``.
+    """
+    mark = MethodMark("query", names_of(renamed_from), dict(renamed_arguments or {}))
+    return _decorate(mark, function)
+
+
+def _decorate(mark: MethodMark, function: Function | None) -> Any:
+    """Return the decorated method, or the decorator if ``function`` is None."""
+
+    def decorate(function: Function) -> Function:
+        @functools.wraps(function)
+        def method(self: Any, /, *args: Any, **options: Any) -> Any:
+            running = RUNNING.get()
+            if running and running.machine is self and (running.may_change or mark.kind == "query"):
+                return function(self, *args, **options)
+            return _call_directly(self, mark, function, lambda _: function(self, *args, **options))
+
+        setattr(method, MARK, mark)
+        setattr(method, BODY, (method, function))
+        return method
+
+    return decorate if function is None else decorate(function)
+
+
+def _call_directly(machine: Any, mark: MethodMark, function: Function, call: Function) -> Any:
+    """Run a method that neither the node nor another method of its machine has called."""
+    if not hasattr(machine, "_raftyard_adapter"):  # a mixin on its own
+        return call(machine)
+    adapter = cast(MethodAdapter, adapter_of(machine))
+    if adapter.context is not None:
+        if mark.kind == "command":
+            raise _direct_command_error(machine, function)
+        if RUNNING.get() is not None:
+            return copy_result(call(machine))
+        return adapter.run_query(lambda: copy_result(call(machine)))
+    atomic = mark.is_atomic(type(machine))
+    if RUNNING.get() is not None:  # a part of another machine, whose context it shares
+        return adapter.invoke_directly(call, atomic) if mark.kind == "command" else call(machine)
+    if mark.kind == "query":
+        return adapter.run_query(lambda: call(machine))
+    running = RunningCommand(machine, direct_entry())
+    result = Context().run(running.run, adapter.invoke_directly, call, atomic)
+    if test := UNIT_TEST.get():
+        test.events += map(adapter.table.codec.loads, running.events)
+    return result
+
+
+def _direct_command_error(machine: Any, method: Function) -> RuntimeError:
+    name, command = type(machine).__name__, method.__name__
+    _, *parameters = inspect.signature(method).parameters
+    arguments = ", ".join(f"{parameter}=..." for parameter in parameters)
+    encoded = ", ".join(filter(None, [repr(command), arguments]))
+    return RuntimeError(
+        f"{name}.{command} is a command: called like this it would change this member alone. Call "
+        f"it on the proxy that Replica.replicate() or proxy() returned, or "
+        f"through the node: await Handle(node, {name}).{command}({arguments}), or "
+        f"await node.propose({name}.encode({encoded}))"
+    )

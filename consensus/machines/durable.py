@@ -1,0 +1,184 @@
+"""The base class for method machines that keep their state in a transactional store on disk."""
+
+from __future__ import annotations
+
+import abc
+import contextlib
+import json
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import wait
+from typing import Any, ClassVar
+
+from consensus.machines.exceptions import depends_on_member
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.method_machine import MethodMachine
+from consensus.machines.results import dump_result, load_result
+from consensus.runtime.threadpool import ThreadPool
+from consensus.statemachine import NodeContext, Step, Steps
+from consensus.types import Entry, Position
+
+
+class DurableAdapter(MethodAdapter):
+    """Runs the commands of a ``DurableMethodMachine`` in one thread, and its queries in others."""
+
+    def __init__(self, machine: Any, create: Callable[[], Any]) -> None:
+        super().__init__(machine, create)
+        self._writer = ThreadPool("commands", 1)
+        self._readers = ThreadPool("queries", type(machine).query_threads)
+        self._events: dict[int, Sequence[str]] = {}
+        self._stored: dict[int, tuple[str | None, Sequence[str]]] | None = None
+        self._checkpoint_index = 0
+
+    @property
+    def is_durable(self) -> bool:
+        return True
+
+    def attach(self, context: NodeContext) -> None:
+        super().attach(context)
+        self._stored, self._checkpoint_index = None, 0
+
+    def check_state(self) -> None:
+        pass
+
+    def apply_calls(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
+        self._stored = None
+        results: list[Any] = yield from self._in_writer(self.apply_all, entries)
+        for index, events in self._events.items():
+            super().publish(index, events)
+        return results
+
+    def apply_all(self, entries: Sequence[Entry]) -> list[Any]:
+        if not entries:
+            return []
+        self._events = {}
+        self.hook("begin_batch")()
+        try:
+            results = super().apply_all(entries)
+            outcomes = [
+                (entry.index, dump_result(each, self.table.codec), self._events.get(entry.index))
+                for entry, each in zip(entries, results, strict=True)
+            ]
+            term, index, clock_ms, _ = entries[-1]
+            encoded = json.dumps(outcomes, separators=(",", ":")).encode()
+            position = Position(index, term, clock_ms)
+            self.hook("commit_batch")(position, encoded, self._checkpoint_index)
+        except BaseException:
+            self.hook("abort_batch")()
+            raise
+        return results
+
+    def _in_writer(self, function: Callable[..., Any], *args: Any) -> Steps[Any]:
+        done = self._writer.submit(function, *args)
+        try:
+            yield done
+        finally:
+            if not done.done():  # the machine is about to be restored or closed
+                self.hook("interrupt_batch")()
+                wait([done])
+        return done.result()
+
+    def invoke(
+        self, machine: Any, function: Callable[..., Any], arguments: dict[str, Any], atomic: bool
+    ) -> Any:
+        with self.hook("command_scope")():
+            return function(machine, **arguments)
+
+    def halts_member(self, error: BaseException) -> bool:
+        return bool(self.hook("halts_member")(error))
+
+    def publish(self, index: int, events: Sequence[str]) -> None:
+        self._events[index] = events
+
+    def replay(self, entries: Sequence[Entry]) -> list[Any]:
+        if self._stored is None:
+            batches = map(json.loads, self.hook("stored_outcomes")())
+            self._stored = {index: rest for batch in batches for index, *rest in batch}
+        results = []
+        for entry in entries:
+            result, events = self._stored.pop(entry.index, (None, ()))
+            results.append(load_result(result, None))
+            if events:
+                super().publish(entry.index, events)
+        return results
+
+    def sync_steps(self) -> Iterator[Step]:
+        return self._in_writer(self.hook("sync_storage"))
+
+    def checkpointed(self, index: int) -> None:
+        self._checkpoint_index = index
+
+    def query(self, request: Any) -> Any:
+        if self.context is None:
+            return super().query(request)
+        return self._readers.submit(super().query, request)
+
+    def run_query(self, run: Callable[[], Any]) -> Any:
+        def scoped() -> Any:
+            with self.hook("query_scope")():
+                return run()
+
+        return super().run_query(scoped)
+
+    def close(self) -> None:
+        self._writer.close()
+        self._readers.close()
+        super().close()
+
+
+class DurableMethodMachine(MethodMachine, adapter=DurableAdapter):
+    """A method machine whose state is in a transactional store, such as a database.
+
+    Commands run in a thread of their own and queries in ``query_threads`` others, so neither delays
+    the member. A subclass implements the methods below, and ``open_storage``, ``position``,
+    ``snapshot``, ``restore_steps``, ``discard`` and ``close``. The event loop calls those; queries
+    may still be running then.
+    """
+
+    query_threads: ClassVar[int] = 4
+
+    @abc.abstractmethod
+    def begin_batch(self) -> None:
+        """Begin the transaction for a batch of commands."""
+
+    @abc.abstractmethod
+    def command_scope(self) -> contextlib.AbstractContextManager[Any]:
+        """Return the context of one command, which undoes its changes after an exception.
+
+        A command that a unit test calls directly has this context, but no batch.
+        """
+
+    @abc.abstractmethod
+    def commit_batch(self, position: Position, outcomes: bytes, obsolete_index: int) -> None:
+        """Commit the batch together with its position and its outcomes. It need not be synced.
+
+        Args:
+            position: that of the batch's last command.
+            outcomes: results and events, for ``stored_outcomes``. They differ between members.
+            obsolete_index: the outcomes of batches up to this index can be deleted.
+        """
+
+    @abc.abstractmethod
+    def abort_batch(self) -> None:
+        """Roll the batch back, after an error that halts the member."""
+
+    def interrupt_batch(self) -> None:
+        """Let the running batch fail soon, from another thread. It must not commit a part."""
+
+    @abc.abstractmethod
+    def stored_outcomes(self) -> Iterable[bytes]:
+        """Return the outcomes that ``commit_batch`` has stored and not deleted."""
+
+    @abc.abstractmethod
+    def sync_storage(self) -> None:
+        """Make all committed batches durable. The log keeps their commands until then."""
+
+    @abc.abstractmethod
+    def query_scope(self) -> contextlib.AbstractContextManager[Any]:
+        """Return the context of one query, which sees all committed batches and cannot write."""
+
+    def halts_member(self, error: BaseException) -> bool:
+        """Return whether a command's exception may have occurred on this member only.
+
+        After ``DataDamaged`` the member is rebuilt from the others.
+        """
+        return depends_on_member(error, type(self))

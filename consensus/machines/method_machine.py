@@ -1,0 +1,197 @@
+"""State machines whose commands and queries are their own methods."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, ClassVar, Self, cast
+
+import attrs
+
+from consensus.machines.adapter import adapter_of
+from consensus.machines.frames import read_sections
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.running import RUNNING, RunningCommand
+from consensus.machines.signatures import MethodTable
+from consensus.machines.state import get_state, isolate_class_attributes, set_state
+from consensus.statemachine import (
+    Hashes,
+    StateMachine,
+    StateSnapshot,
+    Step,
+    Steps,
+    digest_steps,
+    run_steps,
+)
+from consensus.types import Entry, Position
+
+
+class _RunningEntry:
+    """``self.entry``, unless the machine has an attribute of that name."""
+
+    def __get__(self, machine: object, owner: type | None = None) -> Entry:
+        running = RUNNING.get()
+        if machine is None or not isinstance(running, RunningCommand):
+            raise AttributeError("the attribute 'entry' exists only while a command runs")
+        return running.entry
+
+
+def _adapter(machine: MethodMachine) -> MethodAdapter:
+    return cast(MethodAdapter, adapter_of(machine))
+
+
+class MethodMachine(StateMachine, adapter=MethodAdapter):
+    """A state machine whose state is its attributes, and whose commands and queries are methods.
+
+    ::
+
+        class Counter(MethodMachine):
+            def __init__(self) -> None:
+                self.value = 0
+
+            @command
+            def add(self, amount: int) -> int:
+                self.value += amount
+                return self.value
+
+            @query
+            def read(self) -> int:
+                return self.value
+
+    All members run the same commands and must arrive at the same state, so commands take time and
+    random numbers from ``consensus.context``. Commands, queries and attributes can have any name,
+    also that of a method below; only an undecorated method overrides one.
+
+    An exception in a command reaches its caller. What the command had changed before remains,
+    equally on all members. Two class arguments change this, as in
+    ``class Ledger(MethodMachine, atomic=True)``: ``atomic`` undoes the changes, and
+    ``halt_on_error`` halts the members at every exception except ``Refused``.
+    """
+
+    __slots__ = ("_raftyard_adapter",)
+
+    _methods: ClassVar[MethodTable] = MethodTable(object)
+
+    #: The log entry of the running command, like ``context.entry()``.
+    entry = _RunningEntry()
+
+    def __new__(cls, /, *args: Any, **options: Any) -> Self:
+        """Create an instance and its adapter."""
+        machine = super().__new__(cls)
+        adapter = cls._raftyard_options.adapter(machine, functools.partial(cls, *args, **options))
+        object.__setattr__(machine, "_raftyard_adapter", adapter)
+        isolate_class_attributes(machine)
+        return machine
+
+    def __init_subclass__(
+        cls, *, halt_on_error: bool | None = None, atomic: bool | None = None, **options: Any
+    ) -> None:
+        super().__init_subclass__(**options)
+        if halt_on_error is not None:
+            cls._raftyard_options = attrs.evolve(cls._raftyard_options, halt_on_error=halt_on_error)
+        if atomic is not None:
+            cls._raftyard_options = attrs.evolve(cls._raftyard_options, atomic=atomic)
+        cls._methods = MethodTable(cls, json_only=cls._raftyard_options.adapter.json_only)
+
+    @classmethod
+    def encode(cls, method: str, /, **arguments: Any) -> bytes:
+        """Return a call as bytes for ``Node.propose`` or ``Node.query``.
+
+        If JSON can encode the arguments, they arrive as JSON: tuples as lists, keys as text.
+
+        Example::
+
+            await node.propose(Counter.encode("add", amount=5))
+
+        Raises:
+            TypeError: there is no such method, the arguments do not match it, or one has an
+                unsupported type.
+        """
+        return cls._methods.encode(method, arguments)
+
+    @classmethod
+    def kind(cls, method: str) -> str | None:
+        """Return "command" or "query", or None if the machine has no such method."""
+        found = cls._methods.get(method)
+        return found.mark.kind if found else None
+
+    def prepare_command(self, command: bytes) -> bytes:
+        """Check a call and return it with the names that all releases of the machine know.
+
+        If a subclass has its own ``apply``, other commands are returned as they are.
+
+        Raises:
+            InvalidCommand: the command is not a call, or does not match a command of this class.
+        """
+        return _adapter(self).prepare_call(command)
+
+    def apply(self, entry: Entry) -> Any:
+        """Run the command in ``entry``.
+
+        Raises:
+            UnknownCall: this class does not know the call, but other members have applied it.
+        """
+        return _adapter(self).apply_call(entry)
+
+    def apply_batch(self, entries: Sequence[Entry]) -> list[Any]:
+        """Apply entries in order; a subclass's ``apply`` may call commands itself."""
+        return _adapter(self).apply_all(entries)
+
+    def apply_steps(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
+        """Apply entries in order, for a few milliseconds in each step."""
+        return _adapter(self).apply_calls(entries)
+
+    def query(self, request: bytes) -> Any:
+        """Run the query in ``request``; the result of any other request is a refusal."""
+        return _adapter(self).answer_call(request)
+
+    def dump_state(self) -> Any:
+        """Return the state. Override it and ``load_state`` to convert or omit attributes."""
+        return get_state(self)
+
+    def load_state(self, state: Any) -> None:
+        """Replace the state with what ``dump_state`` returned, perhaps in an earlier release."""
+        set_state(self, state, _adapter(self).create())
+
+    def snapshot(self) -> StateSnapshot:
+        """Return the state as JSON.
+
+        Dictionaries keep their order, because all members must iterate over them in the same way.
+
+        A large state is frozen later, in steps, or at once when the next command is applied.
+
+        Raises:
+            TypeError: the state has an unsupported type. For a large state ``chunks`` raises
+                ``SnapshotFailed`` instead.
+        """
+        return _adapter(self).json_snapshot()
+
+    def restore(self, data: bytes) -> None:
+        """Load a snapshot of this machine, or of a node that has no other."""
+        adapter = _adapter(self)
+        adapter.load(adapter.table.codec.loads(b"".join(_own_section([data])).decode()))
+
+    def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
+        """Load a snapshot in steps; the state changes in the last one."""
+        adapter = _adapter(self)
+        if adapter.overrides("restore"):
+            data = b"".join(_own_section(chunks))
+            yield None
+            adapter.restore(data)
+        else:
+            replace_state = yield from adapter.read_state(_own_section(chunks))
+            replace_state()
+
+    def state_hash(self) -> bytes:
+        """Return a hash of the snapshot."""
+        return cast(bytes, run_steps(digest_steps(_adapter(self).snapshot())))
+
+    def hash_steps(self) -> Steps[Hashes]:
+        """Return a hash of each attribute."""
+        return _adapter(self).attribute_hashes()
+
+
+def _own_section(chunks: Iterable[bytes]) -> Iterator[bytes]:
+    for section in read_sections(chunks):
+        if section.is_machine:
+            yield from section.chunks

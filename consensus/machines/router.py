@@ -1,0 +1,189 @@
+"""Passes requests and snapshots to the machines of one member.
+
+The log has one of two layouts. In that of a set, a request is the name of a machine, a space, and
+the request for that machine. In that of a single machine, requests have no name. A router writes
+one layout and reads both.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import Any
+
+from consensus.errors import InvalidCommand
+from consensus.machines.adapter import Adapter, ReplaceState
+from consensus.machines.calls import decode_call, encode_call
+from consensus.machines.frames import FramedSnapshot, read_sections
+from consensus.machines.results import refusal_result
+from consensus.machines.unknown_calls import UnknownCall
+from consensus.statemachine import StateSnapshot, Steps
+from consensus.types import Entry, Position
+
+SectionReader = Callable[[Iterable[bytes]], Steps[None]]
+
+
+def prefix_of(name: str) -> bytes:
+    """Return the bytes with which requests for the machine ``name`` begin."""
+    return f"{name} ".encode()
+
+
+def missing_machine(name: str) -> str:
+    """Return the message for a machine that the group has and this program lacks."""
+    return (
+        f"the group has a machine {name!r} that this program does not have. Add it, or discard its "
+        f'state with skip_calls=["{name}"] (--skip-call {name}) on every member'
+    )
+
+
+class Router:
+    """The machines of one member by name; ``single`` selects the layout without names."""
+
+    def __init__(self, *, single: bool = False) -> None:
+        self.single = single
+        self.adapters: dict[str, Adapter] = {}
+        self.unnamed = ""
+        """The machine whose requests are, or were, logged without a name, if that is known."""
+        self.had_names = False
+        """Whether a set has written a part of the log."""
+        self.former_name = ""
+        """The name of that machine in snapshots that it has written alone."""
+        self.skipped: frozenset[str] = frozenset()
+        self.used: set[str] = set()
+        """Machines that have applied a command. A member may lack the others."""
+
+    def default(self) -> str:
+        """Return the machine for requests without a name, or ""."""
+        return self.unnamed or (next(iter(self.adapters)) if len(self.adapters) == 1 else "")
+
+    def route_request(self, request: bytes) -> tuple[str, bytes]:
+        """Return the machine for a caller's request, and its part of the request.
+
+        A JSON call can name ``machine.method``.
+
+        Raises:
+            InvalidCommand: the request names none of the machines.
+        """
+        name, inner = self._split(request) if isinstance(request, bytes) else ("", request)
+        if name in self.adapters:
+            return name, inner
+        if self.single:
+            return self.unnamed, request
+        if request.startswith(b"{"):
+            call = decode_call(request)
+            name, _, method = call.method.rpartition(".")
+            # Only plain JSON can be encoded again without the machine's classes.
+            if name in self.adapters and not call.tagged_text:
+                return name, encode_call(method, call.arguments)
+        if not name and self.default():
+            return self.default(), request
+        raise InvalidCommand(
+            f"the call must name one of the machines {', '.join(self.adapters)}, "
+            "as NAME.METHOD or with proxy(..., name=NAME)"
+        )
+
+    def route_logged(self, command: bytes) -> tuple[str, bytes]:
+        """Return the machine of a logged command, which this member may lack, and its part."""
+        name, inner = self._split(command)
+        if name in self.adapters or name in self.skipped:
+            return name, inner
+        if name and (not self.unnamed or b'"checked":true' in inner):
+            return name, inner
+        return self.default() or self._machine_of_call(command), command
+
+    def _split(self, request: bytes) -> tuple[str, bytes]:
+        if request.startswith(b"{"):
+            return "", request
+        prefix, space, inner = request.partition(b" ")
+        if not space or (self.single and not self.had_names and not inner.startswith(b"{")):
+            return "", request
+        return prefix.decode(errors="replace"), inner
+
+    def _machine_of_call(self, command: bytes) -> str:
+        """Return the only machine that has the command. A new member knows no ``unnamed``."""
+        with contextlib.suppress(InvalidCommand, ValueError):
+            method = decode_call(command).method
+            (name,) = (k for k, each in self.adapters.items() if method in each.identity().commands)
+            return name
+        return ""
+
+    def logged(self, name: str, command: bytes) -> bytes:
+        """Return a machine's command in the layout of the log."""
+        return command if self.single else prefix_of(name) + command
+
+    def prepare_command(self, command: bytes) -> bytes:
+        name, command = self.route_request(command)
+        return self.logged(name, self.adapters[name].prepare_command(command))
+
+    def query(self, request: bytes) -> Any:
+        name, request = self.route_request(request)
+        return self.adapters[name].query(request)
+
+    def due_commands(self, now_ms: int) -> list[bytes]:
+        return [
+            self.logged(name, command)
+            for name, adapter in self.adapters.items()
+            for command in adapter.due_commands(now_ms)
+        ]
+
+    def apply_steps(self, name: str, entries: Sequence[Entry]) -> Steps[list[Any]]:
+        """Apply commands of one machine.
+
+        Raises:
+            UnknownCall: this member lacks the machine.
+        """
+        if name in self.adapters:
+            self.used.add(name)
+            return (yield from self.adapters[name].apply_steps(entries))
+        if name in self.skipped:
+            return [refusal_result(f"skipped: there is no machine {name!r}")] * len(entries)
+        raise UnknownCall(missing_machine(name))
+
+    def snapshot(
+        self, extra: Mapping[str, StateSnapshot] | None = None, omitted: Collection[str] = ()
+    ) -> StateSnapshot:
+        """Return a snapshot of all but the ``omitted`` machines, with the sections ``extra``."""
+        if self.single and not extra:
+            return self.adapters[self.unnamed].snapshot()
+        sections = dict(extra or {})
+        with contextlib.ExitStack() as on_error:
+            for name in sorted(self.adapters.keys() - omitted):
+                sections[name] = self.adapters[name].snapshot()
+                on_error.callback(sections[name].release)
+            on_error.pop_all()
+        return FramedSnapshot(sections, self.used)
+
+    def prepare_restore(
+        self,
+        chunks: Iterable[bytes],
+        position: Position,
+        extra: Mapping[str, SectionReader] | None = None,
+    ) -> Steps[ReplaceState]:
+        """Read a snapshot in steps; return the function that replaces all states in one step."""
+        prepared, used = [], set()
+        for section in read_sections(chunks):
+            name = section.name
+            if name not in self.adapters and name in ("", self.former_name):
+                name = self.default()
+            if name in self.adapters:
+                steps = self.adapters[name].prepare_restore(section.chunks, position)
+                prepared.append((yield from steps))
+                used |= {name} if section.used else set()
+            elif extra and name in extra:
+                yield from extra[name](section.chunks)
+            elif section.used and name not in self.skipped:
+                raise UnknownCall(missing_machine(name))
+            for _ in section.chunks:
+                yield None
+
+        def replace_states() -> None:
+            for replace_state in prepared:
+                replace_state()
+            self.used = used
+
+        return replace_states
+
+    def close(self) -> None:
+        with contextlib.ExitStack() as stack:
+            for adapter in self.adapters.values():
+                stack.callback(adapter.close)

@@ -1,0 +1,182 @@
+"""The part of a method machine's adapter that stores, restores and hashes its state."""
+
+from __future__ import annotations
+
+import contextvars
+import functools
+import inspect
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from consensus.machines.adapter import Adapter, ReplaceState
+from consensus.machines.codec import (
+    JsonSnapshot,
+    Level,
+    ValueCodec,
+    check_sample,
+    hash_steps,
+    read_steps,
+)
+from consensus.machines.running import RunningCall, direct_clock_ms
+from consensus.machines.signatures import MARK, MethodTable
+from consensus.machines.state import isolate_class_attributes, lost_slots
+from consensus.statemachine import (
+    BytesSnapshot,
+    Hashes,
+    NodeContext,
+    StateSnapshot,
+    Steps,
+    T,
+    freeze,
+)
+from consensus.types import Position
+
+
+@functools.lru_cache(maxsize=4096)
+def _owner(kind: type, name: str) -> type:
+    """Return the class whose method ``name`` implements the interface for ``kind``.
+
+    Commands, queries, attributes and methods with other parameters only share the name.
+    """
+    *owners, first = [base for base in kind.__mro__ if name in vars(base)]
+    base = next(each for each in (*owners, first) if _is_framework(each))
+    count = len(inspect.signature(getattr(base, name)).parameters)
+    for owner in owners:
+        function = getattr(owner, name, None)
+        if inspect.isroutine(function) and not hasattr(function, MARK):
+            is_bound = isinstance(vars(owner)[name], staticmethod | classmethod)
+            try:
+                inspect.signature(function).bind(*range(count - is_bound))
+            except (TypeError, ValueError):
+                continue
+            return owner
+    return first
+
+
+def _is_framework(kind: type) -> bool:
+    return kind.__module__.startswith(("consensus.machines.", "consensus.statemachine"))
+
+
+class StateAdapter(Adapter):
+    """Finds a method machine's own implementations, and supplies the defaults for its state.
+
+    Args:
+        machine: the machine.
+        create: creates another machine with the same arguments.
+    """
+
+    def __init__(self, machine: Any, create: Callable[[], Any]) -> None:
+        super().__init__(machine)
+        self.create = create
+        self.table: MethodTable = type(machine)._methods
+        self._unfrozen: list[JsonSnapshot] = []
+        """Snapshots that still refer to the current state."""
+        self._is_trial = False
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Let a copy of the machine belong to no node."""
+        return type(self), (self.machine, self.create)
+
+    def for_copy(self, machine: Any) -> Adapter:
+        adapter = type(self)(machine, self.create)
+        object.__setattr__(machine, "_raftyard_adapter", adapter)
+        return adapter
+
+    def hook(self, name: str) -> Any:
+        kind: type = type(self.machine)
+        return vars(_owner(kind, name))[name].__get__(self.machine, kind)
+
+    def overrides(self, *names: str) -> bool:
+        kind: type = type(self.machine)
+        return any(not _is_framework(_owner(kind, name)) for name in names)
+
+    def attach(self, context: NodeContext) -> None:
+        if self.context is None:
+            isolate_class_attributes(self.machine)
+        super().attach(context)
+
+    def clock_ms(self) -> int:
+        return self.context.clock_ms() if self.context else direct_clock_ms()
+
+    def freeze_snapshots(self) -> None:
+        """Finish all snapshots, because the state is about to change."""
+        while self._unfrozen:
+            self._unfrozen.pop().freeze()
+
+    def change_state(self, function: Callable[..., T], *args: Any) -> T:
+        """Call a function that may change the state and call commands directly."""
+        self.freeze_snapshots()
+        running = RunningCall(self.machine, self.clock_ms, may_change=True)
+        return contextvars.Context().run(running.run, function, *args)
+
+    def level(self) -> Level:
+        """Return the format of values that all members can read."""
+        if self.context is None or self._is_trial or self.context.upgraded():
+            return Level.TAGGED_2
+        return Level.TAGGED_1 if self.context.supports_tags() else Level.PLAIN
+
+    def _state_codec(self) -> ValueCodec:
+        converts_base_types = self.overrides("restore", "load_state")
+        return self.table.compatible_codec if converts_base_types else self.table.codec
+
+    def json_snapshot(self) -> StateSnapshot:
+        """Do the work of ``MethodMachine.snapshot``."""
+        codec = self._state_codec().at_level(self.level())
+        snapshot = JsonSnapshot(
+            type(self.machine).__name__,
+            self.hook("dump_state")(),
+            codec,
+            attributes=not self.overrides("dump_state"),
+            share=not self.overrides("restore") and (codec.exact or codec.level > Level.TAGGED_1),
+        )
+        steps = snapshot.freeze_steps()
+        while snapshot.is_small:
+            if next(steps, steps) is steps:  # there is no further step
+                return BytesSnapshot(b"".join(snapshot.checked_chunks()))
+        self._unfrozen = [*(other for other in self._unfrozen if not other.is_frozen), snapshot]
+        return snapshot
+
+    def _trial_snapshot(self) -> StateSnapshot:
+        self._is_trial = True
+        try:
+            return self.snapshot()
+        finally:
+            self._is_trial = False
+
+    def check_state(self) -> None:
+        if self.overrides("snapshot"):
+            super().check_state()
+        else:
+            attributes = not self.overrides("dump_state")
+            check_sample(self.hook("dump_state")(), self._state_codec(), attributes=attributes)
+
+    def prepare_restore(self, chunks: Iterable[bytes], position: Position) -> Steps[ReplaceState]:
+        if self.overrides("restore", "restore_steps"):
+            return super().prepare_restore(chunks, position)
+        return self.read_state(chunks)
+
+    def read_state(self, chunks: Iterable[bytes]) -> Steps[ReplaceState]:
+        """Do the work of ``prepare_restore`` for a snapshot of ``json_snapshot``."""
+        state = yield from read_steps(chunks, self.table.codec)
+        return lambda: self.load(state)
+
+    def load(self, state: Any) -> None:
+        """Replace the state with a decoded snapshot."""
+        if self.context and not self.overrides("dump_state", "load_state"):
+            lost = ", ".join(lost_slots(self.machine, state))
+            problem = (
+                f"the snapshot of {type(self.machine).__name__} lacks {lost}, which now have their "
+                "initial values. Unless these attributes are new, their data are lost: releases "
+                "before 0.2.0 did not store attributes in slots"
+            )
+            self.context.report("lost slots", problem if lost else "")
+        self.change_state(self.hook("load_state"), state)
+
+    def attribute_hashes(self) -> Steps[Hashes]:
+        """Do the work of ``MethodMachine.hash_steps``."""
+        if self.overrides("state_hash"):
+            return {"": self.state_hash()}
+        if self.overrides("snapshot"):
+            return (yield from freeze(self._trial_snapshot()))
+        state, attributes = self.hook("dump_state")(), not self.overrides("dump_state")
+        return (yield from hash_steps(state, self._state_codec(), attributes=attributes))

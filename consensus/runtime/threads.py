@@ -1,0 +1,160 @@
+"""Threads and waiting that also work under gevent, in signal handlers and at the end of a program.
+
+gevent turns ``threading.Thread`` into a greenlet, but an event loop needs a thread of its own.
+A signal handler may interrupt code that holds a lock, so nothing here uses one. Thread pools refuse
+work once the main thread has ended.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import importlib
+import sys
+import threading
+from _queue import Empty, SimpleQueue  # gevent replaces the class in ``queue``
+from collections.abc import Callable, Iterator
+from typing import Any, Final, Protocol, TypeVar
+
+T = TypeVar("T")
+
+_GREENLET_WAIT_S: Final = 3600.0
+"""gevent takes a wait without a timer for a deadlock: it does not know of other threads."""
+
+
+def under_gevent() -> bool:
+    """Return whether gevent has patched this process."""
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey is not None and bool(monkey.is_anything_patched())
+
+
+def unpatched(module: str, name: str) -> Any:
+    """Return a function of the standard library as it was before gevent's patches."""
+    if under_gevent():
+        return sys.modules["gevent.monkey"].get_original(module, name)
+    return getattr(importlib.import_module(module), name)
+
+
+thread_id: Final[Callable[[], int]] = unpatched("_thread", "get_ident")
+
+
+def start_thread(function: Callable[[], object], name: str) -> Callable[[], None]:
+    """Run a function in a daemon thread of the operating system.
+
+    Returns:
+        a function that joins the thread once ``function`` has returned.
+    """
+    if not under_gevent():
+        thread = threading.Thread(target=function, name=name, daemon=True)
+        thread.start()
+        return lambda: thread.join(1.0)
+
+    def run() -> None:
+        try:
+            function()
+        finally:
+            sys.modules["gevent"].get_hub().destroy(destroy_loop=True)
+
+    unpatched("_thread", "start_new_thread")(run, ())
+    return lambda: None
+
+
+def in_thread(function: Callable[..., T], *arguments: Any) -> asyncio.Future[T]:
+    """Run a function in a new thread; return its outcome as a future of the running loop."""
+    loop = asyncio.get_running_loop()
+    future: asyncio.Future[T] = loop.create_future()
+
+    def resolve(setter: Callable[[Any], None], value: Any) -> None:
+        if not future.done():
+            setter(value)
+
+    def run() -> None:
+        outcome: tuple[Callable[[Any], None], Any]
+        try:
+            outcome = future.set_result, function(*arguments)
+        except BaseException as error:
+            outcome = future.set_exception, error
+        with contextlib.suppress(RuntimeError):  # the loop is closed
+            loop.call_soon_threadsafe(resolve, *outcome)
+
+    start_thread(run, "raftyard worker")
+    return future
+
+
+class Waiter(Protocol):
+    """Blocks the thread or greenlet that created it until any thread calls ``put``."""
+
+    def put(self, item: None, /) -> None: ...
+    def get(self, *, timeout: float | None = None) -> None: ...
+
+
+def new_waiter() -> Waiter:
+    """Return a waiter for the current thread or greenlet."""
+    if "gevent.monkey" in sys.modules and under_gevent():
+        gevent = sys.modules["gevent"]
+        hub = gevent.get_hub()
+        if gevent.getcurrent() is not hub:  # a signal handler may run there, and cannot switch
+            return _GreenletWaiter(hub)
+    return SimpleQueue()
+
+
+class _GreenletWaiter:
+    def __init__(self, hub: Any) -> None:
+        self._loop = hub.loop
+        self._event = importlib.import_module("gevent.event").Event()
+
+    def put(self, item: None, /) -> None:
+        self._loop.run_callback_threadsafe(self._event.set)
+
+    def get(self, *, timeout: float | None = None) -> None:
+        while not self._event.wait(_GREENLET_WAIT_S if timeout is None else timeout):
+            if timeout is not None:
+                raise Empty
+
+
+class Flag:
+    """An event that is set once. Threads, greenlets and coroutines of any loop can wait for it."""
+
+    def __init__(self) -> None:
+        self._is_set = False
+        self._callbacks: set[Callable[[], object]] = set()
+
+    def __bool__(self) -> bool:
+        return self._is_set
+
+    def is_set(self) -> bool:
+        """Return whether it is set."""
+        return self._is_set
+
+    def set(self) -> None:
+        """Set it and wake all who wait."""
+        self._is_set = True
+        for callback in self._callbacks.copy():
+            with contextlib.suppress(RuntimeError):  # the waiting loop is closed
+                callback()
+
+    def wait(self, timeout_s: float | None = None) -> bool:
+        """Block until it is set or ``timeout_s`` seconds have passed; return whether it is set."""
+        waiter = new_waiter()
+        with self._calling(lambda: waiter.put(None)), contextlib.suppress(Empty):
+            if not self._is_set:
+                waiter.get(timeout=None if timeout_s is None else max(timeout_s, 0))
+        return self._is_set
+
+    async def wait_async(self, timeout_s: float | None = None) -> bool:
+        """Like ``wait``, without blocking the running event loop."""
+        loop, event = asyncio.get_running_loop(), asyncio.Event()
+        with self._calling(lambda: loop.call_soon_threadsafe(event.set)):
+            if not self._is_set:
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(timeout_s):
+                        await event.wait()
+        return self._is_set
+
+    @contextlib.contextmanager
+    def _calling(self, callback: Callable[[], object]) -> Iterator[None]:
+        self._callbacks.add(callback)
+        try:
+            yield
+        finally:
+            self._callbacks.discard(callback)
