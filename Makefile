@@ -63,7 +63,7 @@ fix: $(VENV)/.dev ## Rewrite what can be rewritten: format and lint fixes
 proto: $(VENV)/.dev ## Regenerate the protobuf modules from the .proto files
 	.ci/protoc $(wildcard kvstore/pb/*.proto) consensus/transport/wire.proto
 
-docs: $(VENV)/.product ## Generate docs/API.md from the docstrings
+docs: $(VENV)/.dev ## Generate docs/API.md from the docstrings
 	$(BIN)/python docs/generate_api.py
 
 bench: setup ## Measure kvstore beside a real etcd in one run

@@ -92,7 +92,9 @@ def _public(module: Any) -> Iterator[tuple[str, Any]]:
 
 def _is_own(value: Any, module: str) -> bool:
     name = getattr(value, "__name__", "_")
-    return getattr(value, "__module__", "") == module and not name.startswith("_")
+    return (
+        callable(value) and getattr(value, "__module__", "") == module and not name.startswith("_")
+    )
 
 
 def _find(module: Any, path: str) -> Any:
