@@ -14,8 +14,9 @@ class Program(cluster.Program):
 
     @classmethod
     def kvstore(cls, engine: str = "native") -> Program:
-        """kvstore, run by this Python."""
-        return cls("kvstore", (sys.executable, "-m", "kvstore.cli.server", "--engine", engine))
+        """kvstore, run by this Python; without an engine, its other settings select one."""
+        flags = ("--engine", engine) if engine else ()
+        return cls("kvstore", (sys.executable, "-m", "kvstore.cli.server", *flags))
 
     @classmethod
     def etcd(cls) -> Program:

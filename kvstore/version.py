@@ -13,7 +13,6 @@ from consensus import __version__
 from kvstore import ETCD_VERSION as ETCD_VERSION
 
 CLUSTER_VERSION: Final = "3.7.0"
-STORAGE_VERSION: Final = "3.7.0"
 PREVIOUS_CLUSTER_VERSION: Final = "3.6.0"
 """The only valid target of a downgrade, and the version of members that publish none."""
 

@@ -13,13 +13,15 @@ import pytest
 
 from kvstore.client import Client
 from kvstore.mvcc.speedups import EXTENSION
-from tests.clusters import Cluster, Program
+from tests.clusters import Cluster, Program, healthy
 from tests.examples.test_readme import ROOT, programs
 from tests.interop import free_ports, unavailable
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.xdist_group("distributions")]
 
 PYTHONS = os.environ.get("RAFTYARD_TEST_PYTHONS", sys.executable).split(os.pathsep)
+OPENTELEMETRY = ("opentelemetry-exporter-otlp-proto-grpc==1.39.0", "--no-compile")
+"""Arguments of pip for a widespread package that needs a protobuf older than 7."""
 
 
 def run(*command, cwd, code=0):
@@ -28,10 +30,10 @@ def run(*command, cwd, code=0):
     return done.stdout + done.stderr
 
 
-def install(python, source, directory):
+def install(python, source, directory, *beside):
     """Return the directory with the programs of a new environment."""
     run(python, "-m", "venv", "env", cwd=directory)
-    run("env/bin/python", "-m", "pip", "install", source, cwd=directory)
+    run("env/bin/python", "-m", "pip", "install", source, *beside, cwd=directory)
     return directory / "env" / "bin"
 
 
@@ -40,7 +42,10 @@ def sources(tmp_path_factory):
     clone = tmp_path_factory.mktemp("clone")
     run("git", "clone", ROOT, ".", cwd=clone)
     run(sys.executable, "-m", "build", "library", "--outdir", "dist", cwd=clone)
+    run(sys.executable, "-m", "build", "--outdir", "dist/full", cwd=clone)
     return {
+        "full wheel": next(clone.glob("dist/full/*.whl")),
+        "full git": f"git+{clone.as_uri()}",
         "wheel": next(clone.glob("dist/*.whl")),
         "sdist": next(clone.glob("dist/*.tar.gz")),
         "git": f"git+{clone.as_uri()}#subdirectory=library",
@@ -48,9 +53,8 @@ def sources(tmp_path_factory):
 
 
 @pytest.mark.parametrize("python", PYTHONS)
-@pytest.mark.parametrize("source", ["wheel", "sdist", "git"])
-def test_the_first_program_runs(sources, source, python, tmp_path, record_property):
-    scripts = install(python, sources[source], tmp_path)
+def test_the_first_program_runs(sources, python, tmp_path, record_property):
+    scripts = install(python, sources["sdist"], tmp_path)
     (site,) = {path.resolve() for path in tmp_path.glob("env/lib/*/site-packages")}
     installed = [
         each for each in distributions(path=[str(site)]) if each.name not in ("pip", "setuptools")
@@ -63,11 +67,33 @@ def test_the_first_program_runs(sources, source, python, tmp_path, record_proper
     )
     assert len(installed) <= 5 and shipped <= 5_000_000
 
-    (tmp_path / "counter.py").write_text(programs("README.md")[0])
+    run_the_first_program(scripts, tmp_path)
+    advice = "pip install 'raftyard-consensus[{}]'".format
+    assert advice("cli") in run(scripts / "raftyard", cwd=tmp_path, code=1)
+    statement = "import consensus.engines.pysyncobj"
+    assert advice("pysyncobj") in run(scripts / "python", "-c", statement, cwd=tmp_path, code=1)
+
+
+def run_the_first_program(scripts, directory):
+    (directory / "counter.py").write_text(programs("README.md")[0])
     address = f"127.0.0.1:{free_ports(1)[0]}"
     for total in (5, 10):
-        assert run(scripts / "python", "counter.py", address, cwd=tmp_path) == f"{total}\n"
-    assert "extra [cli]" in run(scripts / "raftyard", cwd=tmp_path, code=1)
+        assert run(scripts / "python", "counter.py", address, cwd=directory) == f"{total}\n"
+
+
+@pytest.mark.parametrize("source", ["wheel", "git", "full wheel", "full git"])
+def test_installs_next_to_opentelemetry(sources, source, tmp_path):
+    scripts = install(sys.executable, sources[source], tmp_path, *OPENTELEMETRY)
+    both = "import opentelemetry.proto.trace.v1.trace_pb2, consensus.transport.wire_pb2"
+    run(scripts / "python", "-c", both, cwd=tmp_path)
+    run_the_first_program(scripts, tmp_path)
+    if source.startswith("full"):
+        run(scripts / "chaos", "--help", cwd=tmp_path)
+        with Cluster(Program("kvstore", (str(scripts / "kvstore"),)), tmp_path, size=1) as cluster:
+            kvctl = (scripts / "kvctl", "--endpoints", cluster.endpoints[0])
+            assert run(*kvctl, "put", "/config/title", "hello", cwd=tmp_path) == "OK\n"
+            assert run(*kvctl, "get", "/config/title", cwd=tmp_path) == "/config/title\nhello\n"
+            assert healthy(cluster.endpoints[0], path="/ui/main.js")
 
 
 def test_the_extras_provide_the_command_and_the_other_engine(sources, tmp_path):

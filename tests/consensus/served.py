@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import os
 import signal
 import subprocess
-import sys
 from pathlib import Path
 from types import TracebackType
 
 from consensus import MethodMachine, Refused, command, query
+from consensus.launcher.cluster import Cluster, Program
 from statemachines import SessionMachine
-from tests.interop import free_ports
 
 NAMES = ("ann", "bob", "cas")
 MACHINE = "tests.consensus.served:Notes"
@@ -69,16 +67,13 @@ class Served:
         size: int = 3,
         peer_scheme: str = "http",
     ) -> None:
-        names = NAMES[:size]
-        ports = free_ports(2 * size)
-        self.peers = {name: f"127.0.0.1:{port}" for name, port in zip(names, ports, strict=False)}
-        self.clients = {
-            name: f"127.0.0.1:{port}" for name, port in zip(names, ports[size:], strict=True)
-        }
+        self._cluster = Cluster(Program.serve(machine), directory, names=NAMES[:size])
+        self._cluster.peer_scheme = peer_scheme
+        self.peers = {member.name: member.peer for member in self._cluster.members}
+        self.clients = {member.name: member.client for member in self._cluster.members}
         self.directory = directory
         self.flags = flags
         self.machine = machine
-        self.peer_scheme = peer_scheme
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
 
     @property
@@ -88,39 +83,16 @@ class Served:
     def join(self, name: str, peer: str, client: str) -> None:
         """Start a member that was added while the group runs."""
         self.peers[name], self.clients[name] = peer, client
+        self._cluster.new_member(name, client, peer)
         self.launch(name, "--initial-cluster-state", "existing")
 
     def launch(self, name: str, *more: str) -> None:
         """Start one member."""
-        urls = {peer: f"{self.peer_scheme}://{address}" for peer, address in self.peers.items()}
-        cluster = ",".join(f"{peer}={url}" for peer, url in urls.items())
-        flags = [
-            *("--name", name),
-            *("--initial-cluster", cluster),
-            *("--listen-peer-urls", urls[name]),
-            *("--listen-client-urls", f"http://{self.clients[name]}"),
-            *("--data-dir", str(self.directory / name)),
-            *("--election-timeout", "400", "--heartbeat-interval", "50"),
-            *self.flags,
-            *more,
-        ]
-        with self.log(name).open("ab") as log:
-            self.processes[name] = subprocess.Popen(
-                [
-                    sys.executable,
-                    "-m",
-                    "consensus.cli.app",
-                    "serve",
-                    self.machine,
-                    *flags,
-                    *self.flags,
-                    *more,
-                ],
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=subprocess.STDOUT,
-                env={**os.environ, "PYTHONPATH": os.getcwd()},
-            )
+        member = self._cluster.named(name)
+        member.flags = ("--election-timeout=400", "--heartbeat-interval=50", *self.flags, *more)
+        self._cluster.program = Program.serve(self.machine)
+        self._cluster.launch(member)
+        self.processes[name] = member.process
 
     def log(self, name: str) -> Path:
         """What the member's processes said."""
@@ -133,7 +105,6 @@ class Served:
         process.wait(15)
 
     def __enter__(self) -> Served:
-        self.directory.mkdir(parents=True, exist_ok=True)
         for name in self.peers:
             self.launch(name)
         return self

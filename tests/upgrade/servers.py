@@ -7,7 +7,6 @@ listen on free ports and dial each other there.
 from __future__ import annotations
 
 import sys
-import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -17,6 +16,7 @@ from typing import Final
 import attrs
 
 from chaos.cluster.process import ManagedProcess
+from consensus.launcher.cluster import healthy
 from consensus.transport.peerdial import PEER_DIAL_VARIABLE
 from tests.interop import free_ports
 from tests.upgrade.cluster import MACHINES
@@ -93,12 +93,7 @@ class Group:
     def _serves(self, member: str) -> bool:
         process = self.processes[member]
         assert process.running, f"{member} ended:\n{process.log_tail()}"
-        path = "hash" if self.machine else "health"
-        try:
-            with urllib.request.urlopen(f"http://{self.endpoints[member]}/{path}", timeout=5):
-                return True
-        except OSError:
-            return False
+        return healthy(self.endpoints[member], path="/hash" if self.machine else "/health")
 
     @property
     def _initial_cluster(self) -> str:

@@ -1,5 +1,8 @@
 """The engine that replicates with PySyncObj. Only this package imports ``pysyncobj``."""
 
-from consensus.engines.pysyncobj.engine import PySyncObjEngine
+from consensus.runtime.extras import needs_extra
+
+with needs_extra("pysyncobj"):
+    from consensus.engines.pysyncobj.engine import PySyncObjEngine
 
 __all__ = ["PySyncObjEngine"]

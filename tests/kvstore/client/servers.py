@@ -6,30 +6,29 @@ Both take the same flags, so that one helper starts either.
 from __future__ import annotations
 
 import contextlib
-import os
+import re
 import signal
 import ssl
 import subprocess
-import sys
-import urllib.error
-import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import attrs
 
-from tests.interop import free_ports, require_program
+from consensus.launcher.processes import spawn, stop_all
+from consensus.runtime.addresses import split_address
+from tests.clusters import Cluster, Program, healthy
+from tests.interop import require_program
 from tests.waiting import wait_until_sync
 
 START_TIMEOUT_S = 30.0
-STOP_TIMEOUT_S = 10.0
 
 
-def program_of(kind: str) -> list[str]:
-    """Return the command that starts a server of ``kind`` (``etcd`` or ``kvstore``)."""
+def program_of(kind: str) -> Program:
+    """Return the server ``etcd`` or ``kvstore``."""
     if kind == "etcd":
-        return [require_program("etcd"), "--logger=zap", "--log-outputs=stderr"]
-    return [sys.executable, "-m", "kvstore.cli.server"]
+        return Program("infra", (require_program("etcd"), "--logger=zap", "--log-outputs=stderr"))
+    return attrs.evolve(Program.kvstore(engine=""), name="infra")
 
 
 @attrs.define
@@ -50,11 +49,7 @@ class Server:
 
     def launch(self) -> None:
         """Start the process without waiting for it to serve."""
-        environment = {k: v for k, v in os.environ.items() if not k.startswith("ETCD")}
-        with self.log_path.open("ab") as log:
-            self.process = subprocess.Popen(
-                self.command, stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=environment
-            )
+        self.process = spawn(self.command, self.log_path)
 
     def wait_healthy(self) -> None:
         """Return once the member serves linearizable requests."""
@@ -64,21 +59,18 @@ class Server:
         """Ask the member itself; fails the test if its process has ended."""
         assert self.process is not None
         assert self.process.poll() is None, self.log_path.read_text(errors="replace")[-2000:]
-        url = f"{'http' if self.tls is None else 'https'}://{self.endpoint}/health"
-        try:
-            with urllib.request.urlopen(url, timeout=2, context=self.tls) as answer:
-                return b'"true"' in answer.read()
-        except (urllib.error.URLError, OSError):
-            return False
+        return healthy(self.endpoint, self.tls)
 
     def kill(self, how: signal.Signals = signal.SIGKILL) -> None:
         """End the process and wait until it has."""
         if self.process is not None:
-            with contextlib.suppress(ProcessLookupError):
-                self.process.send_signal(signal.SIGCONT)
-                self.process.send_signal(how)
-            self.process.wait(STOP_TIMEOUT_S)
+            stop_all([self.process], how)
             self.process = None
+
+
+def _joined(command: list[str]) -> list[str]:
+    """Write each flag as one word, ``--flag=value``, so that tests can select flags."""
+    return re.sub(r"(\0--[\w-]+)\0(?!-)", r"\1=", "\0".join(command)).split("\0")
 
 
 @contextlib.contextmanager
@@ -93,30 +85,11 @@ def cluster(
 
     ``prepare`` is called with the members before they are started.
     """
-    ports = free_ports(2 * size)
-    peers = [f"http://127.0.0.1:{port}" for port in ports[size:]]
-    initial = ",".join(f"infra{index}={peer}" for index, peer in enumerate(peers))
-    servers = []
-    for index in range(size):
-        client = f"http://127.0.0.1:{ports[index]}"
-        servers.append(
-            Server(
-                [
-                    *program_of(kind),
-                    f"--name=infra{index}",
-                    f"--data-dir={directory / f'infra{index}.etcd'}",
-                    f"--listen-client-urls={client}",
-                    f"--advertise-client-urls={client}",
-                    f"--listen-peer-urls={peers[index]}",
-                    f"--initial-advertise-peer-urls={peers[index]}",
-                    f"--initial-cluster={initial}",
-                    "--initial-cluster-state=new",
-                    *flags,
-                ],
-                ports[index],
-                directory / f"infra{index}.log",
-            )
-        )
+    layout = Cluster(program_of(kind), directory, size, flags)
+    servers = [
+        Server(_joined(layout.command(each)), split_address(each.client)[1], each.log)
+        for each in layout.members
+    ]
     prepare(servers)
     try:
         for server in servers:

@@ -11,8 +11,7 @@ from typing import Any
 import httpx
 
 from tests.certificates import Authority
-from tests.clusters import Cluster, Member, Program, tail
-from tests.waiting import wait_until_sync
+from tests.clusters import Cluster, Member, Program
 
 TIMEOUT_S = 60.0
 PASSWORD = "pass wörd"
@@ -30,32 +29,22 @@ class Members(Cluster):
         self, directory: Path, size: int = 1, flags: Sequence[str] = (), tls: bool = False
     ) -> None:
         super().__init__(Program.kvstore(), directory, size, ("--bcrypt-cost=4", *flags))
-        self.scheme = "https" if tls else "http"
+        self.scheme = self.peer_scheme = "https" if tls else "http"
         self.authority = Authority(directory / "tls")
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self.context.load_verify_locations(self.authority.file)
+        self.tls = self.context if tls else None
         self.target = self.members[0]
         self.token = ""
 
     def command(self, member: Member) -> list[str]:
-        command = [word.replace("http://", f"{self.scheme}://") for word in super().command(member)]
+        command = super().command(member)
         if self.scheme == "https":
             cert, key = self.authority.sign(member.name)
             command += [f"--cert-file={cert}", f"--key-file={key}"]
             command += [f"--peer-cert-file={cert}", f"--peer-key-file={key}"]
             command += [f"--peer-trusted-ca-file={self.authority.file}"]
         return command
-
-    def wait_ready(self, timeout_s: float = TIMEOUT_S) -> None:
-        def ready(member: Member) -> bool:
-            assert member.running, tail(member)
-            try:
-                url = f"{self.scheme}://{member.client}/health"
-                return httpx.get(url, verify=self.context, trust_env=False).is_success
-            except httpx.TransportError:
-                return False
-
-        wait_until_sync(lambda: all(ready(m) for m in self.members if m.process), timeout_s)
 
     @property
     def url(self) -> str:

@@ -7,6 +7,7 @@ import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from consensus.launcher.processes import spawn
 from kvstore.client import Client, EtcdError, Tls
 from tests.clusters import Program
 from tests.interop import free_ports
@@ -39,15 +40,8 @@ class Process:
     def run(self, *flags: str, variables: Mapping[str, str] | None = None) -> None:
         """Start or restart with exactly these settings, and an empty log."""
         self.stop()
-        with self._log.open("wb") as log:
-            self._process = subprocess.Popen(
-                [*self.command, *flags],
-                cwd=self.directory,
-                env={**os.environ, **(variables or {})},
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-            )
+        self._log.write_bytes(b"")
+        self._process = spawn([*self.command, *flags], self._log, variables, self.directory)
 
     def stop(self) -> None:
         if self._process is not None:

@@ -1,0 +1,46 @@
+"""The declared dependencies match the imports, the pinned versions and each other."""
+
+import re
+import sys
+import tomllib
+from importlib.metadata import packages_distributions
+
+from packaging.utils import canonicalize_name
+
+from tests.requirements import ROOT, by_name, declared, pinned
+
+PACKAGES = ("consensus", "statemachines", "kvstore", "chaos")
+IMPORT = re.compile(r"^(?:import (\w+)[\w.]*(?: as \w+)?$|from (\w+)[\w.]* import )", re.MULTILINE)
+
+
+def test_packages_that_modules_import_at_their_start_are_declared():
+    texts = (file.read_text() for name in PACKAGES for file in (ROOT / name).rglob("*.py"))
+    imported = {"".join(found) for text in texts for found in IMPORT.findall(text)}
+    providers, allowed = packages_distributions(), {*declared(), "pytest"}
+    assert "requests" in imported
+    assert not {
+        name
+        for name in imported - {*PACKAGES, *sys.stdlib_module_names}
+        if allowed.isdisjoint(map(canonicalize_name, providers.get(name, ())))
+    }
+
+
+def test_every_dependency_is_pinned_within_its_bounds():
+    pins = pinned()
+    for name, requirement in declared(without=()).items():
+        (pin,) = pins[name].specifier
+        assert pin.version in requirement.specifier, name
+
+
+def test_both_distributions_have_the_same_bounds():
+    project = tomllib.loads((ROOT / "library" / "pyproject.toml").read_text())["project"]
+    full = declared(without=())
+    for lines in (project["dependencies"], *project["optional-dependencies"].values()):
+        library = by_name(lines)
+        assert library == {name: full[name] for name in library}
+
+
+def test_generated_modules_accept_older_runtimes():
+    files = [file for name in PACKAGES for file in (ROOT / name).rglob("*_pb2.py")]
+    assert files
+    assert not [file for file in files if "runtime_version" in file.read_text()], "use `make proto`"
