@@ -21,6 +21,7 @@ if TYPE_CHECKING:
         ConsensusError,
         FeatureUnavailable,
         GroupUnhealthy,
+        EventsCompacted,
         Halted,
         InvalidCommand,
         LearnerNotReady,
@@ -44,7 +45,10 @@ if TYPE_CHECKING:
     from consensus.machines.machine_set import MachineSet
     from consensus.methods import MethodMachine, Refused, command, query
     from consensus.node.node import Node
-    from consensus.proxies import proxy, with_options
+    from consensus.calls.proxies import proxy, with_options
+    from consensus.calls.streams import Stream
+    from consensus.calls.subscriptions import Event, GroupStatus, events, observe
+    from consensus.client import Client, SyncClient
     from consensus.replica import Replica
     from consensus.statemachine import BytesSnapshot, StateMachine, StateSnapshot
     from consensus.types import (
@@ -130,6 +134,14 @@ __all__ = [
     "UpdateMember",
     "command",
     "proxy",
+    "Stream",
+    "Event",
+    "GroupStatus",
+    "events",
+    "observe",
+    "Client",
+    "SyncClient",
+    "EventsCompacted",
     "query",
     "with_options",
 ]
@@ -143,7 +155,9 @@ export_lazily(
     ".methods",
     ".machines.machine_set",
     ".node.node",
+    ".calls.proxies",
+    ".calls.subscriptions",
     ".handle",
-    ".proxies",
     ".replica",
+    ".client",
 )

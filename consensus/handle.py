@@ -2,22 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
 import functools
-import time
 from collections.abc import Awaitable, Callable
-from typing import Any, Final
+from typing import Any
 
-from consensus.errors import ProposalDropped
-from consensus.machines.results import raise_error
+from consensus.calls.callers import AnyCaller, dispatcher_getter
+from consensus.calls.channels import JsonChannel
+from consensus.calls.options import CallOptions
+from consensus.calls.proxies import target_of
+from consensus.calls.retries import RETRY_S as RETRY_S
+from consensus.calls.retries import Retry
 from consensus.machines.signatures import Method
 from consensus.methods import MethodMachine
 from consensus.node.node import PROPOSE_TIMEOUT_S
-from consensus.sync import AwaitableCaller, BlockingCaller
 from consensus.types import Caller, Consistency
-
-RETRY_S: Final = 0.02
-"""Seconds before a dropped command is proposed again."""
 
 
 class Handle:
@@ -32,7 +30,7 @@ class Handle:
         await counter.add(amount=5)
         await counter.read()
 
-    A command that was certainly not applied is proposed again until ``timeout_s`` has passed.
+    Calls are repeated as those of a proxy are.
 
     Args:
         caller: a ``Node``, ``Client``, ``Session``, ``SyncNode`` or ``SyncClient``.
@@ -49,18 +47,15 @@ class Handle:
 
     def __init__(
         self,
-        caller: Caller | BlockingCaller,
+        caller: AnyCaller,
         machine: type[MethodMachine],
         *,
-        consistency: Consistency = Consistency.LINEARIZABLE,
+        consistency: Consistency | str = Consistency.LINEARIZABLE,
         timeout_s: float = PROPOSE_TIMEOUT_S,
     ) -> None:
-        self._caller: Caller = (
-            AwaitableCaller(caller) if isinstance(caller, BlockingCaller) else caller
-        )
         self._machine = machine
-        self._consistency = consistency
-        self._timeout_s = timeout_s
+        self._channel = JsonChannel(machine, target_of(machine), dispatcher_getter(caller))
+        self._options = CallOptions(consistency, timeout_s)
 
     def __getattr__(self, method: str) -> Callable[..., Awaitable[Any]]:
         found = self._machine._methods.get(method)
@@ -69,24 +64,10 @@ class Handle:
         return functools.partial(self._call, found)
 
     async def _call(self, method: Method, /, *args: Any, **named: Any) -> Any:
-        request = self._machine.encode(method.name, **method.name_arguments(args, named))
-        if method.mark.kind == "query":
-            result = await self._caller.query(request, self._consistency, self._timeout_s)
-        else:
-            result = await propose_with_retries(self._caller, request, self._timeout_s)
-        raise_error(result)
-        return result
+        arguments = method.name_arguments(args, named)
+        return await self._channel.call_async(method, arguments, self._options)
 
 
 async def propose_with_retries(caller: Caller, command: bytes, timeout_s: float) -> Any:
     """Return the result of a command; propose it again while it was certainly not applied."""
-    ends_s = time.monotonic() + timeout_s
-    left_s = timeout_s
-    while True:
-        try:
-            return (await caller.propose(command, left_s)).result
-        except ProposalDropped:
-            left_s = ends_s - time.monotonic() - RETRY_S
-            if left_s <= 0:
-                raise
-        await asyncio.sleep(RETRY_S)
+    return (await Retry(timeout_s).run(functools.partial(caller.propose, command))).result

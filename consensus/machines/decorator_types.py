@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar, overload
+
+if TYPE_CHECKING:
+    from consensus.calls.streams import Stream
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -19,6 +22,10 @@ class BoundMethod(Protocol[P, R_co]):
 
     async def aio(self, *args: P.args, **named: P.kwargs) -> R_co:
         """Call the method without blocking the running event loop."""
+        ...
+
+    def watch(self, *args: P.args, **named: P.kwargs) -> Stream[R_co]:
+        """Return the result of a query now and whenever it has changed."""
         ...
 
 

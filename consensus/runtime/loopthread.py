@@ -3,90 +3,138 @@
 from __future__ import annotations
 
 import asyncio
-import threading
-from collections.abc import Coroutine
-from concurrent.futures import Future
+import logging
+import os
+import sys
+import traceback
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Executor, Future
 from typing import Any, Final, TypeVar
 
-from consensus.errors import ConsensusError, Halted, OutcomeUnknown, Stopped
 from consensus.runtime import forksafety
+from consensus.runtime.portal import Portal
+from consensus.runtime.portal import check_may_block as check_may_block
+from consensus.runtime.threads import Flag, in_thread, start_thread, under_gevent
 
 T = TypeVar("T")
 
 JOIN_TIMEOUT_S: Final = 10.0
+"""Seconds that cancelled tasks and worker threads get to end."""
+WAIT_IN_LOGGING_S: Final = 1.0
+"""Seconds that ``close`` waits in a signal handler that has interrupted ``logging``. The loop cannot
+write a log record until that handler returns."""
 
 
-class LoopThread:
+class LoopThread(Portal):
     """Runs coroutines for other threads; ``name`` is the name of the thread."""
 
     def __init__(self, name: str) -> None:
-        self.loop = asyncio.new_event_loop()
-        self.closed = False
-        self.is_forked = False
-        """Whether this is the copy in a forked child, which has no thread."""
-        self._lock = threading.Lock()
-        self._thread = threading.Thread(target=self._run_loop, name=name, daemon=True)
-        forksafety.detach_children(self.loop)
-        forksafety.notify_in_children(self)
-        self._thread.start()
+        self._ended = Flag()
+        self._errors: list[BaseException] = []
+        self._last: dict[str, Coroutine[Any, Any, object] | None] = {}
+        self._closing = asyncio.Event()
+        self._workers: set[asyncio.Future[Any]] = set()
+        started = Flag()
+        self._join = start_thread(lambda: self._run_thread(started), name)
+        started.wait()
+        if self._errors:
+            raise self._errors.pop()
 
     def submit(self, call: Coroutine[Any, Any, T]) -> Future[T]:
-        """Start a coroutine; raise ``Stopped`` after ``close``, and ``Halted`` after a fork."""
-        with self._lock:
-            if self.closed:
-                call.close()
-                raise self.closed_error()
-            return asyncio.run_coroutine_threadsafe(self._until_closed(call), self.loop)
-
-    def run(self, call: Coroutine[Any, Any, T]) -> T:
-        """Run a coroutine and wait for its result."""
-        try:
-            check_may_block(self.loop)
-        except RuntimeError:
+        """Start a coroutine. ``run`` and ``run_async`` are safe in more places than its future."""
+        if self.closed:
             call.close()
-            raise
-        return self.submit(call).result()
+            raise self.closed_error()
+        return asyncio.run_coroutine_threadsafe(call, self.loop)
 
-    def close(self) -> None:
-        """End the running coroutines and the thread. Safe to call twice."""
-        with self._lock:
-            if self.closed:
-                return
-            self.closed = True
-            self.loop.call_soon_threadsafe(self.loop.stop)
-        self._thread.join(JOIN_TIMEOUT_S)
+    def close(self, last: Coroutine[Any, Any, object] | None = None) -> None:
+        """Run ``last``, cancel all other coroutines and end the thread.
 
-    def closed_error(self) -> ConsensusError:
-        """Return the error for calls after ``close`` or a fork."""
+        Further calls, also concurrent ones, only wait for that.
+        """
+        if self.closed or self._last.setdefault("call", last) is not last:  # atomic
+            if last is not None:
+                last.close()
         if self.is_forked:
-            return Halted(
-                "this process was forked after the member was started: start the member after "
-                "the fork, or use a client"
-            )
-        return Stopped("it was closed")
+            return
+        self.call_soon(self._closing.set)
+        if asyncio._get_running_loop() is self.loop:
+            return
+        if self._ended.wait(WAIT_IN_LOGGING_S if _inside_logging() else None):
+            self._join()
+            if self._errors:
+                raise self._errors.pop()
 
     def forked(self) -> None:
-        self.is_forked, self.closed = self.is_forked or not self.closed, True
-        self._lock = threading.Lock()
+        super().forked()
+        self._ended = Flag()
+        self._ended.set()
 
-    async def _until_closed(self, call: Coroutine[Any, Any, T]) -> T:
+    def _run_thread(self, started: Flag) -> None:
         try:
-            return await call
-        except asyncio.CancelledError:
-            if self.closed:
-                raise OutcomeUnknown("it was closed during the call") from None
-            raise
+            # gevent's selector belongs to the thread that creates it, and uvloop would not let
+            # the greenlets of this thread run.
+            loop = asyncio.SelectorEventLoop() if under_gevent() else asyncio.new_event_loop()
+            super().__init__(loop)
+            forksafety.detach_children(loop)
+            self._run_in_pool = loop.run_in_executor
+            vars(loop)["run_in_executor"] = self._run_in_executor
+            started.set()
+            try:
+                loop.run_until_complete(self._run_until_closed())
+            finally:
+                self.closed = True
+                self._refuse_jobs()
+                loop.run_until_complete(self._cancel_tasks())
+                loop.close()
+        except BaseException as error:
+            self._errors.append(error)
+        finally:
+            started.set()
+            self._ended.set()
 
-    def _run_loop(self) -> None:
-        with asyncio.Runner(loop_factory=lambda: self.loop) as runner:  # cancels tasks at its end
-            runner.get_loop().run_forever()
-            runner.run(asyncio.sleep(0))  # starts the coroutines that were submitted last
+    async def _run_until_closed(self) -> None:
+        await self._closing.wait()
+        if (last := self._last["call"]) is not None:
+            await last
+
+    async def _cancel_tasks(self) -> None:
+        tasks = asyncio.all_tasks() - {asyncio.current_task()}
+        for task in tasks:
+            task.cancel()
+        if running := tasks | self._workers:
+            await asyncio.wait(running, timeout=JOIN_TIMEOUT_S)
+        await self.loop.shutdown_asyncgens()
+
+    def _run_in_executor(
+        self, executor: Executor | None, function: Callable[..., T], *arguments: Any
+    ) -> asyncio.Future[T]:
+        """Replace the default thread pool, which refuses work once the main thread has ended."""
+        if executor is not None:
+            return self._run_in_pool(executor, function, *arguments)
+        worker = in_thread(function, *arguments)
+        self._workers.add(worker)
+        worker.add_done_callback(self._workers.discard)
+        return asyncio.shield(worker)
 
 
-def check_may_block(loop: asyncio.AbstractEventLoop) -> None:
-    """Raise ``RuntimeError`` if this thread runs ``loop``, and would wait for itself."""
-    if asyncio._get_running_loop() is loop:
-        raise RuntimeError(
-            "this blocking call would stop the event loop that must answer it. In a coroutine, "
-            "use `await proxy.method.aio(...)`; commands and queries cannot call a proxy"
-        )
+class ProcessLoopThread:
+    """One ``LoopThread`` for each process, started on first use."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._threads: dict[int, LoopThread] = {}
+
+    def get(self) -> LoopThread:
+        """Return the thread of this process."""
+        process = os.getpid()
+        if process not in self._threads:
+            created = LoopThread(self._name)
+            if self._threads.setdefault(process, created) is not created:
+                created.close()
+        return self._threads[process]
+
+
+def _inside_logging() -> bool:
+    frames = traceback.walk_stack(sys._getframe())
+    return any(frame.f_globals is vars(logging) for frame, _ in frames)

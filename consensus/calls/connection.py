@@ -1,0 +1,213 @@
+"""The client's side of the protocol in ``consensus.calls.frames``."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import Collection, Sequence
+from typing import Any, Final, NamedTuple
+
+from consensus.calls import wire
+from consensus.calls.frames import UPGRADE_REQUEST, UPGRADE_RESPONSE, FrameProtocol, encode_frame
+from consensus.calls.links import Link, Outcome
+from consensus.calls.polls import Poll, PollResult
+from consensus.errors import CommandTooLarge, ConsensusError, NotLeader, OutcomeUnknown, ProposalDropped, ReadFailed
+from consensus.types import Applied, Consistency
+
+CHECK_S: Final = 0.5
+"""Seconds between two checks of the member while requests wait."""
+FAILOVER_CHECKS: Final = 3
+"""Checks without an answer, or without a leader, after which calls go to another member."""
+DEAD_CHECKS: Final = 40
+"""Checks without an answer after which the connection is replaced."""
+FRAME_BYTES: Final = 1 << 20
+_CHECK_NUMBER: Final = 0
+
+
+class _Pending(NamedTuple):
+    response: asyncio.Future[Any]
+    ends_s: float
+    is_write: bool
+    repeatable: bool
+
+
+class Connection(FrameProtocol, Link):
+    """A connection to one member.
+
+    Args:
+        endpoint: its URL.
+        has_alternatives: whether the client knows other members.
+    """
+
+    def __init__(self, endpoint: str, has_alternatives: bool) -> None:
+        super().__init__()
+        self.endpoint = endpoint
+        self._has_alternatives = has_alternatives
+        self._greeted = asyncio.Event()
+        self._pending: dict[int, _Pending] = {}
+        self._number = _CHECK_NUMBER
+        self._member: dict[str, Any] = {}
+        self._clock: tuple[int | None, float] = None, 0.0
+        self._timer: asyncio.TimerHandle | None = None
+        self._checking = False
+        self._silent_checks = self._leaderless_checks = 0
+        self._silent_checks_max = FAILOVER_CHECKS
+
+    async def upgrade(self) -> bool:
+        """Switch to frames; return False if the member answers HTTP only.
+
+        Raises:
+            ConnectionError: it closed the connection.
+        """
+        host = self.endpoint.partition("://")[2]
+        self.transport.write(UPGRADE_REQUEST + f"Host: {host}\r\n\r\n".encode())
+        await self._greeted.wait()
+        if self.upgraded:
+            self._member = await self._request(["describe", 0], b"", math.inf)
+        elif not self.received.startswith(b"HTTP/"):
+            raise ConnectionResetError
+        return self.upgraded
+
+    def machines(self) -> Collection[str]:
+        names: list[str] = self._member["machines"]
+        return names
+
+    async def deduplication_clock_ms(self, timeout_s: float) -> int | None:
+        if self._clock[0] is None and not self._member["known"]:
+            timeout_s = min(timeout_s, CHECK_S)
+            try:
+                self._member = await self._request(["describe", timeout_s], b"", timeout_s)
+            except ReadFailed as error:
+                raise ProposalDropped(str(error)) from None
+            if not self._member["known"]:
+                raise NotLeader(None, f"{self.endpoint} has not reached a leader")
+        clock_ms, received_s = self._clock
+        # A little slow, so that it is not ahead of the member's clock after a long pause.
+        return None if clock_ms is None else clock_ms + int((time.monotonic() - received_s) * 980)
+
+    async def propose_batch(
+        self, commands: list[bytes], timeout_s: float, *, checked: bool, deduplicated: bool
+    ) -> Sequence[Outcome]:
+        if not commands:
+            return []
+        lengths = [*map(len, commands)]
+        if sum(lengths) > FRAME_BYTES and (middle := len(commands) // 2):
+            first, second = await asyncio.gather(
+                *(
+                    self.propose_batch(part, timeout_s, checked=checked, deduplicated=deduplicated)
+                    for part in (commands[:middle], commands[middle:])
+                )
+            )
+            return [*first, *second]
+        try:
+            fields, data = ["propose", timeout_s, lengths], b"".join(commands)
+            answers = await self._request(fields, data, timeout_s, repeatable=deduplicated)
+        except ConsensusError as error:
+            return [error] * len(commands)
+        return [*map(_decode_outcome, answers)]
+
+    async def query(self, request: Any, consistency: Consistency, timeout_s: float) -> Any:
+        fields = ["query", timeout_s, consistency.value]
+        return wire.decode_result(await self._request(fields, request, timeout_s))
+
+    async def poll(self, poll: Poll, timeout_s: float) -> PollResult:
+        fields, wait_s = ["poll", timeout_s, *poll[:-1]], math.inf if poll.waits else timeout_s
+        items, cursor = await self._request(fields, poll.request, wait_s)
+        return items, cursor
+
+    def data_received(self, data: bytes) -> None:
+        self._silent_checks = 0
+        super().data_received(data)
+
+    def read_upgrade(self) -> None:
+        if self.received.startswith(UPGRADE_RESPONSE):
+            del self.received[: len(UPGRADE_RESPONSE)]
+            self.upgraded = True
+            self._greeted.set()
+        elif not UPGRADE_RESPONSE.startswith(self.received):
+            self.transport.abort()
+
+    def frame_received(self, fields: list[Any], data: bytes) -> None:
+        number, clock_ms, answer, error = fields
+        self._clock = clock_ms, time.monotonic()
+        if number == _CHECK_NUMBER:
+            self._checking = False
+            self._member = answer or self._member
+            has_leader = self._member.get("has_leader")
+            self._leaderless_checks = 0 if has_leader else self._leaderless_checks + 1
+        elif (pending := self._pending.pop(number, None)) and not pending.response.done():
+            if error is None:
+                self._silent_checks_max = FAILOVER_CHECKS
+                pending.response.set_result(answer)
+            else:
+                pending.response.set_exception(wire.client_error(error, write=pending.is_write))
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._greeted.set()
+        if self._timer is not None:
+            self._timer.cancel()
+        for pending in self._pending.values():
+            self._fail(pending, "did not answer: the connection was closed")
+
+    async def _request(
+        self, fields: list[Any], data: bytes, timeout_s: float, *, repeatable: bool = True
+    ) -> Any:
+        is_write = fields[0] == "propose"
+        if len(data) > wire.REQUEST_BYTES_MAX:
+            error = CommandTooLarge(f"a request may have {wire.REQUEST_BYTES_MAX} bytes")
+            raise wire.decode_error(wire.encode_error(error)[1])
+        if self.transport.is_closing():
+            raise (ProposalDropped if is_write else ReadFailed)(f"{self.endpoint} has disconnected")
+        self._number = number = self._number + 1
+        self.send(encode_frame([number, *fields], data))
+        response = self.loop.create_future()
+        ends_s = time.monotonic() + timeout_s + wire.RESPONSE_MARGIN_S
+        self._pending[number] = _Pending(response, ends_s, is_write, repeatable)
+        if self._timer is None:
+            self._timer = self.loop.call_later(CHECK_S, self._check)
+        try:
+            return await response
+        finally:
+            if self._pending.pop(number, None) is not None and not self.loop.is_closed():
+                self.send(encode_frame([number, "cancel", 0]))
+
+    def _check(self) -> None:
+        """End the requests that are overdue, or that another member would answer sooner."""
+        self._timer = None
+        if not self._pending:
+            self._leaderless_checks = 0
+            return
+        self._timer = self.loop.call_later(CHECK_S, self._check)
+        self._silent_checks += 1
+        if not self._checking:
+            self._checking = True
+            self.send(encode_frame([_CHECK_NUMBER, "describe", 0]))
+        problem = self._problem() if self._has_alternatives else ""
+        now_s = time.monotonic()
+        for pending in self._pending.values():
+            if now_s >= pending.ends_s or (problem and pending.repeatable):
+                self._fail(pending, problem or "did not answer in time")
+        waiting = (each for each in self._pending.values() if not each.response.done())
+        if self._silent_checks >= DEAD_CHECKS and all(each.repeatable for each in waiting):
+            self.transport.abort()
+
+    def _problem(self) -> str:
+        if self._silent_checks >= self._silent_checks_max:
+            self._silent_checks_max = 2 * self._silent_checks  # a long query may be the cause
+            return "does not answer"
+        return "has no leader" if self._leaderless_checks >= FAILOVER_CHECKS else ""
+
+    def _fail(self, pending: _Pending, reason: str) -> None:
+        if not pending.response.done():
+            kind = OutcomeUnknown if pending.is_write else ReadFailed
+            pending.response.set_exception(kind(f"{self.endpoint} {reason}"))
+
+
+def _decode_outcome(answer: Any) -> Outcome:
+    if isinstance(answer, dict):
+        return wire.client_error(answer, write=True)
+    try:
+        return Applied(answer[0], answer[1], wire.decode_result(answer[2]))
+    except wire.UnsupportedResult as error:
+        return error

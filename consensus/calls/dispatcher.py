@@ -1,0 +1,239 @@
+"""Sends the calls of one member or client: commands in batches, each applied once.
+
+A command carries the identifier of its dispatcher and a sequence number, by which the group
+recognizes a repetition and returns the first result (thesis, section 6.3). It also carries the
+lowest number that is still pending, below which the group forgets the results.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, Final, NamedTuple, TypeVar, cast
+
+from consensus.calls.links import Link, Outcome, Route
+from consensus.calls.options import CallOptions
+from consensus.calls.polls import Poll, PollResult
+from consensus.calls.retries import Retry
+from consensus.errors import FeatureUnavailable, OutcomeUnknown, ProposalDropped, ReadFailed
+from consensus.group import headers
+from consensus.machines.machine_set import prefix_of
+from consensus.node.node import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
+from consensus.runtime.portal import Job, Portal
+from consensus.types import Applied, Consistency
+
+T = TypeVar("T")
+
+BATCH_COMMANDS_MAX: Final = 1000
+
+
+class Target(NamedTuple):
+    """A machine's name in its set. A default name is left out if the member has no such machine."""
+
+    name: str = ""
+    is_default: bool = False
+
+    def name_at(self, link: Link) -> str:
+        return "" if self.is_default and self.name not in link.machines() else self.name
+
+    def prefix_at(self, link: Link) -> bytes:
+        return prefix_of(name) if (name := self.name_at(link)) else b""
+
+
+BatchKind = tuple[Target | None, float, str | None]
+"""What the commands of a batch share: target, timeout and idempotency key. Commands without a target
+are the caller's own bytes, and are logged without a header."""
+
+
+class Command(Job):
+    """A command on its way; its ``result`` is an ``Applied``."""
+
+    sequence = 0
+    uncertain: OutcomeUnknown | None = None
+    """The error of the first attempt that may have been applied."""
+
+    def __init__(self, dispatcher: Dispatcher, kind: BatchKind, data: bytes, checked: bool) -> None:
+        self._dispatcher = dispatcher
+        self.kind = kind
+        self.data = data
+        self.checked = checked
+
+    def start(self) -> None:
+        self._dispatcher.add(self)
+
+
+class _Batch:
+    def __init__(self, kind: BatchKind) -> None:
+        self.kind = kind
+        self.commands: list[Command] = []
+        self.first_sent_ms: int | None = None
+        """When it was first sent with headers."""
+
+
+class Dispatcher:
+    """Sends calls over ``route``. Its methods run in the event loop of ``portal``."""
+
+    def __init__(self, route: Route, portal: Portal) -> None:
+        self.route = route
+        self.portal = portal
+        self._caller = headers.new_caller()
+        self._sequence = 0
+        self._first_sequences: dict[_Batch, int] = {}
+        """Of the unfinished batches, the lowest first."""
+        self._open: dict[BatchKind, _Batch] = {}
+        self._running: dict[asyncio.Task[None], _Batch] = {}
+
+    def add(self, command: Command) -> None:
+        """Add a command to the batch of this event-loop iteration."""
+        batch = self._open.get(command.kind)
+        if batch is None or len(batch.commands) >= BATCH_COMMANDS_MAX:
+            batch = self._open[command.kind] = _Batch(command.kind)
+            task = self.portal.loop.create_task(self._replicate(batch))
+            self._running[task] = batch
+            task.add_done_callback(self._end)
+        batch.commands.append(command)
+
+    async def propose(self, command: bytes, timeout_s: float = PROPOSE_TIMEOUT_S) -> Applied:
+        """Replicate bytes as they are; repeat them only if they were certainly not applied."""
+        if not isinstance(command, bytes):
+            raise TypeError(
+                f"a command is bytes, not {type(command).__name__}: use the machine's encode()"
+            )
+        options = CallOptions(Consistency.LINEARIZABLE, timeout_s)
+        job = Command(self, (None, options.timeout_s, None), command, False)
+        await self.portal.wait_async(job)
+        return cast(Applied, job.outcome())
+
+    async def query(
+        self,
+        request: Any,
+        consistency: Consistency = Consistency.LINEARIZABLE,
+        timeout_s: float = READ_TIMEOUT_S,
+    ) -> Any:
+        """Return the answer to a request as it is."""
+        return await self.read(Target(), request, CallOptions(consistency, timeout_s))
+
+    async def read(self, target: Target, request: Any, options: CallOptions) -> Any:
+        """Return the answer of a machine to a query."""
+
+        def ask(link: Link, timeout_s: float) -> Awaitable[Any]:
+            addressed = target.prefix_at(link) + request if target.name else request
+            return link.query(addressed, options.consistency, timeout_s)
+
+        return await self._ask(ask, options.timeout_s)
+
+    async def poll(self, target: Target, poll: Poll, timeout_s: float) -> PollResult:
+        """Return the next items of a subscription; ``timeout_s`` limits only its first poll."""
+
+        def ask(link: Link, timeout_s: float) -> Awaitable[PollResult]:
+            return link.poll(poll._replace(machine=target.name_at(link)), timeout_s)
+
+        return await self._ask(ask, math.inf if poll.waits else timeout_s)
+
+    async def close(self) -> None:
+        """Wait until all commands have an outcome. The node or the route must be stopped."""
+        if self._running:
+            await asyncio.wait(self._running)
+
+    async def _ask(self, ask: Callable[[Link, float], Awaitable[T]], timeout_s: float) -> T:
+        async def attempt(left_s: float) -> T:
+            try:
+                link = await self.route.choose(left_s)
+            except ProposalDropped as error:
+                raise ReadFailed(str(error)) from None
+            try:
+                return await ask(link, self.route.attempt_s(left_s))
+            except ReadFailed:
+                self.route.failed(link)
+                raise
+
+        return await Retry(timeout_s).run(attempt)
+
+    async def _replicate(self, batch: _Batch) -> None:
+        if self._open.get(batch.kind) is batch:
+            del self._open[batch.kind]
+        retry = Retry(batch.kind[1])
+        while batch.commands:
+            link = None
+            try:
+                link = await self.route.choose(retry.left_s)
+                outcomes = await self._attempt(batch, link, retry)
+            except Exception as error:
+                outcomes = [error] * len(batch.commands)
+            if self._settle(batch, outcomes, retry) and link is not None:
+                self.route.failed(link)
+            if batch.commands:
+                await retry.pause()
+
+    async def _attempt(self, batch: _Batch, link: Link, retry: Retry) -> Sequence[Outcome]:
+        target, _, key = batch.kind
+        now_ms = None if target is None else await link.deduplication_clock_ms(retry.left_s)
+        batch.commands = commands = [each for each in batch.commands if not each.abandoned]
+        prefix = b"" if target is None else target.prefix_at(link)
+        if now_ms is not None:
+            data = self._with_headers(batch, prefix, now_ms)
+            timeout_s = self.route.attempt_s(retry.left_s)
+        elif key is None and batch.first_sent_ms is None:
+            data, timeout_s = [prefix + each.data for each in commands], retry.left_s
+        else:
+            raise FeatureUnavailable(
+                "a repetition of this call would not be recognized: that needs a MethodMachine, "
+                "a leader, and Raftyard 0.2 or later on all members"
+            )
+        checked = all([each.checked for each in commands])
+        return await link.propose_batch(
+            data, timeout_s, checked=checked, deduplicated=now_ms is not None
+        )
+
+    def _with_headers(self, batch: _Batch, prefix: bytes, now_ms: int) -> list[bytes]:
+        commands, key = batch.commands, batch.kind[2]
+        first_sent_ms = batch.first_sent_ms
+        if first_sent_ms is None:
+            batch.first_sent_ms = now_ms
+            self._first_sequences[batch] = self._sequence + 1
+            for sequence, command in enumerate(commands, self._sequence + 1):
+                command.sequence = sequence
+            self._sequence += len(commands)
+        if key is None:
+            caller, finished = self._caller, next(iter(self._first_sequences.values()))
+            numbered = headers.numbered
+            data = [numbered(caller, each.sequence, finished, prefix + each.data) for each in commands]
+        else:
+            data = [headers.keyed(key, prefix + each.data) for each in commands]
+        if first_sent_ms is not None:
+            for place, command in enumerate(commands):
+                if command.uncertain is not None:
+                    data[place] = headers.repeated(data[place], first_sent_ms)
+        return data
+
+    def _settle(self, batch: _Batch, outcomes: Sequence[Outcome], retry: Retry) -> bool:
+        """Finish the commands that are not repeated; return whether the member failed any."""
+        finished, repeated, failed = [], [], False
+        for command, outcome in zip(batch.commands, outcomes, strict=True):
+            if isinstance(outcome, Exception):
+                failed = failed or isinstance(outcome, ProposalDropped | OutcomeUnknown)
+                if isinstance(outcome, OutcomeUnknown) and command.uncertain is None:
+                    command.uncertain = outcome
+                deduplicated = batch.first_sent_ms is not None
+                if retry.allows(outcome, deduplicated=deduplicated) and not command.abandoned:
+                    repeated.append(command)
+                    continue
+                command.error = command.uncertain or outcome
+            else:
+                command.result = outcome
+            finished.append(command)
+        batch.commands = repeated
+        if not repeated:
+            self._first_sequences.pop(batch, None)
+        self.portal.finish(finished)
+        return failed
+
+    def _end(self, task: asyncio.Task[None]) -> None:
+        """Answer the callers of a batch whose task was cancelled."""
+        batch = self._running.pop(task)
+        if batch.commands:
+            if self._open.get(batch.kind) is batch:
+                del self._open[batch.kind]
+            error = OutcomeUnknown("it was closed during the call")
+            self._settle(batch, [error] * len(batch.commands), Retry(0))

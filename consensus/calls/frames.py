@@ -1,0 +1,103 @@
+"""The protocol of Python clients: many concurrent requests on one connection to the client port.
+
+The client sends ``UPGRADE_REQUEST``. A member of this release answers ``UPGRADE_RESPONSE``; after any
+other answer the client uses the routes of ``consensus.calls.wire``. Then both sides send frames: two
+little-endian 32-bit lengths, a JSON list, and bytes.
+
+| request | bytes | answer |
+|---|---|---|
+| ``[id, "propose", timeout_s, lengths]`` | commands | ``[term, index, result]`` or an error, for each |
+| ``[id, "query", timeout_s, consistency]`` | the query | its result |
+| ``[id, "poll", timeout_s, ...]``, see ``Poll`` | the query | items and cursor |
+| ``[id, "describe", timeout_s]`` | | ``machines``, ``has_leader``, ``known`` |
+| ``[id, "cancel", 0]`` | | none; it ends the request ``id`` |
+
+A response is ``[id, clock_ms, answer, error]``. ``clock_ms`` is null unless the group deduplicates
+commands. Results and errors are those of ``wire``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import struct
+from typing import Any, Final, cast
+
+from consensus.runtime import forksafety
+
+_UPGRADE: Final = b"Upgrade: raftyard-calls/1\r\nConnection: Upgrade\r\n"
+UPGRADE_REQUEST: Final = b"GET /calls HTTP/1.1\r\n" + _UPGRADE
+"""Followed by further headers and an empty line."""
+UPGRADE_RESPONSE: Final = b"HTTP/1.1 101 Switching Protocols\r\n" + _UPGRADE + b"\r\n"
+
+_LENGTHS: Final = struct.Struct("<II")
+_dumps: Final = json.JSONEncoder(separators=(",", ":")).encode
+
+
+def encode_frame(fields: list[Any], data: bytes = b"") -> bytes:
+    """Return a frame."""
+    text = _dumps(fields).encode()
+    return b"".join((_LENGTHS.pack(len(text), len(data)), text, data))
+
+
+class FrameProtocol(asyncio.Protocol):
+    """One end of a connection. It is closed when a frame is malformed or too long."""
+
+    text_bytes_max = data_bytes_max = 2**32
+    transport: asyncio.Transport
+
+    def __init__(self) -> None:
+        self.loop = asyncio.get_running_loop()
+        self.received = bytearray()
+        self.upgraded = False
+        self.unsent = bytearray()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast(asyncio.Transport, transport)
+        forksafety.close_connection_in_children(transport)
+
+    def data_received(self, data: bytes) -> None:
+        self.received += data
+        if not self.upgraded:
+            self.read_upgrade()
+        try:
+            while self.upgraded and self._read_frame():
+                pass
+        except (ValueError, TypeError, RecursionError):
+            self.transport.abort()
+
+    def read_upgrade(self) -> None:
+        """Take the HTTP header from ``received`` and set ``upgraded``, once it is complete."""
+        raise NotImplementedError
+
+    def frame_received(self, fields: list[Any], data: bytes) -> None:
+        """Handle a frame; raise ``ValueError`` or ``TypeError`` if it is malformed."""
+        raise NotImplementedError
+
+    def send(self, frame: bytes) -> None:
+        """Write a frame together with the others of this event-loop iteration."""
+        if not self.unsent:
+            self.loop.call_soon(self.flush)
+        self.unsent += frame
+
+    def flush(self) -> None:
+        """Write the frames now."""
+        unsent, self.unsent = self.unsent, bytearray()
+        if unsent and not self.transport.is_closing():
+            self.transport.write(unsent)
+
+    def _read_frame(self) -> bool:
+        received = self.received
+        if len(received) < _LENGTHS.size:
+            return False
+        text_bytes, data_bytes = _LENGTHS.unpack_from(received)
+        if text_bytes > self.text_bytes_max or data_bytes > self.data_bytes_max:
+            raise ValueError("the frame is too long")
+        middle = _LENGTHS.size + text_bytes
+        end = middle + data_bytes
+        if len(received) < end:
+            return False
+        text, data = received[_LENGTHS.size : middle].decode(), bytes(received[middle:end])
+        del received[:end]
+        self.frame_received(json.loads(text), data)
+        return True

@@ -1,0 +1,147 @@
+"""Links make one attempt of a call at one member."""
+
+from __future__ import annotations
+
+import abc
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from typing import Any, TypeVar
+
+from consensus.calls.polls import Poll, PollResult, Polls
+from consensus.errors import Halted, ProposalDropped, ReadFailed, Stopped, Unsupported
+from consensus.machines.machine_set import MachineSet
+from consensus.node.node import Node
+from consensus.types import Applied, Caller, Consistency
+
+T = TypeVar("T")
+Outcome = Applied | Exception
+
+
+class Route(abc.ABC):
+    """Chooses the link of each attempt."""
+
+    is_remote = False
+
+    @abc.abstractmethod
+    async def choose(self, timeout_s: float) -> Link:
+        """Return a link; raise ``ProposalDropped`` if no member can be reached."""
+
+    def failed(self, link: Link) -> None:  # noqa: B027
+        """Prefer another member from now on."""
+
+    def attempt_s(self, left_s: float) -> float:
+        """Return how much of its remaining time a repeatable call waits for one member."""
+        return left_s
+
+
+class Link(Route):
+    """The way to one member. As a route it always chooses itself."""
+
+    async def choose(self, timeout_s: float) -> Link:
+        return self
+
+    def machines(self) -> Collection[str]:
+        """Return the names of the member's machines, if it has a set."""
+        return ()
+
+    async def deduplication_clock_ms(self, timeout_s: float) -> int | None:
+        """Return a time not after that of the group, or None if it cannot deduplicate commands."""
+        return None
+
+    @abc.abstractmethod
+    async def propose_batch(
+        self, commands: list[bytes], timeout_s: float, *, checked: bool, deduplicated: bool
+    ) -> Sequence[Outcome]:
+        """Propose each command once.
+
+        Args:
+            commands: with their headers.
+            timeout_s: in seconds.
+            checked: they need no ``Node.prepare_command``.
+            deduplicated: the attempt may be given up early, because they can be repeated.
+        """
+
+    @abc.abstractmethod
+    async def query(self, request: Any, consistency: Consistency, timeout_s: float) -> Any:
+        """See ``Node.query``."""
+
+    async def poll(self, poll: Poll, timeout_s: float) -> PollResult:
+        """See ``Polls.answer``."""
+        raise Unsupported("watches and events need a replica, node or client, not a session")
+
+
+class CallerLink(Link):
+    """The link through any ``Caller``, such as a session."""
+
+    def __init__(self, caller: Caller) -> None:
+        self._caller = caller
+
+    async def propose_batch(
+        self, commands: list[bytes], timeout_s: float, *, checked: bool, deduplicated: bool
+    ) -> Sequence[Outcome]:
+        async def propose(command: bytes) -> Outcome:
+            try:
+                return await self._caller.propose(command, timeout_s)
+            except Exception as error:
+                return error
+
+        return await asyncio.gather(*map(propose, commands))
+
+    async def query(self, request: Any, consistency: Consistency, timeout_s: float) -> Any:
+        return await self._caller.query(request, consistency, timeout_s)
+
+
+class NodeLink(Link):
+    """The link to a node of this process. A host that replaces its node assigns ``node``."""
+
+    def __init__(self, node: Node) -> None:
+        self.node = node
+        self.restarting = False
+        """Whether the node is being replaced, so that calls wait for the next one."""
+        self._polls = Polls()
+
+    def machines(self) -> Collection[str]:
+        machine = self.node.machine
+        return machine.machines if isinstance(machine, MachineSet) else ()
+
+    async def deduplication_clock_ms(self, timeout_s: float) -> int | None:
+        group = self.node.group
+        if group is None:
+            return None
+        if not group.known:
+            await group.wait_known(timeout_s)
+        return self.node.clock_ms() if group.upgraded else None
+
+    async def propose_batch(
+        self, commands: list[bytes], timeout_s: float, *, checked: bool, deduplicated: bool
+    ) -> Sequence[Outcome]:
+        if self.restarting:
+            raise ProposalDropped("this member is being rebuilt")
+        if checked:
+            return await self.node.propose_batch(commands, timeout_s)
+        accepted, refused = [], {}
+        for place, command in enumerate(commands):
+            try:
+                accepted.append(self.node.prepare_command(command))
+            except Exception as error:
+                refused[place] = error
+        outcomes: list[Outcome] = [*await self.node.propose_batch(accepted, timeout_s)]
+        for place, refusal in refused.items():
+            outcomes.insert(place, refusal)
+        return outcomes
+
+    async def query(self, request: Any, consistency: Consistency, timeout_s: float) -> Any:
+        return await self._read(lambda node: node.query(request, consistency, timeout_s))
+
+    async def poll(self, poll: Poll, timeout_s: float) -> PollResult:
+        return await self._read(lambda node: self._polls.answer(node, poll, timeout_s))
+
+    async def _read(self, read: Callable[[Node], Awaitable[T]]) -> T:
+        node = self.node
+        try:
+            if not self.restarting:
+                return await read(node)
+        except (Halted, Stopped):
+            if not self.restarting and node is self.node:
+                raise
+        raise ReadFailed("this member is being rebuilt")

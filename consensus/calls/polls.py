@@ -1,0 +1,144 @@
+"""The member's side of watches, events and status changes.
+
+A subscriber asks for what follows its cursor, and the member answers when there is something. The
+member keeps nothing between two such polls, so a slow subscriber costs it nothing, and any other
+member can continue.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import time
+from typing import Any, Final, Literal, NamedTuple
+
+from consensus.errors import Halted, InvalidCommand, Stopped, Unsupported
+from consensus.machines.machine_set import MachineSet, prefix_of
+from consensus.node.node import Node
+from consensus.types import Consistency
+
+EVENTS_PER_POLL: Final = 256
+WATCH_TIME_SHARE: Final = 0.2
+"""The part of a member's time that all watches together use to repeat their queries."""
+
+
+class Poll(NamedTuple):
+    """A subscriber's request.
+
+    Args:
+        kind: what it subscribes to.
+        machine: the machine's name in its set, or "".
+        cursor: from the previous answer; a JSON value.
+        waits: False for the first poll, which is answered at once.
+        linearizable: the first answer includes all commands acknowledged before.
+        request: the watched query.
+    """
+
+    kind: Literal["query", "events", "status"]
+    machine: str = ""
+    cursor: Any = None
+    waits: bool = False
+    linearizable: bool = False
+    request: bytes = b""
+
+
+PollResult = tuple[list[Any], Any]
+"""Items and the next cursor, as JSON values."""
+
+
+class Polls:
+    """Answers the polls of one member."""
+
+    def __init__(self) -> None:
+        self._next_query_s = 0.0
+        self._query_turn = asyncio.Lock()
+
+    async def answer(self, node: Node, poll: Poll, timeout_s: float) -> PollResult:
+        """Return what follows the cursor; ``timeout_s`` limits only the first poll."""
+        if poll.linearizable and not poll.waits:
+            await node.read_index(timeout_s)
+        if poll.kind == "query":
+            return await self._changed_result(node, poll)
+        if poll.kind == "events":
+            return await _next_events(node, poll)
+        return await _changed_status(node, poll)
+
+    async def _changed_result(self, node: Node, poll: Poll) -> PollResult:
+        """The cursor has the indexes before and after the last query, and the result's digest."""
+        request = prefix_of(poll.machine) + poll.request if poll.machine else poll.request
+        before, after, seen = poll.cursor or (0, 0, "")
+        await node.wait_applied(after)  # another member may have been further
+        while True:
+            if poll.waits:
+                await _wait_changed(node, poll.machine, before)
+                await self._wait_for_turn()
+            before, began_s = node.status().applied_index, time.thread_time()
+            result = await node.query(request, Consistency.SERIALIZABLE)
+            digest = hashlib.sha256(ascii(result).encode()).hexdigest()
+            if poll.waits:
+                pause_s = (time.thread_time() - began_s) / WATCH_TIME_SHARE
+                self._next_query_s = max(self._next_query_s, time.monotonic()) + pause_s
+            if digest != seen:
+                return [result], [before, node.status().applied_index, digest]
+
+    async def _wait_for_turn(self) -> None:
+        async with self._query_turn:
+            if (pause_s := self._next_query_s - time.monotonic()) > 0.005:
+                await asyncio.sleep(pause_s)
+
+
+async def _wait_changed(node: Node, machine: str, index: int) -> int:
+    if node.group is not None:
+        return await node.group.wait_changed(machine, index)
+    await node.wait_applied(index + 1)
+    return node.status().applied_index
+
+
+async def _next_events(node: Node, poll: Poll) -> PollResult:
+    """The cursor is the position of the last event, or None for the present."""
+    if node.group is None:
+        raise Unsupported("only the commands of a MethodMachine emit events")
+    names = node.machine.machines if isinstance(node.machine, MachineSet) else [""]
+    if poll.machine not in names:
+        known = ", ".join(names) or "one without a name"
+        raise InvalidCommand(f"there is no machine {poll.machine!r}; the group has: {known}")
+    after = node.group.event_position() if poll.cursor is None else poll.cursor
+    index = node.status().applied_index
+    while not (events := node.group.events(poll.machine, after, EVENTS_PER_POLL)) and poll.waits:
+        index = await node.group.wait_changed(poll.machine, index)
+    return events, events[-1][0] if events else after
+
+
+async def _changed_status(node: Node, poll: Poll) -> PollResult:
+    """The cursor is the last status."""
+
+    async def engine_changed() -> None:
+        async for _ in node.watch_status():
+            if _describe(node) != poll.cursor:
+                return
+
+    if _describe(node) == poll.cursor:
+        waits = [asyncio.create_task(engine_changed()), asyncio.create_task(node.wait_halted())]
+        try:
+            await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            for task in waits:
+                task.cancel()
+            await asyncio.gather(*waits, return_exceptions=True)
+    status = _describe(node)
+    if status == poll.cursor:
+        raise Halted(status["halted"]) if status["halted"] else Stopped("the node was stopped")
+    return [status], status
+
+
+def _describe(node: Node) -> dict[str, Any]:
+    status = node.status()
+    engine = status.engine
+    return {
+        "member": engine.node_id,
+        "leader": None if status.halted else engine.leader,
+        "term": engine.term,
+        "members": {each.id: each.address for each in engine.members},
+        "learners": [each.id for each in engine.members if each.learner],
+        "halted": status.halted,
+    }

@@ -1,0 +1,174 @@
+"""Proxies: objects with the methods of a machine, whose calls go to the group."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, NoReturn, TypeVar, cast
+
+import attrs
+
+from consensus.calls.callers import AnyCaller, dispatcher_getter
+from consensus.calls.channels import Arguments, Channel, MachineChannel
+from consensus.calls.dispatcher import Dispatcher, Target
+from consensus.calls.options import CallOptions
+from consensus.calls.streams import Stream
+from consensus.errors import InvalidCommand
+from consensus.machines.signatures import Method
+from consensus.methods import MethodMachine
+from consensus.node.node import PROPOSE_TIMEOUT_S
+from consensus.types import Consistency
+
+Machine = TypeVar("Machine", bound=MethodMachine)
+
+
+class ProxyMethod:
+    """One method of a proxy."""
+
+    def __init__(
+        self, machine: str, method: Method, channel: Channel, options: CallOptions
+    ) -> None:
+        self.__name__ = method.name
+        self.__qualname__ = f"{machine}.{method.name}"
+        self.__doc__ = method.function.__doc__
+        parameters = list(method.signature.parameters.values())[1:]
+        self.__signature__ = method.signature.replace(parameters=parameters)
+        self._method = method
+        self._channel = channel
+        self._options = options
+
+    def __call__(self, /, *args: Any, **named: Any) -> Any:
+        return self._channel.call(self._method, self._bind(args, named), self._options)
+
+    async def aio(self, /, *args: Any, **named: Any) -> Any:
+        """Call the method without blocking the running event loop."""
+        return await self._channel.call_async(self._method, self._bind(args, named), self._options)
+
+    def watch(self, /, *args: Any, **named: Any) -> Stream[Any]:
+        """Return the result of a query now and whenever it has changed."""
+        if self._method.mark.kind != "query":
+            raise TypeError(f"{self.__qualname__} is a command; only a query can be watched")
+        return self._channel.watch(self._method, self._bind(args, named), self._options)
+
+    def _bind(self, args: tuple[Any, ...], named: Arguments) -> Arguments:
+        try:
+            return self._method.current_arguments(self._method.name_arguments(args, named))
+        except InvalidCommand as error:
+            raise InvalidCommand(f"{self.__qualname__}: {error}") from None
+
+
+class _Proxy:
+    """Base class of proxies. Each proxy has a class of its own, so that ``__len__`` works too."""
+
+    _raftyard_target: tuple[type[MethodMachine], Channel, CallOptions]
+
+    def __getattr__(self, name: str) -> NoReturn:
+        raise AttributeError(
+            f"{type(self).__name__} has no command or query {name!r}. The state of a replicated "
+            "machine is read by methods with @query"
+        )
+
+    def __setattr__(self, name: str, value: Any) -> NoReturn:
+        raise AttributeError(
+            f"cannot set {name!r}: a replicated machine is changed by methods with @command"
+        )
+
+    def __repr__(self) -> str:
+        return f"<proxy of {type(self).__name__}>"
+
+
+def create_proxy(machine: type[Machine], channel: Channel, options: CallOptions) -> Machine:
+    """Return an object with the commands and queries of ``machine``."""
+    name = machine.__name__
+    methods = {each.name: ProxyMethod(name, each, channel, options) for each in machine._methods}
+    attributes = {**methods, "_raftyard_target": (machine, channel, options)}
+    return cast(Machine, type(name, (_Proxy,), attributes)())
+
+
+def proxy(
+    caller: AnyCaller,
+    machine: type[Machine],
+    name: str | None = None,
+    *,
+    consistency: Consistency | str = Consistency.LINEARIZABLE,
+    timeout_s: float = PROPOSE_TIMEOUT_S,
+) -> Machine:
+    """Return a proxy that calls a machine through a client, node or session.
+
+    Example::
+
+        counter = proxy(SyncClient(["10.0.0.1:2379", "10.0.0.2:2379"]), Counter)
+        counter.add(5)
+        await counter.add.aio(5)
+
+    Args:
+        caller: a ``SyncClient``, ``SyncNode`` or ``Replica``; or a ``Client``, ``Node`` or
+            ``Session`` of the running event loop.
+        machine: the machine's class.
+        name: the machine's name in a ``Replica`` or ``MachineSet``; by default that of its class.
+        consistency: consistency of queries.
+        timeout_s: how long a call may take with all retries, in seconds.
+    """
+    channel = MachineChannel(machine, target_of(machine, name), dispatcher_getter(caller))
+    return create_proxy(machine, channel, CallOptions(consistency, timeout_s))
+
+
+def member_proxy(
+    machine: Machine, name: str, dispatcher: Callable[[], Dispatcher], options: CallOptions
+) -> Machine:
+    """Return the proxy of a machine that the member of ``dispatcher`` runs under ``name``."""
+    channel = MachineChannel(type(machine), Target(name), dispatcher, own_member=True)
+    return create_proxy(type(machine), channel, options)
+
+
+def with_options(
+    proxy: Machine,
+    *,
+    consistency: Consistency | str | None = None,
+    timeout_s: float | None = None,
+    idempotency_key: str | None = None,
+) -> Machine:
+    """Return a proxy of the same machine with other options.
+
+    Example::
+
+        cached = with_options(counter, consistency=Consistency.SERIALIZABLE)
+        with_options(shop, idempotency_key=request_id).buy("tea")
+
+    Args:
+        proxy: from ``Replica.replicate`` or ``proxy``.
+        consistency: consistency of queries.
+        timeout_s: how long a call may take with all retries, in seconds.
+        idempotency_key: identifies one command. A repetition with this key, from any process,
+            returns the first result and changes nothing.
+    """
+    machine, channel, options = _parts_of(proxy, "with_options")
+    given: dict[str, Any] = {
+        "consistency": consistency,
+        "timeout_s": timeout_s,
+        "idempotency_key": idempotency_key,
+    }
+    changes = {name: value for name, value in given.items() if value is not None}
+    return cast(Machine, create_proxy(machine, channel, attrs.evolve(options, **changes)))
+
+
+def target_of(machine: type[MethodMachine], name: str | None = None) -> Target:
+    """Return the target of calls; without a name, the one that ``Replica.replicate`` gives."""
+    if not (isinstance(machine, type) and issubclass(machine, MethodMachine)):
+        raise TypeError(f"machine must be a subclass of MethodMachine, not {machine!r}")
+    if name:
+        return Target(name)
+    return Target(next(iter(machine._raftyard_former_names), machine.__name__), is_default=True)
+
+
+def channel_of(proxy: object, function: str) -> tuple[MachineChannel, CallOptions]:
+    """Return the channel and the options of a proxy that was passed to ``function``."""
+    _, channel, options = _parts_of(proxy, function)
+    if not isinstance(channel, MachineChannel):
+        raise TypeError(f"{function} does not work through a {type(channel).__name__}")
+    return channel, options
+
+
+def _parts_of(proxy: object, function: str) -> tuple[type[MethodMachine], Channel, CallOptions]:
+    if not isinstance(proxy, _Proxy):
+        raise TypeError(f"{function} takes the result of Replica.replicate() or proxy()")
+    return proxy._raftyard_target

@@ -1,0 +1,182 @@
+"""The member's side of the protocol in ``consensus.calls.frames``."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from itertools import accumulate, pairwise
+from typing import Any, Final
+
+from consensus.calls import wire
+from consensus.calls.dispatcher import BATCH_COMMANDS_MAX
+from consensus.calls.frames import UPGRADE_REQUEST, UPGRADE_RESPONSE, FrameProtocol, encode_frame
+from consensus.calls.links import NodeLink
+from consensus.calls.polls import Poll
+from consensus.calls.retries import ATTEMPT_S_MAX
+from consensus.errors import ConsensusError, QueueFull, ReadFailed, Stopped
+from consensus.runtime.logs import get_logger, without_message
+from consensus.types import Consistency
+
+log = get_logger(__name__)
+
+REQUESTS_MAX: Final = 20_000
+"""Unanswered requests of one connection, including the polls of its subscriptions."""
+BUFFER_BYTES_MAX: Final = 64 << 20
+"""Unanswered requests of one connection, and responses that its client has not read, in bytes."""
+HEADER_BYTES_MAX: Final = 64 << 10
+STOP_TIMEOUT_S: Final = 2.0
+
+ProtocolFactory = Callable[[], asyncio.Protocol]
+
+
+class CallServer:
+    """Answers Python clients on a port that it shares with HTTP."""
+
+    def __init__(self, link: NodeLink) -> None:
+        self.link = link
+        self.connections: set[_ServerConnection] = set()
+        self.proposing: set[asyncio.Task[None]] = set()
+        self.closed = False
+
+    def protocol(self, http: ProtocolFactory) -> asyncio.Protocol:
+        """Return the protocol of a new connection; ``http`` creates that of any other client."""
+        return _ServerConnection(self, http)
+
+    async def close(self, timeout_s: float = STOP_TIMEOUT_S) -> None:
+        """Refuse new requests, wait for the results of commands, and close all connections."""
+        self.closed = True
+        if self.proposing:
+            await asyncio.wait(self.proposing, timeout=timeout_s)
+        for connection in tuple(self.connections):
+            connection.flush()
+            connection.transport.abort()
+        await asyncio.sleep(0)
+
+    def clock_ms(self) -> int | None:
+        """Return the time of the group if it deduplicates commands."""
+        node = self.link.node
+        return node.clock_ms() if node.group is not None and node.group.upgraded else None
+
+    async def answer(self, operation: str, timeout_s: float, fields: list[Any], data: bytes) -> Any:
+        """Return the answer to a request as a JSON value."""
+        if operation == "propose":
+            return await self._propose(fields[0], data, timeout_s)
+        if operation == "query":
+            return wire.encode_result(await self.link.query(data, Consistency(fields[0]), timeout_s))
+        if operation == "poll":
+            return await self.link.poll(Poll._make([*fields, data]), timeout_s)
+        if operation == "describe":
+            return await self._describe(timeout_s)
+        raise wire.BadRequest(f"this member does not know the operation {operation!r}")
+
+    async def _propose(self, lengths: list[int], data: bytes, timeout_s: float) -> list[Any]:
+        if len(lengths) > BATCH_COMMANDS_MAX or sum(lengths) != len(data) or min(lengths) < 0:
+            raise wire.BadRequest("the lengths do not match the commands")
+        commands = [data[start:end] for start, end in pairwise(accumulate(lengths, initial=0))]
+        outcomes = await self.link.propose_batch(commands, timeout_s, checked=False, deduplicated=False)
+        return [
+            _encode_error(each)
+            if isinstance(each, Exception)
+            else (each.term, each.index, wire.encode_result(each.result))
+            for each in outcomes
+        ]
+
+    async def _describe(self, timeout_s: float) -> dict[str, Any]:
+        if timeout_s:
+            await self.link.deduplication_clock_ms(timeout_s)
+        node = self.link.node
+        try:
+            has_leader = node.status().engine.leader is not None and not node.is_halted()
+        except ConsensusError:  # it is starting
+            has_leader = False
+        known = node.group is None or node.group.known
+        return {"machines": list(self.link.machines()), "has_leader": has_leader, "known": known}
+
+
+class _ServerConnection(FrameProtocol):
+    text_bytes_max = HEADER_BYTES_MAX
+    data_bytes_max = wire.REQUEST_BYTES_MAX
+
+    def __init__(self, server: CallServer, http: ProtocolFactory) -> None:
+        super().__init__()
+        self._server = server
+        self._http = http
+        self._requests: dict[int, asyncio.Task[None]] = {}
+        self._request_bytes = 0
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        self._server.connections.add(self)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._server.connections.discard(self)
+        for task in self._requests.values():
+            task.cancel()
+
+    def pause_writing(self) -> None:
+        self.transport.pause_reading()
+
+    def resume_writing(self) -> None:
+        self.transport.resume_reading()
+
+    def read_upgrade(self) -> None:
+        received = self.received
+        if not UPGRADE_REQUEST.startswith(received[: len(UPGRADE_REQUEST)]):
+            self._server.connections.discard(self)
+            http = self._http()
+            self.transport.set_protocol(http)
+            http.connection_made(self.transport)
+            http.data_received(bytes(received))
+        elif (end := received.find(b"\r\n\r\n")) >= 0:
+            del received[: end + 4]
+            self.upgraded = True
+            self.transport.write(UPGRADE_RESPONSE)
+        elif len(received) > HEADER_BYTES_MAX:
+            self.transport.abort()
+
+    def frame_received(self, fields: list[Any], data: bytes) -> None:
+        number, operation, timeout_s, *rest = fields
+        if operation == "cancel":
+            if number in self._requests:
+                self._requests[number].cancel()
+        elif number in self._requests or not 0 <= timeout_s <= ATTEMPT_S_MAX:
+            raise ValueError("not a request")
+        elif self._server.closed:
+            self._refuse(number, Stopped("the member is stopping"))
+        elif len(self._requests) >= REQUESTS_MAX or self._request_bytes > BUFFER_BYTES_MAX:
+            self._refuse(number, QueueFull("this client has too many pending calls and watches"))
+        else:
+            task = self.loop.create_task(self._respond(number, operation, timeout_s, rest, data))
+            self._requests[number] = task
+            self._request_bytes += len(data)
+            if operation == "propose":
+                self._server.proposing.add(task)
+            task.add_done_callback(partial(self._forget, number, len(data)))
+
+    async def _respond(
+        self, number: int, operation: str, timeout_s: float, fields: list[Any], data: bytes
+    ) -> None:
+        try:
+            answer = await self._server.answer(operation, timeout_s, fields, data)
+            unread = len(self.unsent) + self.transport.get_write_buffer_size()
+            if unread > BUFFER_BYTES_MAX and operation != "propose":
+                raise ReadFailed("this client has not read its earlier responses")
+            self.send(encode_frame([number, self._server.clock_ms(), answer, None]))
+        except Exception as error:
+            self._refuse(number, error)
+
+    def _refuse(self, number: int, error: Exception) -> None:
+        self.send(encode_frame([number, self._server.clock_ms(), None, _encode_error(error)]))
+
+    def _forget(self, number: int, size: int, task: asyncio.Task[None]) -> None:
+        del self._requests[number]
+        self._request_bytes -= size
+        self._server.proposing.discard(task)
+
+
+def _encode_error(error: Exception) -> dict[str, Any]:
+    if not isinstance(error, ConsensusError):  # raised by the machine
+        log.error("request failed", exc_info=without_message(error))
+        error = wire.BadRequest(f"{type(error).__name__}: {error}")
+    return wire.encode_error(error)[1]

@@ -1,0 +1,185 @@
+"""The subscriber's side of watches, events and status changes."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Callable
+from typing import Any, Final, Generic, Self, TypeVar
+
+from consensus.calls.dispatcher import Dispatcher, Target
+from consensus.calls.polls import Poll
+from consensus.errors import OutcomeUnknown, Stopped
+
+T_co = TypeVar("T_co", covariant=True)
+
+SKIP: Final[Any] = object()
+"""Returned by the decoder of a stream for an item that the subscriber does not want."""
+
+
+class Stream(Generic[T_co]):
+    """Values that arrive over time, for ``for`` and ``async for``.
+
+    It continues across elections and lost connections, however long they take. ``close``, or the
+    end of a ``with`` or ``async with`` block, ends the iteration.
+
+    Raises (when it is read):
+        ReadFailed: the subscription could not begin within the timeout of its proxy.
+        Halted, Stopped: its replica has halted or was stopped, or its client was closed.
+    """
+
+    def __init__(
+        self,
+        dispatcher: Callable[[], Dispatcher],
+        target: Target,
+        poll: Poll,
+        timeout_s: float,
+        decode: Callable[[Any], T_co],
+    ) -> None:
+        self._dispatcher = dispatcher
+        self._subscription = _Subscription(target, poll, timeout_s)
+        self._decode = decode
+
+    def get(self, timeout_s: float | None = None) -> T_co:
+        """Block until the next value arrives, and return it.
+
+        Raises:
+            TimeoutError: none arrived in ``timeout_s`` seconds. No value is lost.
+        """
+        ends_s = None if timeout_s is None else time.monotonic() + timeout_s
+        while (value := self._take()) is SKIP:
+            self._receive(ends_s)
+        return value
+
+    async def get_async(self, timeout_s: float | None = None) -> T_co:
+        """Like ``get``, without blocking the running event loop. Cancelling it loses no value."""
+        ends_s = None if timeout_s is None else time.monotonic() + timeout_s
+        while (value := self._take()) is SKIP:
+            await self._receive_async(ends_s)
+        return value
+
+    def close(self) -> None:
+        """End the iteration. Any thread and any signal handler may call it."""
+        self._subscription.close()
+
+    __del__ = close
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> T_co:
+        try:
+            return self.get()
+        except Stopped:
+            if self._subscription.closed:
+                raise StopIteration from None
+            raise
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> T_co:
+        try:
+            return await self.get_async()
+        except Stopped:
+            if self._subscription.closed:
+                raise StopAsyncIteration from None
+            raise
+
+    def __enter__(self) -> Self:
+        if not self._subscription.has_begun:
+            self._receive(None)
+        return self
+
+    def __exit__(self, *exc_info: object) -> None:
+        self.close()
+
+    async def __aenter__(self) -> Self:
+        if not self._subscription.has_begun:
+            await self._receive_async(None)
+        return self
+
+    async def __aexit__(self, *exc_info: object) -> None:
+        self.close()
+
+    def _take(self) -> T_co:
+        """Return the next value that was received, or ``SKIP``."""
+        if self._subscription.closed:
+            raise Stopped("the stream was closed")
+        value: T_co = SKIP
+        while value is SKIP:
+            try:
+                item = self._subscription.items.popleft()
+            except IndexError:
+                break
+            value = self._decode(item)
+        return value
+
+    def _receive(self, ends_s: float | None) -> None:
+        dispatcher = self._dispatcher()
+        try:
+            dispatcher.portal.run(self._subscription.receive(dispatcher, ends_s))
+        except OutcomeUnknown:
+            raise dispatcher.portal.closed_error() from None
+
+    async def _receive_async(self, ends_s: float | None) -> None:
+        dispatcher = self._dispatcher()
+        try:
+            await dispatcher.portal.run_async(self._subscription.receive(dispatcher, ends_s))
+        except OutcomeUnknown:
+            raise dispatcher.portal.closed_error() from None
+
+
+class _Subscription:
+    """A cursor with at most one poll. It does not refer to its stream, which can thus be freed."""
+
+    def __init__(self, target: Target, poll: Poll, timeout_s: float) -> None:
+        self.items: deque[Any] = deque()
+        self.closed = False
+        self._target = target
+        self._poll = poll
+        self._timeout_s = timeout_s
+        self._polling: tuple[Dispatcher, asyncio.Task[Exception | None]] | None = None
+
+    @property
+    def has_begun(self) -> bool:
+        return self._poll.waits
+
+    async def receive(self, dispatcher: Dispatcher, ends_s: float | None) -> None:
+        """Wait for the answer to a poll. The poll continues after a timeout."""
+        if self.items:
+            return
+        if self._polling is None or self._polling[0] is not dispatcher or self._polling[1].done():
+            previous, self._polling = self._polling, None
+            if previous is not None and previous[0] is dispatcher:
+                _raise_error_of(previous[1])
+            self._polling = dispatcher, dispatcher.portal.spawn(self._ask(dispatcher))
+        task = self._polling[1]
+        if self.closed:
+            task.cancel()
+        await asyncio.wait([task], timeout=None if ends_s is None else ends_s - time.monotonic())
+        if not task.done():
+            raise TimeoutError("no value arrived in time")
+        if self._polling == (dispatcher, task):
+            self._polling = None
+        _raise_error_of(task)
+
+    def close(self) -> None:
+        self.closed = True
+        if (polling := self._polling) is not None:
+            polling[0].portal.call_soon(polling[1].cancel)
+
+    async def _ask(self, dispatcher: Dispatcher) -> Exception | None:
+        try:
+            items, cursor = await dispatcher.poll(self._target, self._poll, self._timeout_s)
+        except Exception as error:  # perhaps nobody waits
+            return error
+        self._poll = self._poll._replace(cursor=cursor, waits=True)
+        self.items.extend(items)
+        return None
+
+
+def _raise_error_of(task: asyncio.Task[Exception | None]) -> None:
+    if not task.cancelled() and (error := task.result()) is not None:
+        raise error

@@ -1,0 +1,268 @@
+"""Passes work from any thread to an event loop, and the outcomes back.
+
+Waking a thread costs more than replicating a command, so jobs that arrive together share one
+wake-up in each direction. There are no locks: a signal handler may call while it interrupts a call.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+from collections import deque
+from collections.abc import Callable, Coroutine, Iterable
+from typing import Any, TypeVar, cast
+
+from consensus.errors import ConsensusError, Halted, OutcomeUnknown, Stopped
+from consensus.runtime import forksafety
+from consensus.runtime.threads import Waiter, new_waiter, thread_id
+
+T = TypeVar("T")
+Loop = asyncio.AbstractEventLoop
+
+
+class Job:
+    """Work for an event loop, which sets ``result`` or ``error`` and then calls ``finish``."""
+
+    waiter: Waiter | None = None
+    future: asyncio.Future[None] | None = None
+    result: Any = None
+    error: BaseException | None = None
+    interrupted = False
+
+    @property
+    def abandoned(self) -> bool:
+        """Whether the caller no longer waits."""
+        return self.interrupted or (self.future is not None and self.future.cancelled())
+
+    def start(self) -> None:
+        """Begin the work. Called in the event loop."""
+        raise NotImplementedError
+
+    def refuse(self, error: BaseException) -> None:
+        """Called instead of ``start`` if the loop has ended."""
+        self.error = error
+
+    def outcome(self) -> Any:
+        """Return the result, or raise the error."""
+        if self.error is not None:
+            raise self.error
+        return self.result
+
+
+class Portal:
+    """The entry to ``loop`` for threads, greenlets and event loops, including ``loop`` itself."""
+
+    def __init__(self, loop: Loop) -> None:
+        self.loop = loop
+        self.closed = False
+        self.is_forked = False
+        """Whether this is the copy in a forked child, where the loop does not run."""
+        self._jobs: deque[Job] = deque()
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._woken_by: int | None = None
+        self._waking_loops: set[Loop] = set()
+        self._finished: list[Job] = []
+        self._context = contextvars.Context()
+        """Jobs do not inherit the context variables of a caller."""
+        forksafety.notify_in_children(self)
+
+    def wait(self, job: Job) -> None:
+        """Start a job and block until it is finished."""
+        if asyncio._get_running_loop() is self.loop:
+            job.refuse(_would_block())
+            return
+        job.waiter = waiter = new_waiter()
+        try:
+            self._jobs.append(job)
+            self._wake()
+            waiter.get()
+        except BaseException:  # such as KeyboardInterrupt, perhaps before the loop was woken
+            job.interrupted = True
+            self._wake()
+            raise
+
+    def wait_async(self, job: Job) -> asyncio.Future[None]:
+        """Start a job; return a future of the running loop that is done when it is finished."""
+        future: asyncio.Future[None] = asyncio.Future()
+        job.future = future
+        loop = future.get_loop()
+        if loop is self.loop and not self.closed:
+            job.start()
+            return future
+        self._jobs.append(job)
+        if loop not in self._waking_loops:  # once, after all callers of this iteration
+            self._waking_loops.add(loop)
+            loop.call_soon(self._wake_from, loop)
+        return future
+
+    def run(self, call: Coroutine[Any, Any, T]) -> T:
+        """Run a coroutine and block until its result is known. An interrupt cancels it."""
+        job = _CoroutineJob(self, call)
+        try:
+            self.wait(job)
+        except BaseException:
+            self.call_soon(job.cancel)
+            raise
+        return cast(T, job.outcome())
+
+    async def run_async(self, call: Coroutine[Any, Any, T]) -> T:
+        """Run a coroutine from any event loop."""
+        if asyncio.get_running_loop() is self.loop and not self.closed:
+            return await call
+        job = _CoroutineJob(self, call)
+        try:
+            await self.wait_async(job)
+        except asyncio.CancelledError:
+            self.call_soon(job.cancel)
+            raise
+        return cast(T, job.outcome())
+
+    def call_soon(self, function: Callable[[], object]) -> None:
+        """Call a function in the loop, unless the loop has ended."""
+        if not self.is_forked:
+            with contextlib.suppress(RuntimeError):
+                self.loop.call_soon_threadsafe(function, context=self._context)
+
+    def spawn(self, call: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """Start a task and keep a reference to it. Called in the loop."""
+        task = self.loop.create_task(call, context=contextvars.Context())
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    def finish(self, jobs: Iterable[Job]) -> None:
+        """Wake the callers of jobs."""
+        by_loop: dict[Loop, list[asyncio.Future[None]]] = {}
+        for job in jobs:
+            if job.waiter is not None:
+                job.waiter.put(None)
+            elif job.future is not None:
+                by_loop.setdefault(job.future.get_loop(), []).append(job.future)
+        for loop, futures in by_loop.items():
+            if loop is asyncio._get_running_loop():
+                _resolve(futures)
+            else:
+                with contextlib.suppress(RuntimeError):  # the caller's loop is closed
+                    loop.call_soon_threadsafe(_resolve, futures)
+
+    def closed_error(self) -> ConsensusError:
+        """Return the error for calls after the end of the loop or a fork."""
+        if self.is_forked:
+            return Halted(
+                "this process was forked after the member was started: start the member after "
+                "the fork, or use a client"
+            )
+        return Stopped("it was closed")
+
+    def forked(self) -> None:
+        self.is_forked, self.closed = self.is_forked or not self.closed, True
+        self._jobs.clear()
+        _inherited.append(self)
+
+    def _wake_from(self, loop: Loop) -> None:
+        self._waking_loops.discard(loop)
+        self._wake()
+
+    def _wake(self) -> None:
+        if self.closed:
+            self._refuse_jobs()
+        elif self._woken_by in (None, thread := thread_id()):
+            # If this thread has set the mark, a signal may have interrupted it after that.
+            self._woken_by = thread
+            try:
+                self.loop.call_soon_threadsafe(self._start_jobs, context=self._context)
+            except RuntimeError:
+                self.closed = True
+                self._refuse_jobs()
+
+    def _start_jobs(self) -> None:
+        self._woken_by = None
+        if self.closed:
+            self._refuse_jobs()
+        else:
+            for job in self._take_jobs():
+                job.start()
+
+    def _refuse_jobs(self) -> None:
+        jobs = self._take_jobs()
+        for job in jobs:
+            job.refuse(self.closed_error())
+        self.finish(jobs)
+
+    def _take_jobs(self) -> list[Job]:
+        jobs = []
+        try:
+            while self._jobs:
+                jobs.append(self._jobs.popleft())
+        except IndexError:  # another thread has refused the last one
+            pass
+        return jobs
+
+    def _finish_soon(self, job: Job) -> None:
+        """Finish a job together with the others of this iteration of the loop."""
+        if job.future is None or self.closed:
+            self.finish([job])
+            return
+        if not self._finished:
+            self.loop.call_soon(self._finish_collected)
+        self._finished.append(job)
+
+    def _finish_collected(self) -> None:
+        jobs, self._finished = self._finished, []
+        self.finish(jobs)
+
+
+_inherited: list[Portal] = []
+"""Portals of the parent process. Freeing them would run the cleanup of the parent's tasks."""
+
+
+class _CoroutineJob(Job):
+    def __init__(self, portal: Portal, call: Coroutine[Any, Any, Any]) -> None:
+        self._portal = portal
+        self._call = call
+        self._task: asyncio.Task[Any] | None = None
+
+    def start(self) -> None:
+        if self.abandoned:
+            self._call.close()
+        else:
+            self._task = self._portal.spawn(self._call)
+            self._task.add_done_callback(self._done)
+
+    def refuse(self, error: BaseException) -> None:
+        self._call.close()
+        self.error = error
+
+    def cancel(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+
+    def _done(self, task: asyncio.Task[Any]) -> None:
+        if task.cancelled():
+            self.error = OutcomeUnknown("it was closed during the call")
+        elif (error := task.exception()) is not None:
+            self.error = error
+        else:
+            self.result = task.result()
+        self._portal._finish_soon(self)
+
+
+def _resolve(futures: list[asyncio.Future[None]]) -> None:
+    for future in futures:
+        if not future.done():
+            future.set_result(None)
+
+
+def check_may_block(loop: Loop) -> None:
+    """Raise ``RuntimeError`` if this thread runs ``loop``, and would wait for itself."""
+    if asyncio._get_running_loop() is loop:
+        raise _would_block()
+
+
+def _would_block() -> RuntimeError:
+    return RuntimeError(
+        "this blocking call would stop the event loop that must answer it. In a coroutine, "
+        "use `await proxy.method.aio(...)`, `async for` or `async with`; commands and queries "
+        "cannot call a proxy"
+    )
