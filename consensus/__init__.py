@@ -9,6 +9,10 @@ from typing import TYPE_CHECKING
 from consensus.runtime.exports import export_lazily
 
 if TYPE_CHECKING:
+    from consensus.calls.proxies import proxy, with_options
+    from consensus.calls.streams import Stream
+    from consensus.calls.subscriptions import Event, GroupStatus, events, observe
+    from consensus.client import Client, SyncClient
     from consensus.engine import Capabilities, Engine, EngineHost, Fault
     from consensus.errors import (
         AddressTaken,
@@ -19,9 +23,9 @@ if TYPE_CHECKING:
         CommandTooLarge,
         ConfigError,
         ConsensusError,
+        EventsCompacted,
         FeatureUnavailable,
         GroupUnhealthy,
-        EventsCompacted,
         Halted,
         InvalidCommand,
         LearnerNotReady,
@@ -45,10 +49,6 @@ if TYPE_CHECKING:
     from consensus.machines.machine_set import MachineSet
     from consensus.methods import MethodMachine, Refused, command, query
     from consensus.node.node import Node
-    from consensus.calls.proxies import proxy, with_options
-    from consensus.calls.streams import Stream
-    from consensus.calls.subscriptions import Event, GroupStatus, events, observe
-    from consensus.client import Client, SyncClient
     from consensus.replica import Replica
     from consensus.statemachine import BytesSnapshot, StateMachine, StateSnapshot
     from consensus.types import (
@@ -82,6 +82,7 @@ __all__ = [
     "Capabilities",
     "ChangeRefused",
     "ChangeUnderWay",
+    "Client",
     "CommandFailed",
     "CommandTooLarge",
     "Committed",
@@ -92,8 +93,11 @@ __all__ = [
     "EngineHost",
     "EngineStatus",
     "Entry",
+    "Event",
+    "EventsCompacted",
     "Fault",
     "FeatureUnavailable",
+    "GroupStatus",
     "GroupUnhealthy",
     "Halted",
     "Handle",
@@ -128,20 +132,16 @@ __all__ = [
     "StateSnapshot",
     "Stopped",
     "StorageError",
+    "Stream",
+    "SyncClient",
     "TooManyLearners",
     "UnknownMember",
     "Unsupported",
     "UpdateMember",
     "command",
-    "proxy",
-    "Stream",
-    "Event",
-    "GroupStatus",
     "events",
     "observe",
-    "Client",
-    "SyncClient",
-    "EventsCompacted",
+    "proxy",
     "query",
     "with_options",
 ]

@@ -2,13 +2,13 @@
 
 Each is a ``consensus.MethodMachine`` and runs on any engine::
 
-    async with Node(Locks(), engine) as node:
-        locks = Handle(node, Locks)
-        grant = await locks.acquire(name="backup", owner="host-1", ttl_ms=10_000)
+    locks = replica.replicate(Locks())
+    with replica, hold(locks, "backup") as lock:
+        storage.write(data, fence=lock.token)
 
 ``Register``, ``Counter`` and ``Map`` store data. ``Queue`` and ``Scheduler`` distribute work.
 ``Locks``, ``Semaphores`` and ``Elections`` coordinate programs. ``ServiceRegistry`` lists running
-services. ``SessionMachine`` wraps any of them so that a repeated command is applied once.
+services. ``hold``, ``consume`` and ``singleton`` wait for locks and items, and renew them.
 """
 
 from statemachines.counter import Counter
@@ -16,6 +16,10 @@ from statemachines.election import Elections
 from statemachines.lock import Locks
 from statemachines.map import Map
 from statemachines.queue import Queue
+from statemachines.recipes.consumer import Job, consume
+from statemachines.recipes.leases import Lease, LeaseLost
+from statemachines.recipes.locks import hold
+from statemachines.recipes.singletons import singleton
 from statemachines.register import Register
 from statemachines.registry import ServiceRegistry
 from statemachines.scheduler import Scheduler
@@ -27,6 +31,9 @@ from statemachines.timed import TimedMachine, tick_while_leading
 __all__ = [
     "Counter",
     "Elections",
+    "Job",
+    "Lease",
+    "LeaseLost",
     "Locks",
     "Map",
     "Queue",
@@ -38,5 +45,8 @@ __all__ = [
     "SessionEnded",
     "SessionMachine",
     "TimedMachine",
+    "consume",
+    "hold",
+    "singleton",
     "tick_while_leading",
 ]

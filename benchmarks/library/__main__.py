@@ -19,7 +19,7 @@ from benchmarks.figures import cpu_seconds, median, ratio
 from benchmarks.interrupts import end_on_signals, held_back
 from benchmarks.library.member import RAFTYARD
 from benchmarks.tables import Sheet, number
-from tests.interop import free_ports
+from consensus.launcher.ports import free_ports
 
 SYSTEMS: Final = (
     RAFTYARD,

@@ -81,10 +81,14 @@ class MachineChannel(Channel):
         dispatcher = self.dispatcher()
         request, checked = self.encode(method, arguments, options)
         if method.mark.kind == "query":
-            result = await dispatcher.portal.run_async(dispatcher.read(self.target, request, options))
+            result = await dispatcher.portal.run_async(
+                dispatcher.read(self.target, request, options)
+            )
         else:
             kind = self.target, options.timeout_s, options.idempotency_key
-            await dispatcher.portal.wait_async(command := Command(dispatcher, kind, request, checked))
+            await dispatcher.portal.wait_async(
+                command := Command(dispatcher, kind, request, checked)
+            )
             result = command.outcome().result
         return self.decode(result, options)
 
@@ -94,12 +98,16 @@ class MachineChannel(Channel):
         poll = Poll("query", request=call.encode(table.codec))
         return self.subscribe(poll, options, lambda result: decode_result(result, table))
 
-    def subscribe(self, poll: Poll, options: CallOptions, decode: Callable[[Any], Any]) -> Stream[Any]:
+    def subscribe(
+        self, poll: Poll, options: CallOptions, decode: Callable[[Any], Any]
+    ) -> Stream[Any]:
         """Return the decoded items of a subscription to this machine."""
         poll = poll._replace(linearizable=options.consistency is Consistency.LINEARIZABLE)
         return Stream(self.dispatcher, self.target, poll, options.timeout_s, decode)
 
-    def encode(self, method: Method, arguments: Arguments, options: CallOptions) -> tuple[bytes, bool]:
+    def encode(
+        self, method: Method, arguments: Arguments, options: CallOptions
+    ) -> tuple[bytes, bool]:
         """Return a call as bytes, and whether it can be logged as it is."""
         # The result of a call with a key may be returned to a caller in another process.
         as_text = not self._own_member or options.idempotency_key is not None
@@ -121,7 +129,9 @@ class MachineChannel(Channel):
 class JsonChannel(MachineChannel):
     """The channel of a ``Handle``: what JSON can encode travels as JSON, tuples as lists."""
 
-    def encode(self, method: Method, arguments: Arguments, options: CallOptions) -> tuple[bytes, bool]:
+    def encode(
+        self, method: Method, arguments: Arguments, options: CallOptions
+    ) -> tuple[bytes, bool]:
         request = vars(MethodMachine)["encode"].__func__(self.machine, method.name, **arguments)
         if self.dispatcher().route.is_remote:
             call = decode_call(request)

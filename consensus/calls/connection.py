@@ -12,7 +12,14 @@ from consensus.calls import wire
 from consensus.calls.frames import UPGRADE_REQUEST, UPGRADE_RESPONSE, FrameProtocol, encode_frame
 from consensus.calls.links import Link, Outcome
 from consensus.calls.polls import Poll, PollResult
-from consensus.errors import CommandTooLarge, ConsensusError, NotLeader, OutcomeUnknown, ProposalDropped, ReadFailed
+from consensus.errors import (
+    CommandTooLarge,
+    ConsensusError,
+    NotLeader,
+    OutcomeUnknown,
+    ProposalDropped,
+    ReadFailed,
+)
 from consensus.types import Applied, Consistency
 
 CHECK_S: Final = 0.5

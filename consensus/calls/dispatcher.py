@@ -198,7 +198,9 @@ class Dispatcher:
         if key is None:
             caller, finished = self._caller, next(iter(self._first_sequences.values()))
             numbered = headers.numbered
-            data = [numbered(caller, each.sequence, finished, prefix + each.data) for each in commands]
+            data = [
+                numbered(caller, each.sequence, finished, prefix + each.data) for each in commands
+            ]
         else:
             data = [headers.keyed(key, prefix + each.data) for each in commands]
         if first_sent_ms is not None:

@@ -16,7 +16,15 @@ from consensus.calls.connection import Connection
 from consensus.calls.http import CONNECT_TIMEOUT_S, HttpCaller, HttpLink, new_pool, reason_of
 from consensus.calls.links import Link, Route
 from consensus.calls.retries import Retry
-from consensus.errors import ConfigError, ConsensusError, NotLeader, OutcomeUnknown, ProposalDropped, ReadFailed, Stopped
+from consensus.errors import (
+    ConfigError,
+    ConsensusError,
+    NotLeader,
+    OutcomeUnknown,
+    ProposalDropped,
+    ReadFailed,
+    Stopped,
+)
 
 if TYPE_CHECKING:
     import httpx
@@ -93,7 +101,9 @@ class Endpoints(Route):
             except NotLeader as error:
                 raise (error if write else ReadFailed(str(error))) from None
             try:
-                return await HttpCaller(self.http, link.endpoint).post(path, body, left_s, write=write)
+                return await HttpCaller(self.http, link.endpoint).post(
+                    path, body, left_s, write=write
+                )
             except (ProposalDropped, OutcomeUnknown, ReadFailed):
                 self.failed(link)
                 raise
@@ -140,7 +150,9 @@ class Endpoints(Route):
         url = urlsplit(endpoint)
         connection = Connection(endpoint, len(self._config.endpoints) > 1)
         tls = self._config.tls if url.scheme == "https" else None
-        await connection.loop.create_connection(lambda: connection, url.hostname or "", url.port or 0, ssl=tls)
+        await connection.loop.create_connection(
+            lambda: connection, url.hostname or "", url.port or 0, ssl=tls
+        )
         try:
             return connection if await connection.upgrade() else HttpLink(self.http, endpoint)
         except BaseException:

@@ -80,7 +80,9 @@ class HttpCaller:
             http_response = await self._pool.post(
                 self._endpoint + path,
                 json={**body, "timeout_s": min(timeout_s, TIMEOUT_S_MAX)},
-                timeout=httpx.Timeout(timeout_s + wire.RESPONSE_MARGIN_S, connect=CONNECT_TIMEOUT_S),
+                timeout=httpx.Timeout(
+                    timeout_s + wire.RESPONSE_MARGIN_S, connect=CONNECT_TIMEOUT_S
+                ),
             )
             response = http_response.json()
         except (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout) as error:

@@ -26,7 +26,7 @@ class Route(abc.ABC):
     async def choose(self, timeout_s: float) -> Link:
         """Return a link; raise ``ProposalDropped`` if no member can be reached."""
 
-    def failed(self, link: Link) -> None:  # noqa: B027
+    def failed(self, link: Link) -> None:
         """Prefer another member from now on."""
 
     def attempt_s(self, left_s: float) -> float:

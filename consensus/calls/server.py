@@ -63,7 +63,9 @@ class CallServer:
         if operation == "propose":
             return await self._propose(fields[0], data, timeout_s)
         if operation == "query":
-            return wire.encode_result(await self.link.query(data, Consistency(fields[0]), timeout_s))
+            return wire.encode_result(
+                await self.link.query(data, Consistency(fields[0]), timeout_s)
+            )
         if operation == "poll":
             return await self.link.poll(Poll._make([*fields, data]), timeout_s)
         if operation == "describe":
@@ -74,7 +76,9 @@ class CallServer:
         if len(lengths) > BATCH_COMMANDS_MAX or sum(lengths) != len(data) or min(lengths) < 0:
             raise wire.BadRequest("the lengths do not match the commands")
         commands = [data[start:end] for start, end in pairwise(accumulate(lengths, initial=0))]
-        outcomes = await self.link.propose_batch(commands, timeout_s, checked=False, deduplicated=False)
+        outcomes = await self.link.propose_batch(
+            commands, timeout_s, checked=False, deduplicated=False
+        )
         return [
             _encode_error(each)
             if isinstance(each, Exception)

@@ -34,7 +34,9 @@ class Event(NamedTuple, Generic[T]):
 @overload
 def events(proxy: MethodMachine, *, after: int | None = None) -> Stream[Event[Any]]: ...
 @overload
-def events(proxy: MethodMachine, kind: type[T], *, after: int | None = None) -> Stream[Event[T]]: ...
+def events(
+    proxy: MethodMachine, kind: type[T], *, after: int | None = None
+) -> Stream[Event[T]]: ...
 def events(
     proxy: MethodMachine, kind: type[Any] = object, *, after: int | None = None
 ) -> Stream[Event[Any]]:
@@ -109,6 +111,8 @@ def observe(caller: AnyCaller) -> Stream[GroupStatus]:
 
     def decode(item: dict[str, Any]) -> GroupStatus:
         members, learners = dict(item["members"]), tuple(item["learners"])
-        return GroupStatus(item["member"], item["leader"], item["term"], members, learners, item["halted"])
+        return GroupStatus(
+            item["member"], item["leader"], item["term"], members, learners, item["halted"]
+        )
 
     return Stream(dispatcher_getter(caller), Target(), Poll("status"), READ_TIMEOUT_S, decode)

@@ -11,6 +11,7 @@ import contextlib
 import contextvars
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable
+from concurrent.futures import CancelledError
 from typing import Any, TypeVar, cast
 
 from consensus.errors import ConsensusError, Halted, OutcomeUnknown, Stopped
@@ -240,7 +241,8 @@ class _CoroutineJob(Job):
 
     def _done(self, task: asyncio.Task[Any]) -> None:
         if task.cancelled():
-            self.error = OutcomeUnknown("it was closed during the call")
+            closed = OutcomeUnknown("it was closed during the call")
+            self.error = closed if self._portal.closed else CancelledError()
         elif (error := task.exception()) is not None:
             self.error = error
         else:

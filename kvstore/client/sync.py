@@ -8,15 +8,13 @@ leases and locks stay with the process that acquired them.
 
 from __future__ import annotations
 
-import asyncio
 import functools
-import os
-import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager
 from types import TracebackType
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
 
+from consensus.runtime.loopthread import ProcessLoopThread
 from kvstore.client.aio import AsyncClient
 from kvstore.client.endpoints import DEFAULT_ENDPOINT, Tls
 from kvstore.client.lease import Lease
@@ -29,22 +27,12 @@ R = TypeVar("R")
 Held = TypeVar("Held")
 
 
-@functools.cache
-def _loop_of(process_id: int) -> asyncio.AbstractEventLoop:
-    """Return the event loop of a process, which runs in a background thread."""
-    loop = asyncio.new_event_loop()
-    threading.Thread(target=loop.run_forever, name="kvstore-client", daemon=True).start()
-    return loop
+_THREAD = ProcessLoopThread("kvstore-client")
 
 
 def _run(work: Coroutine[Any, Any, R]) -> R:
     """Run a coroutine in the background loop and return its result; an interrupt cancels it."""
-    future = asyncio.run_coroutine_threadsafe(work, _loop_of(os.getpid()))
-    try:
-        return future.result()
-    except BaseException:
-        future.cancel()
-        raise
+    return _THREAD.get().run(work)
 
 
 def _blocking(

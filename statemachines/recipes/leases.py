@@ -1,0 +1,151 @@
+"""Grants that expire, and their renewal in the event loop of a member or client."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import time
+import uuid
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, Final, TypeVar
+
+from consensus.calls.proxies import channel_of
+from consensus.errors import ConsensusError, OutcomeUnknown, ProposalDropped, ReadFailed, Refused
+from consensus.runtime.portal import Portal
+from consensus.runtime.threads import Flag
+from statemachines.checks import TTL_MS_MAX
+
+T = TypeVar("T")
+
+UNAVAILABLE: Final = (ProposalDropped, OutcomeUnknown, ReadFailed)
+"""Errors after which a recipe goes on waiting."""
+VALID_SHARE: Final = 0.9
+"""The part of the time to live that a holder relies on. The rest covers differences of clocks."""
+RETRY_S: Final = 0.1
+
+
+class LeaseLost(ConsensusError):
+    """A lock, permit or claim was not renewed in time. Another process may have it."""
+
+
+class Lease:
+    """A lock, permit or claim of this process, which is renewed in the background.
+
+    Attributes:
+        token: the fencing token, which is larger for each later holder.
+    """
+
+    def __init__(self, what: str, ttl_s: float) -> None:
+        self.token = 0
+        self._what = what
+        self._ttl_s = ttl_s
+        self._valid_until_s = 0.0
+        self._lost = Flag()
+        self._renewing: asyncio.Task[None] | None = None
+
+    @property
+    def lost(self) -> bool:
+        """Whether another process may have it. Once true, it stays true."""
+        if _now_s() >= self._valid_until_s:  # the whole process may have been paused
+            self._lost.set()
+        return self._lost.is_set()
+
+    def check(self) -> None:
+        """Raise ``LeaseLost`` if it is lost."""
+        if self.lost:
+            raise LeaseLost(f"{self._what} (token {self.token}) is no longer held")
+
+    def wait_lost(self, timeout_s: float | None = None) -> bool:
+        """Block until it is lost or ``timeout_s`` seconds have passed; return ``lost``."""
+        return self.lost or self._lost.wait(timeout_s) or self.lost
+
+    async def wait_lost_async(self, timeout_s: float | None = None) -> bool:
+        """Like ``wait_lost``, without blocking the running event loop."""
+        return self.lost or await self._lost.wait_async(timeout_s) or self.lost
+
+    async def _request(self, call: Awaitable[T]) -> T:
+        """Await a call that grants or renews it. Its time counts from before the call."""
+        sent_s = _now_s()
+        result = await call
+        self._valid_until_s = sent_s + self._ttl_s * VALID_SHARE
+        return result
+
+    async def _keep(self, portal: Portal, renew: Callable[[], Awaitable[object]]) -> bool:
+        """Begin to renew a grant; return False if it has expired on its way here."""
+        if self._left_s() < self._ttl_s / 2:
+            try:
+                await self._request(renew())
+            except Refused:
+                return False
+        self._renewing = portal.spawn(self._renew(renew))
+        return True
+
+    def _end(self) -> None:
+        self._lost.set()
+        if self._renewing is not None:
+            self._renewing.cancel()
+
+    def _left_s(self) -> float:
+        return self._valid_until_s - _now_s()
+
+    async def _renew(self, renew: Callable[[], Awaitable[object]]) -> None:
+        try:
+            while self._left_s() > 0:
+                async with asyncio.timeout(self._left_s()):
+                    await asyncio.sleep(self._left_s() - self._ttl_s * 0.6)
+                    try:
+                        await self._request(renew())
+                    except UNAVAILABLE:
+                        await asyncio.sleep(RETRY_S)
+        except (Refused, ConsensusError, TimeoutError):
+            pass
+        finally:
+            self._lost.set()
+
+
+def _now_s() -> float:
+    """Return a monotonic time that includes a suspension of the host, where there is one."""
+    return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
+
+
+def portal_of(proxy: object) -> Portal:
+    """Return the entry to the event loop that sends the calls of a proxy."""
+    return channel_of(proxy, "a recipe")[0].dispatcher().portal
+
+
+def check_proxy(function: str, proxy: object, *machines: type) -> type:
+    """Return the one of ``machines`` that ``proxy`` calls; raise ``TypeError`` if there is none."""
+    channel, options = channel_of(proxy, function)
+    if options.idempotency_key is not None:
+        raise TypeError(f"{function} makes several calls: pass a proxy without idempotency_key")
+    for machine in machines:
+        if issubclass(channel.machine, machine):
+            return machine
+    names = " or ".join(machine.__name__ for machine in machines)
+    raise TypeError(f"{function} takes a proxy of {names}, not of {channel.machine.__name__}")
+
+
+def check_seconds(name: str, seconds: float, least_s: float = 0.001) -> None:
+    """Raise ``ValueError`` unless the machines accept this duration."""
+    if not isinstance(seconds, int | float) or not least_s <= seconds <= TTL_MS_MAX / 1000:
+        raise ValueError(
+            f"{name} must be {least_s:g} to {TTL_MS_MAX // 1000} seconds, not {seconds!r}"
+        )
+
+
+def new_owner() -> str:
+    """Return a unique name from which an operator can tell the process."""
+    return f"{socket.gethostname()[:64]}:{os.getpid()}:{uuid.uuid4().hex[:16]}"
+
+
+async def until(stop: Awaitable[object], work: Coroutine[Any, Any, T]) -> T | None:
+    """Return the result of ``work``; cancel it and return None if ``stop`` is done first."""
+    working, stopping = asyncio.create_task(work), asyncio.ensure_future(stop)
+    try:
+        await asyncio.wait([working, stopping], return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        working.cancel()
+        stopping.cancel()
+        await asyncio.gather(working, stopping, return_exceptions=True)
+    return None if working.cancelled() else working.result()

@@ -1,0 +1,246 @@
+"""Locks and semaphores as context managers."""
+
+from __future__ import annotations
+
+import abc
+import asyncio
+import contextlib
+import math
+import time
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any, Final, cast
+
+from consensus.calls.proxies import with_options
+from consensus.errors import ConsensusError, Refused
+from consensus.types import Consistency
+from statemachines.lock import Locks
+from statemachines.recipes.leases import (
+    RETRY_S,
+    UNAVAILABLE,
+    Lease,
+    LeaseLost,
+    check_proxy,
+    check_seconds,
+    new_owner,
+    portal_of,
+)
+from statemachines.semaphore import Semaphores
+
+TTL_S: Final = 10.0
+PLACE_S: Final = 120.0
+"""Seconds that a place in the queue of a lock lasts; a waiting process renews it after half."""
+RELEASE_TIMEOUT_S: Final = 5.0
+"""Seconds after which a grant that cannot be released is left to expire."""
+
+
+def hold(
+    proxy: Locks | Semaphores,
+    name: str,
+    *,
+    ttl_s: float = TTL_S,
+    timeout_s: float | None = None,
+    permits: int = 1,
+) -> Hold:
+    """Hold a lock, or permits of a semaphore, for a ``with`` or ``async with`` block.
+
+    Example::
+
+        with hold(locks, "report") as lock:
+            storage.write(report, fence=lock.token)
+
+    Args:
+        proxy: of ``Locks`` or ``Semaphores``.
+        name: of the lock, or of a semaphore that was configured. Locks are not reentrant.
+        ttl_s: seconds after the last renewal until others can have it.
+        timeout_s: how long to wait for other holders; 0 tries once, None waits without a limit.
+        permits: how many permits of a semaphore to take.
+
+    Raises:
+        TimeoutError: others held it for ``timeout_s`` seconds.
+        LeaseLost: at the end of the block, if it was not held throughout.
+    """
+    machine = check_proxy("hold", proxy, Locks, Semaphores)
+    check_seconds("ttl_s", ttl_s)
+    if timeout_s is not None:
+        check_seconds("timeout_s", timeout_s, 0)
+    if machine is Locks and permits != 1:
+        raise ValueError("a lock has one holder: use Semaphores for several permits")
+    return Hold(partial(new_request, proxy, name, ttl_s, permits), timeout_s)
+
+
+class Hold:
+    """The context manager that ``hold`` returns. One block uses it at a time."""
+
+    def __init__(self, new_request: Callable[[], Request], timeout_s: float | None) -> None:
+        self._new_request = new_request
+        self._timeout_s = timeout_s
+        self._current: dict[str, Request] = {}
+
+    def __enter__(self) -> Lease:
+        with self._entering() as request:
+            return request.portal.run(request.acquire(self._timeout_s))
+
+    async def __aenter__(self) -> Lease:
+        with self._entering() as request:
+            return await request.portal.run_async(request.acquire(self._timeout_s))
+
+    def __exit__(self, kind: object, *_: object) -> None:
+        with self._leaving(kind is None) as request:
+            request.portal.run(request.release())
+
+    async def __aexit__(self, kind: object, *_: object) -> None:
+        with self._leaving(kind is None) as request:
+            await request.portal.run_async(request.release())
+
+    @contextlib.contextmanager
+    def _entering(self) -> Iterator[Request]:
+        request = self._new_request()
+        if self._current.setdefault("request", request) is not request:  # atomic
+            raise RuntimeError("this result of hold() is in use: call hold() for each block")
+        try:
+            yield request
+        except BaseException:
+            self._current.clear()
+            request.release_soon()
+            raise
+
+    @contextlib.contextmanager
+    def _leaving(self, report_loss: bool) -> Iterator[Request]:
+        request = self._current.pop("request")
+        lost = request.lease.lost
+        try:
+            with contextlib.suppress(ConsensusError):  # stopped or forked
+                yield request
+        except BaseException:
+            request.release_soon()
+            raise
+        if report_loss and (lost or request.was_taken):
+            raise LeaseLost(f"{request.what} was lost before the end of the block")
+
+
+class Request(abc.ABC):
+    """One owner's request for a lock or for permits. Its coroutines run in ``portal``."""
+
+    def __init__(self, proxy: Locks | Semaphores, what: str, name: str, ttl_s: float) -> None:
+        self.what = f"{what} {name!r}"
+        self.portal = portal_of(proxy)
+        self.lease = Lease(self.what, ttl_s)
+        self.was_taken = False
+        """Whether the group refused the release, because this owner was not the holder."""
+        self._proxy = proxy
+        self._name = name
+        self._owner = new_owner()
+        self._ttl_ms = math.ceil(ttl_s * 1000)
+        self._releasing: asyncio.Task[None] | None = None
+
+    async def acquire(self, timeout_s: float | None = None) -> Lease:
+        """Wait for the grant, also through outages once the group has answered."""
+        ends_s = math.inf if timeout_s is None else time.monotonic() + timeout_s
+        answered = False
+        while True:
+            try:
+                wait_s = min(max(ends_s - time.monotonic(), 0), PLACE_S)
+                grant = await self.lease._request(self._ask(wait_s))
+                answered = True
+                if grant["held"] and await self._keep(grant["token"]):
+                    return self.lease
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(min(ends_s - time.monotonic(), PLACE_S / 2)):
+                        await self._wait_for_turn()
+            except UNAVAILABLE:
+                if not answered:
+                    raise
+                await asyncio.sleep(RETRY_S)
+            if time.monotonic() >= ends_s:
+                await self.release()
+                raise TimeoutError(f"{self.what} was not free within {timeout_s:g} s")
+
+    async def release(self) -> None:
+        """Give up the grant, or the wait for it. Cancelling the caller does not interrupt that."""
+        await asyncio.shield(self._start_release())
+
+    def release_soon(self) -> None:
+        """Begin ``release`` from any thread."""
+        self.portal.call_soon(self._start_release)
+
+    def _start_release(self) -> asyncio.Task[None]:
+        if self._releasing is None:
+            self._releasing = self.portal.spawn(self._release())
+        return self._releasing
+
+    async def _release(self) -> None:
+        self.lease._end()
+        try:
+            async with asyncio.timeout(min(RELEASE_TIMEOUT_S, max(self._ttl_ms / 1000, 1))):
+                token = self.lease.token if self.lease._renewing else await self._withdraw()
+                if token:
+                    await self._proxy.release.aio(self._name, token)
+        except Refused:
+            self.was_taken = self.lease._left_s() > 0
+        except (ConsensusError, TimeoutError):
+            pass
+
+    async def _keep(self, token: int) -> bool:
+        self.lease.token = token
+        return await self.lease._keep(self.portal, lambda: self._proxy.renew.aio(self._name, token))
+
+    @abc.abstractmethod
+    async def _ask(self, wait_s: float) -> dict[str, Any]:
+        """Return the machine's answer to ``acquire``."""
+
+    @abc.abstractmethod
+    async def _wait_for_turn(self) -> None:
+        """Wait until it is worth asking again."""
+
+    @abc.abstractmethod
+    async def _withdraw(self) -> int | None:
+        """Stop waiting; return the token if it was granted meanwhile."""
+
+
+class _LockRequest(Request):
+    _proxy: Locks
+
+    async def _ask(self, wait_s: float) -> dict[str, Any]:
+        wait_ms = math.ceil(wait_s * 1000)
+        return await self._proxy.acquire.aio(self._name, self._owner, self._ttl_ms, wait_ms)
+
+    async def _wait_for_turn(self) -> None:
+        async with self._proxy.holder.watch(self._name) as holders:
+            async for holder in holders:
+                if holder is None or self._owner not in holder["waiters"]:
+                    return
+
+    async def _withdraw(self) -> int | None:
+        await self._proxy.cancel.aio(self._name, self._owner)
+        holder = await self._proxy.holder.aio(self._name)
+        return holder["token"] if holder and holder["owner"] == self._owner else None
+
+
+class _PermitRequest(Request):
+    _proxy: Semaphores
+
+    def __init__(self, proxy: Semaphores, name: str, ttl_s: float, permits: int) -> None:
+        super().__init__(proxy, "semaphore", name, ttl_s)
+        self._permits = permits
+
+    async def _ask(self, wait_s: float) -> dict[str, Any]:
+        return await self._proxy.acquire.aio(self._name, self._owner, self._ttl_ms, self._permits)
+
+    async def _wait_for_turn(self) -> None:
+        async with self._proxy.status.watch(self._name) as changes:
+            async for status in changes:
+                if not status["available"] < self._permits <= status["permits"]:
+                    return
+
+    async def _withdraw(self) -> int | None:
+        holders = (await self._proxy.status.aio(self._name))["holders"]
+        return next((each["token"] for each in holders if each["owner"] == self._owner), None)
+
+
+def new_request(proxy: Locks | Semaphores, name: str, ttl_s: float, permits: int = 1) -> Request:
+    """Return the request of a new owner."""
+    proxy = with_options(proxy, consistency=Consistency.LINEARIZABLE)
+    if check_proxy("hold", proxy, Locks, Semaphores) is Locks:
+        return _LockRequest(proxy, "lock", name, ttl_s)
+    return _PermitRequest(cast(Semaphores, proxy), name, ttl_s, permits)

@@ -1,0 +1,167 @@
+"""A function that runs on one process at a time."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+import threading
+from collections.abc import Callable, Iterator
+from typing import Any, Final, Self
+
+from consensus.errors import ConsensusError
+from consensus.runtime.logs import get_logger
+from consensus.runtime.threads import Flag
+from statemachines.checks import check_text
+from statemachines.lock import Locks
+from statemachines.recipes.leases import Lease, check_proxy, check_seconds, until
+from statemachines.recipes.locks import TTL_S, Request, new_request
+
+log = get_logger(__name__)
+
+RESTART_S: Final = 1.0
+"""Seconds after a failure before this process asks for the lock again."""
+
+
+def singleton(
+    locks: Locks,
+    name: str,
+    function: Callable[[Lease], object],
+    *,
+    interval_s: float | None = None,
+    ttl_s: float = TTL_S,
+) -> Singleton:
+    """Run a function in the background of a ``with`` block, on one process at a time.
+
+    Example::
+
+        with singleton(locks, "report", write_report, interval_s=60):
+            serve_forever()
+
+    The process that holds the lock calls ``function(lease)`` in a thread; a coroutine function runs
+    as a task of an ``async with`` block. When the lock is lost or the block ends, ``lease.lost``
+    becomes true and a coroutine is cancelled. An exception is logged and passes the lock on.
+
+    Args:
+        locks: a proxy.
+        name: of the lock.
+        function: takes the ``Lease``.
+        interval_s: call it again so many seconds after each return. With None it is called once
+            each time that this process gets the lock, which it keeps after the return.
+        ttl_s: seconds after which another process replaces a dead one.
+    """
+    check_proxy("singleton", locks, Locks)
+    check_text("name", name)
+    check_seconds("ttl_s", ttl_s)
+    if interval_s is not None:
+        check_seconds("interval_s", interval_s)
+    try:
+        with contextlib.suppress(ValueError):  # some built-in functions have no signature
+            inspect.signature(function).bind(None)
+    except TypeError:
+        raise TypeError(f"{function!r} must be a function of one argument, the lease") from None
+    return Singleton(lambda: new_request(locks, name, ttl_s), function, interval_s)
+
+
+class Singleton:
+    """The context manager that ``singleton`` returns. Its end waits for the function."""
+
+    def __init__(
+        self,
+        new_request: Callable[[], Request],
+        function: Callable[[Lease], Any],
+        interval_s: float | None,
+    ) -> None:
+        self._new_request = new_request
+        self._function = function
+        self._interval_s = interval_s
+        self._stopping = Flag()
+        self._request: Request | None = None
+        self._thread = threading.Thread(target=self._run, name="raftyard singleton", daemon=True)
+        self._task: asyncio.Task[None] | None = None
+        self._ended = Flag()
+
+    def __enter__(self) -> Self:
+        if inspect.iscoroutinefunction(self._function):
+            raise TypeError("a coroutine function needs `async with singleton(...)`")
+        self._begin()
+        self._thread.start()
+        return self
+
+    def __exit__(self, *exc_info: object) -> None:
+        if self._stop():
+            self._ended.wait()
+
+    async def __aenter__(self) -> Self:
+        if not inspect.iscoroutinefunction(self._function):
+            return self.__enter__()
+        self._begin()
+        self._task = asyncio.create_task(self._run_async())
+        self._task.add_done_callback(lambda _: self._ended.set())
+        return self
+
+    async def __aexit__(self, *exc_info: object) -> None:
+        if self._stop():
+            await self._ended.wait_async()
+
+    def _begin(self) -> None:
+        if self._request is not None:
+            raise RuntimeError("this result of singleton() was used: call it for each block")
+        self._request = self._new_request()  # raises here if the replica was not started
+
+    def _stop(self) -> bool:
+        """Tell the function to return; its lock is renewed until it has."""
+        if self._request is None or self._request.portal.is_forked:
+            return False
+        self._stopping.set()
+        self._request.lease._lost.set()
+        return True
+
+    def _requests(self) -> Iterator[Request]:
+        while True:
+            request = self._request = self._new_request()
+            if self._stopping or request.portal.closed:
+                return
+            yield request
+
+    async def _acquire(self, request: Request) -> Lease | None:
+        return await until(self._stopping.wait_async(), request.acquire())
+
+    def _run(self) -> None:
+        try:
+            for request in self._requests():
+                try:
+                    with self._logging_errors(request):
+                        lease = request.portal.run(self._acquire(request))
+                        while lease is not None and not lease.lost:
+                            self._function(lease)
+                            lease.wait_lost(self._interval_s)
+                finally:
+                    with contextlib.suppress(ConsensusError):
+                        request.portal.run(request.release())
+                self._stopping.wait(RESTART_S)
+        finally:
+            self._ended.set()
+
+    async def _run_async(self) -> None:
+        for request in self._requests():
+            try:
+                with self._logging_errors(request):
+                    lease = await request.portal.run_async(self._acquire(request))
+                    while lease is not None and not lease.lost:
+                        await until(lease.wait_lost_async(), self._function(lease))
+                        await lease.wait_lost_async(self._interval_s)
+            finally:
+                with contextlib.suppress(ConsensusError):
+                    await request.portal.run_async(request.release())
+            await self._stopping.wait_async(RESTART_S)
+
+    @contextlib.contextmanager
+    def _logging_errors(self, request: Request) -> Iterator[None]:
+        try:
+            yield
+        except ConsensusError as error:
+            if not (self._stopping or request.portal.closed):
+                log.warning("a singleton was interrupted", lock=request.what, reason=str(error))
+        except Exception as error:
+            log.error("a singleton failed", lock=request.what, exc_info=error)
