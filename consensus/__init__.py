@@ -46,6 +46,7 @@ if TYPE_CHECKING:
         Unsupported,
     )
     from consensus.handle import Handle
+    from consensus.machines.codec import register_type
     from consensus.machines.machine_set import MachineSet
     from consensus.methods import MethodMachine, Refused, command, query
     from consensus.node.node import Node
@@ -143,6 +144,7 @@ __all__ = [
     "observe",
     "proxy",
     "query",
+    "register_type",
     "with_options",
 ]
 
@@ -152,6 +154,7 @@ export_lazily(
     ".types",
     ".statemachine",
     ".engine",
+    ".machines.codec",
     ".methods",
     ".machines.machine_set",
     ".node.node",

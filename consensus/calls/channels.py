@@ -14,9 +14,9 @@ from consensus.calls.polls import Poll
 from consensus.calls.streams import Stream
 from consensus.errors import Unsupported
 from consensus.machines.calls import decode_call
+from consensus.machines.codec import SCALARS
 from consensus.machines.results import ErrorResult, decode_result
 from consensus.machines.signatures import Method
-from consensus.machines.values import SCALARS
 from consensus.methods import MethodMachine
 from consensus.types import Consistency
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Sequence
+from operator import attrgetter
 from typing import Any, Final, NamedTuple, TypeVar, cast
 
 from consensus.calls.links import Link, Outcome, Route
@@ -26,6 +27,7 @@ from consensus.types import Applied, Consistency
 T = TypeVar("T")
 
 BATCH_COMMANDS_MAX: Final = 1000
+_IS_CHECKED: Final = attrgetter("checked")
 
 
 class Target(NamedTuple):
@@ -42,8 +44,8 @@ class Target(NamedTuple):
 
 
 BatchKind = tuple[Target | None, float, str | None]
-"""What the commands of a batch share: target, timeout and idempotency key. Commands without a target
-are the caller's own bytes, and are logged without a header."""
+"""What the commands of a batch share: target, timeout and idempotency key. Commands without a
+target are the caller's own bytes, and are logged without a header."""
 
 
 class Command(Job):
@@ -181,7 +183,7 @@ class Dispatcher:
                 "a repetition of this call would not be recognized: that needs a MethodMachine, "
                 "a leader, and Raftyard 0.2 or later on all members"
             )
-        checked = all([each.checked for each in commands])
+        checked = all(map(_IS_CHECKED, commands))
         return await link.propose_batch(
             data, timeout_s, checked=checked, deduplicated=now_ms is not None
         )

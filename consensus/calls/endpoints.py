@@ -25,6 +25,8 @@ from consensus.errors import (
     ReadFailed,
     Stopped,
 )
+from consensus.runtime.resolver import resolve
+from consensus.transport.dialling import open_socket
 
 if TYPE_CHECKING:
     import httpx
@@ -33,7 +35,7 @@ DIAL_TIMEOUT_S: Final = 10.0
 """Seconds for the lookup and the handshakes. After ``CONNECT_TIMEOUT_S`` they continue while calls
 try another member."""
 HTTP_ONLY_S: Final = 10.0
-"""Seconds after which a member that answered HTTP only is asked again: it may have been upgraded."""
+"""Seconds until a member that answered HTTP only is asked again: it may have been upgraded."""
 
 
 @attrs.frozen
@@ -150,8 +152,10 @@ class Endpoints(Route):
         url = urlsplit(endpoint)
         connection = Connection(endpoint, len(self._config.endpoints) > 1)
         tls = self._config.tls if url.scheme == "https" else None
+        host = url.hostname or ""
+        connected = await open_socket(await resolve(host), url.port or 0, DIAL_TIMEOUT_S / 2)
         await connection.loop.create_connection(
-            lambda: connection, url.hostname or "", url.port or 0, ssl=tls
+            lambda: connection, sock=connected, ssl=tls, server_hostname=host if tls else None
         )
         try:
             return connection if await connection.upgrade() else HttpLink(self.http, endpoint)

@@ -1,12 +1,12 @@
 """The protocol of Python clients: many concurrent requests on one connection to the client port.
 
-The client sends ``UPGRADE_REQUEST``. A member of this release answers ``UPGRADE_RESPONSE``; after any
-other answer the client uses the routes of ``consensus.calls.wire``. Then both sides send frames: two
+The client sends ``UPGRADE_REQUEST``. A member from 0.2 on answers ``UPGRADE_RESPONSE``; after any
+other answer the client uses the routes of ``consensus.calls.wire``. Then both send frames: two
 little-endian 32-bit lengths, a JSON list, and bytes.
 
 | request | bytes | answer |
 |---|---|---|
-| ``[id, "propose", timeout_s, lengths]`` | commands | ``[term, index, result]`` or an error, for each |
+| ``[id, "propose", timeout_s, lengths]`` | commands | ``[term, index, result]`` or error of each |
 | ``[id, "query", timeout_s, consistency]`` | the query | its result |
 | ``[id, "poll", timeout_s, ...]``, see ``Poll`` | the query | items and cursor |
 | ``[id, "describe", timeout_s]`` | | ``machines``, ``has_leader``, ``known`` |
@@ -24,11 +24,15 @@ import struct
 from typing import Any, Final, cast
 
 from consensus.runtime import forksafety
+from consensus.transport.liveness import set_tcp_timeout
 
 _UPGRADE: Final = b"Upgrade: raftyard-calls/1\r\nConnection: Upgrade\r\n"
 UPGRADE_REQUEST: Final = b"GET /calls HTTP/1.1\r\n" + _UPGRADE
 """Followed by further headers and an empty line."""
 UPGRADE_RESPONSE: Final = b"HTTP/1.1 101 Switching Protocols\r\n" + _UPGRADE + b"\r\n"
+
+DEAD_HOST_S: Final = 60.0
+"""Seconds after which a connection to a host that has disappeared is closed."""
 
 _LENGTHS: Final = struct.Struct("<II")
 _dumps: Final = json.JSONEncoder(separators=(",", ":")).encode
@@ -60,6 +64,8 @@ class FrameProtocol(asyncio.Protocol):
         self.received += data
         if not self.upgraded:
             self.read_upgrade()
+            if self.upgraded:
+                set_tcp_timeout(self.transport, DEAD_HOST_S)
         try:
             while self.upgraded and self._read_frame():
                 pass

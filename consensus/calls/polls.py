@@ -103,6 +103,8 @@ async def _next_events(node: Node, poll: Poll) -> PollResult:
         known = ", ".join(names) or "one without a name"
         raise InvalidCommand(f"there is no machine {poll.machine!r}; the group has: {known}")
     after = node.group.event_position() if poll.cursor is None else poll.cursor
+    if after == 0 and not node.group.events(poll.machine, 0, 1):
+        after = node.group.event_position()  # from now on a gap is an error
     index = node.status().applied_index
     while not (events := node.group.events(poll.machine, after, EVENTS_PER_POLL)) and poll.waits:
         index = await node.group.wait_changed(poll.machine, index)

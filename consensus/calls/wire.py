@@ -41,7 +41,7 @@ from consensus.errors import (
     Stopped,
 )
 from consensus.machines.calls import encode_call
-from consensus.machines.values import InvalidValue, ValueCodec
+from consensus.machines.codec import InvalidValue, ValueCodec
 from consensus.types import AddMember, MemberChange, PromoteMember, RemoveMember, UpdateMember
 
 REQUEST_BYTES_MAX: Final = 24 * 1024 * 1024

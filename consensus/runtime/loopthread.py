@@ -21,8 +21,8 @@ T = TypeVar("T")
 JOIN_TIMEOUT_S: Final = 10.0
 """Seconds that cancelled tasks and worker threads get to end."""
 WAIT_IN_LOGGING_S: Final = 1.0
-"""Seconds that ``close`` waits in a signal handler that has interrupted ``logging``. The loop cannot
-write a log record until that handler returns."""
+"""Seconds that ``close`` waits in a signal handler that has interrupted ``logging``. The loop
+cannot write a log record until that handler returns."""
 
 
 class LoopThread(Portal):
@@ -52,9 +52,9 @@ class LoopThread(Portal):
 
         Further calls, also concurrent ones, only wait for that.
         """
-        if self.closed or self._last.setdefault("call", last) is not last:  # atomic
-            if last is not None:
-                last.close()
+        is_first = not self.closed and self._last.setdefault("call", last) is last  # atomic
+        if last is not None and not is_first:
+            last.close()
         if self.is_forked:
             return
         self.call_soon(self._closing.set)

@@ -47,7 +47,10 @@ class Job:
     def outcome(self) -> Any:
         """Return the result, or raise the error."""
         if self.error is not None:
-            raise self.error
+            try:
+                raise self.error
+            finally:
+                self.error = None  # a cycle would keep the frames of the caller
         return self.result
 
 
@@ -247,6 +250,7 @@ class _CoroutineJob(Job):
             self.error = error
         else:
             self.result = task.result()
+        self._task = None
         self._portal._finish_soon(self)
 
 

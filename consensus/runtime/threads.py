@@ -49,11 +49,15 @@ def start_thread(function: Callable[[], object], name: str) -> Callable[[], None
         thread.start()
         return lambda: thread.join(1.0)
 
+    gevent = sys.modules["gevent"]
+    gevent.get_hub()  # two threads that create the first hub at once deadlock in its imports
+
     def run() -> None:
+        hub = gevent.get_hub()
         try:
             function()
         finally:
-            sys.modules["gevent"].get_hub().destroy(destroy_loop=True)
+            hub.destroy(destroy_loop=True)
 
     unpatched("_thread", "start_new_thread")(run, ())
     return lambda: None

@@ -1,23 +1,30 @@
-"""gRPC in forked processes.
+"""gRPC in forked processes and under gevent.
 
 gRPC's asyncio API uses one polling thread per process, which does not exist in a forked child, so
 calls never end there. Forked processes therefore use gRPC's threaded API through
 ``ThreadedChannel``, which has the methods of ``grpc.aio.Channel`` that this client needs.
 
 Inherited channels must not be freed in the child: that would wait for the missing thread.
+
+Under gevent the polling thread would be a greenlet that never yields.
 """
 
 from __future__ import annotations
 
 import asyncio
+import functools
 import os
 import queue
 import threading
 import weakref
 from collections.abc import AsyncIterator, Callable, Generator, Sequence
+from types import SimpleNamespace
 from typing import Any, Final, TypeVar
 
 import grpc
+from grpc._cython import cygrpc
+
+from consensus.runtime.threads import start_thread, under_gevent
 
 # With gRPC's default, epoll, a child that is forked during a call can abort in gRPC. gRPC reads
 # this variable when the process opens its first channel.
@@ -30,6 +37,8 @@ Call = TypeVar("Call")
 _channels: weakref.WeakSet[grpc.aio.Channel] = weakref.WeakSet()
 _inherited: list[grpc.aio.Channel] = []
 _forked = False
+_first_user = 0
+"""The process that opened the first channel: this one, or one from which it was forked."""
 
 
 def _after_fork_in_child() -> None:
@@ -50,7 +59,13 @@ def open_channel(
     Args:
         credentials: None for no TLS.
     """
-    if _forked:
+    global _first_user
+    _first_user = _first_user or os.getpid()
+    if under_gevent() and _first_user == os.getpid():
+        _start_native_poller()
+    elif _forked:
+        if under_gevent():
+            _poll_in_gevent_pool(os.getpid())
         return ThreadedChannel(target, options, credentials)
     if credentials is None:
         channel = grpc.aio.insecure_channel(target, options=options)
@@ -58,6 +73,30 @@ def open_channel(
         channel = grpc.aio.secure_channel(target, credentials, options=options)
     _channels.add(channel)
     return channel
+
+
+@functools.cache
+def _start_native_poller() -> None:
+    """Start the polling thread of the asyncio API as a real thread, which then never ends.
+
+    gRPC's own support of gevent covers only the threaded API, and only in one thread.
+    """
+
+    def native_thread(target: Callable[[], None], **_: Any) -> SimpleNamespace:
+        return SimpleNamespace(start=lambda: start_thread(target, "grpc poller"))
+
+    cygrpc.threading = SimpleNamespace(**{**vars(threading), "Thread": native_thread})
+    try:
+        cygrpc.init_grpc_aio()
+    finally:
+        cygrpc.threading = threading
+
+
+@functools.cache
+def _poll_in_gevent_pool(process_id: int) -> None:
+    from grpc.experimental.gevent import init_gevent
+
+    init_gevent()
 
 
 class ThreadedChannel:

@@ -1,1 +1,1 @@
-"""Locks, consumers and singleton tasks for programs, built on proxies of the ready-made machines."""
+"""Locks, consumers and singleton tasks, built on proxies of the ready-made machines."""

@@ -46,7 +46,7 @@ def test_a_blocking_node_has_proxies_and_handles():
 
 TYPED_PROGRAM = """\
 from typing import assert_type
-from consensus import MethodMachine, Replica, command, query, with_options
+from consensus import MethodMachine, Replica, command, events, query, with_options
 
 class Counter(MethodMachine):
     @command(renamed_from="plus")
@@ -67,6 +67,9 @@ async def main(replica: Replica) -> None:
     assert_type(counter.add(1), int)
     assert_type(await counter.add.aio(amount=1), int)
     assert_type(await counter.read.aio(), int)
+    assert_type(next(counter.read.watch()), int)
+    assert_type((await anext(events(counter, str))).value, str)
+    counter.read.watch(1)  # wrong
     counter.subtract(1)  # wrong
     counter.add("1")  # wrong
     counter.add(by=1)  # wrong
