@@ -1,1 +1,1 @@
-"""``Replica`` next to PySyncObj: ``python -m benchmarks.library``."""
+"""``Replica`` next to PySyncObj and hashicorp/raft: ``python -m benchmarks.library``."""

@@ -1,34 +1,73 @@
-"""One member with a counter: ``python -m benchmarks.library.member SYSTEM DIRECTORY ADDRESS...``.
+"""One member with a counter: ``python member.py SYSTEM OPTIONS DIRECTORY ADDRESS...``.
 
 It answers one JSON request per line. It imports only the library under test, whose start is timed.
+OPTIONS are further arguments of ``Replica`` as JSON.
 """
 
 from __future__ import annotations
 
+import contextlib
 import json
 import sys
 import threading
 import time
+from collections.abc import Awaitable, Callable, Iterator
+from itertools import chain, pairwise
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 RAFTYARD: Final = "Raftyard"
 
 
+Times = list[float]
+"""When one caller began, followed by when each of its results arrived."""
+
+
+def counter_class() -> Any:
+    """Return the machine under test."""
+    from consensus import MethodMachine, command
+
+    class Counter(MethodMachine):
+        value = 0
+
+        @command
+        def add(self, amount: int) -> int:
+            self.value += amount
+            return self.value
+
+    return Counter
+
+
+async def add_in_tasks(
+    add: Callable[[int], Awaitable[int]], callers: int, until_s: float
+) -> list[Times]:
+    """Call from coroutines."""
+    import asyncio
+
+    async def caller() -> Times:
+        times = [time.monotonic()]
+        while times[-1] < until_s:
+            await add(1)
+            times.append(time.monotonic())
+        return times
+
+    return await asyncio.gather(*(caller() for _ in range(callers)))
+
+
+def summarize(callers: list[Times]) -> dict[str, float]:
+    """Return the ``count``, ``seconds`` and ``p99_ms`` of a load."""
+    latencies = sorted(end - start for start, end in chain.from_iterable(map(pairwise, callers)))
+    seconds = max(times[-1] for times in callers) - min(times[0] for times in callers)
+    p99_ms = 1000 * latencies[int(len(latencies) * 0.99)] if latencies else 0
+    return {"count": len(latencies), "seconds": seconds, "p99_ms": p99_ms}
+
+
 class RaftyardMember:
-    def __init__(self, directory: Path, addresses: list[str]) -> None:
-        from consensus import MethodMachine, Replica, command
+    def __init__(self, directory: Path, addresses: list[str], options: dict[str, Any]) -> None:
+        from consensus import Replica
 
-        class Counter(MethodMachine):
-            value = 0
-
-            @command
-            def add(self, amount: int) -> int:
-                self.value += amount
-                return self.value
-
-        self._replica = Replica(addresses[0], addresses[1:], directory)
-        self._counter = self._replica.replicate(Counter())
+        self._replica = Replica(addresses[0], addresses[1:], directory, **options)
+        self._counter = self._replica.replicate(counter_class()())
         self._replica.start()
 
     def leads(self) -> bool:
@@ -37,21 +76,10 @@ class RaftyardMember:
     def add(self) -> None:
         self._counter.add(1)
 
-    def add_concurrently(self, callers: int, until_s: float) -> int:
-        """Call from coroutines; return the number of results."""
+    def add_concurrently(self, callers: int, until_s: float) -> list[Times]:
         import asyncio
 
-        async def caller() -> int:
-            count = 0
-            while time.monotonic() < until_s:
-                await self._counter.add.aio(1)
-                count += 1
-            return count
-
-        async def run() -> int:
-            return sum(await asyncio.gather(*(caller() for _ in range(callers))))
-
-        return asyncio.run(run())
+        return asyncio.run(add_in_tasks(self._counter.add.aio, callers, until_s))
 
 
 class PySyncObjMember:
@@ -73,58 +101,82 @@ class PySyncObjMember:
     def add(self) -> None:
         self._counter.add(1, sync=True)
 
-    def add_concurrently(self, callers: int, until_s: float) -> int:
-        """Call from callbacks; return the number of results."""
+    def add_concurrently(self, callers: int, until_s: float) -> list[Times]:
+        """Call from callbacks."""
         finished = threading.Semaphore(0)
-        count = 0
 
-        def done(_: object, failure: int) -> None:
-            nonlocal count
-            count += not failure
-            if time.monotonic() < until_s:
-                self._counter.add(1, callback=done)
-            else:
-                finished.release()
+        def start_caller() -> Times:
+            def done(_: object, failure: int) -> None:
+                now_s = time.monotonic()
+                if not failure:
+                    times.append(now_s)
+                if now_s < until_s:
+                    self._counter.add(1, callback=done)
+                else:
+                    finished.release()
 
-        for _ in range(callers):
+            times = [time.monotonic()]
             self._counter.add(1, callback=done)
-        for _ in range(callers):
+            return times
+
+        started = [start_caller() for _ in range(callers)]
+        for _ in started:
             finished.acquire()
-        return count
+        return started
 
 
-def add_in_threads(member: RaftyardMember | PySyncObjMember, callers: int, until_s: float) -> int:
-    """Make blocking calls; return the number of results."""
+def add_in_threads(
+    member: RaftyardMember | PySyncObjMember, callers: int, until_s: float
+) -> list[Times]:
+    """Make blocking calls."""
     from concurrent.futures import ThreadPoolExecutor
 
-    def caller(_: int) -> int:
-        count = 0
-        while time.monotonic() < until_s:
+    def caller(_: int) -> Times:
+        times = [time.monotonic()]
+        while times[-1] < until_s:
             member.add()
-            count += 1
-        return count
+            times.append(time.monotonic())
+        return times
 
     with ThreadPoolExecutor(callers) as pool:
-        return sum(pool.map(caller, range(callers)))
+        return list(pool.map(caller, range(callers)))
+
+
+@contextlib.contextmanager
+def computing() -> Iterator[None]:
+    """Run Python code without a pause in another thread."""
+    ended = threading.Event()
+
+    def compute() -> None:
+        while not ended.is_set():
+            sum(number * number for number in range(1000))
+
+    (thread := threading.Thread(target=compute)).start()
+    try:
+        yield
+    finally:
+        ended.set()
+        thread.join()
 
 
 def main() -> None:
-    system, path, *addresses = sys.argv[1:]
+    system, options, path, *addresses = sys.argv[1:]
     (directory := Path(path)).mkdir()
     member = (
-        RaftyardMember(directory, addresses)
+        RaftyardMember(directory, addresses, json.loads(options))
         if system == RAFTYARD
         else PySyncObjMember(directory, addresses, system)
     )
     member.add()
     for request in map(json.loads, sys.stdin):
-        count, began_s = 0, time.monotonic()
-        if request["ask"] == "threads":
-            count = add_in_threads(member, request["callers"], began_s + request["seconds"])
-        elif request["ask"] == "asynchronous":
-            count = member.add_concurrently(request["callers"], began_s + request["seconds"])
-        seconds = time.monotonic() - began_s
-        print(json.dumps({"leads": member.leads(), "count": count, "seconds": seconds}), flush=True)
+        style, callers, load = request["ask"], request.get("callers"), {}
+        until_s = time.monotonic() + request.get("seconds", 0)
+        if style == "asynchronous":
+            load = summarize(member.add_concurrently(callers, until_s))
+        elif style != "status":
+            with computing() if style == "busy" else contextlib.nullcontext():
+                load = summarize(add_in_threads(member, callers, until_s))
+        print(json.dumps({"leads": member.leads(), **load}), flush=True)
 
 
 if __name__ == "__main__":

@@ -10,7 +10,8 @@ import pytest
 def test_every_row_has_a_figure_of_raftyard():
     command = [sys.executable, "-m", "benchmarks.library", "--markdown", "--rounds=1"]
     command += ["--system=Raftyard", "--system=PySyncObj, tuned", "--callers=4", "--seconds=0.5"]
+    command += ["--checkout=."]
     output = subprocess.check_output(command, text=True, timeout=110)
     _, _, *rows = (line.split(" | ") for line in output.splitlines() if line.startswith("|"))
-    assert len(rows) == 5
+    assert len(rows) == 14
     assert all(int(row[1].replace(",", "")) > 0 for row in rows)

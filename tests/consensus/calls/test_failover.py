@@ -22,7 +22,8 @@ async def losing_responses(address, markers):
         with contextlib.closing(writer), contextlib.suppress(ConnectionError):
             while data := await reader.read(1 << 16):
                 if markers and markers[0] in data:
-                    return markers.pop(0)
+                    markers.pop(0)
+                    return
                 writer.write(data)
 
     async def relay(reader, writer):

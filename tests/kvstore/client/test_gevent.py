@@ -6,7 +6,11 @@ import sys
 import pytest
 
 PATCH = "from gevent import monkey; monkey.patch_all()\n"
-CREATE = "import os, sys; from kvstore.client import Client; client = Client(sys.argv[1], timeout_s=30)\n"
+CREATE = """
+import os, sys
+from kvstore.client import Client
+client = Client(sys.argv[1], timeout_s=30)
+"""
 FORK = "if os.fork(): sys.exit(os.waitstatus_to_exitcode(os.wait()[1]))\n"
 USE = """
 import gevent
