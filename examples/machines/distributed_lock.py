@@ -10,11 +10,9 @@ token, and the store, which has seen that token, refuses the paused one when it 
 from __future__ import annotations
 
 import asyncio
-from typing import Any
 
-from consensus import Handle, Node
 from examples.machines.group import run
-from statemachines import Locks
+from statemachines import Locks, hold
 
 ROUNDS = 3
 
@@ -33,37 +31,26 @@ class Store:
         return True
 
 
-async def hold(locks: Handle, owner: str, ttl_ms: int) -> dict[str, Any]:
-    """Wait for the lock and return the grant."""
-    while True:
-        grant = await locks.acquire(name="store", owner=owner, ttl_ms=ttl_ms, wait_ms=30_000)
-        if grant["held"]:
-            print(f"{owner}: holds the lock, token {grant['token']}")
-            return dict(grant)
-        await asyncio.sleep(0.02)
-
-
-async def worker(node: Node, name: str, store: Store) -> None:
+async def worker(locks: Locks, name: str, store: Store) -> None:
     """Increment the number several times, each time under the lock."""
-    locks = Handle(node, Locks)
     for _ in range(ROUNDS):
-        grant = await hold(locks, name, ttl_ms=10_000)
-        number = store.number
-        await asyncio.sleep(0)  # others run here: without the lock this would lose updates
-        store.write(number + 1, grant["token"])
-        await locks.release(name="store", token=grant["token"])
+        async with hold(locks, "store") as lock:
+            print(f"{name}: holds the lock, token {lock.token}")
+            number = store.number
+            await asyncio.sleep(0)  # others run here: without the lock this would lose updates
+            store.write(number + 1, lock.token)
 
 
-async def main(nodes: list[Node]) -> None:
+async def main(*members: Locks) -> None:
     """A distributed lock on a replicated machine."""
     store = Store()
-    await asyncio.gather(*(worker(node, f"on {node.engine.node_id}", store) for node in nodes))
-    print(f"the number is {store.number} after {ROUNDS * len(nodes)} turns")
+    await asyncio.gather(*(worker(locks, f"on n{n}", store) for n, locks in enumerate(members, 1)))
+    print(f"the number is {store.number} after {ROUNDS * len(members)} turns")
 
-    paused = await hold(Handle(nodes[0], Locks), "paused", ttl_ms=300)
+    paused = await members[0].acquire.aio("store", "paused", ttl_ms=300)  # and never renews
     number = store.number
-    other = await hold(Handle(nodes[1], Locks), "other", ttl_ms=10_000)
-    store.write(store.number + 1, other["token"])
+    async with hold(members[1], "store") as lock:
+        store.write(store.number + 1, lock.token)
     written = store.write(number + 1, paused["token"])
     print(f"paused: wakes up and writes: {'written' if written else 'refused by the store'}")
     print(f"the number is {store.number}")

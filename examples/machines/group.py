@@ -1,8 +1,8 @@
-"""Runs a group of three members for the examples.
+"""Runs a group of three replicas for the examples.
 
 All members run in one process to keep the examples short; the code for separate hosts is the same.
 ``--engine native`` (the default) and ``--engine pysyncobj`` replicate over loopback sockets with a
-log on disk; ``--engine local`` commits in memory.
+log on disk; ``--engine local`` runs one member in memory.
 """
 
 from __future__ import annotations
@@ -10,66 +10,39 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
-import socket
+import logging
 import sys
 import tempfile
-from collections.abc import AsyncIterator, Awaitable, Callable
-from pathlib import Path
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
 
-from consensus import ConsensusError, Engine, Node, Refused, StateMachine
-from consensus.engines.local import LocalEngine, LocalLog
-from consensus.engines.native import NativeEngine
-from consensus.engines.pysyncobj import PySyncObjEngine
-from statemachines import TimedMachine, tick_while_leading
+from consensus import ConsensusError, MethodMachine, Refused, Replica, proxy
+from consensus.engines.local import LocalEngine
+from consensus.launcher.ports import free_addresses
+from consensus.sync import SyncNode
 
 NAMES = ("n1", "n2", "n3")
 
-
-def make_engines(kind: str, directory: Path) -> list[Engine]:
-    """Return three engines of one group."""
-    if kind == "local":
-        shared = LocalLog()
-        return [LocalEngine(name, shared) for name in NAMES]
-    with contextlib.ExitStack() as stack:  # three ports that are free now
-        sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in NAMES]
-        ports = [each.getsockname()[1] for each in sockets]
-    members = {name: f"127.0.0.1:{port}" for name, port in zip(NAMES, ports, strict=True)}
-    make = NativeEngine if kind == "native" else PySyncObjEngine
-    return [make(name, members, directory / name) for name in NAMES]
+M = TypeVar("M", bound=MethodMachine)
 
 
-@contextlib.asynccontextmanager
-async def three_nodes(machine: type[StateMachine], kind: str) -> AsyncIterator[list[Node]]:
-    """Start three nodes, each with a machine of its own, and stop them in the end."""
-    async with contextlib.AsyncExitStack() as stack:
-        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        nodes = [Node(machine(), engine) for engine in make_engines(kind, directory)]
-        for node in nodes:
-            await stack.enter_async_context(node)
-        tickers = [
-            asyncio.create_task(tick_while_leading(node, machine))
-            for node in nodes
-            if issubclass(machine, TimedMachine)
-        ]
-        try:
-            yield nodes
-        finally:
-            for ticker in tickers:
-                ticker.cancel()
-            await asyncio.gather(*tickers, return_exceptions=True)
-
-
-def run(machine: type[StateMachine], example: Callable[[list[Node]], Awaitable[None]]) -> None:
-    """Run ``example`` with three nodes on the engine that ``--engine`` selects."""
+def run(machine: type[M], example: Callable[[M, M, M], Coroutine[Any, Any, None]]) -> None:
+    """Call ``example`` with the proxy of ``machine`` on each of three members."""
     parser = argparse.ArgumentParser(description=example.__doc__)
     parser.add_argument("--engine", choices=("native", "pysyncobj", "local"), default="native")
-    kind = parser.parse_args().engine
-
-    async def told() -> None:
-        async with three_nodes(machine, kind) as nodes:
-            await example(nodes)
-
-    try:
-        asyncio.run(told())
-    except (ConsensusError, Refused) as error:
-        sys.exit(f"{parser.prog}: {error}")
+    engine = parser.parse_args().engine
+    logging.basicConfig(level=logging.ERROR)
+    with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as running:
+        if engine == "local":
+            node = running.enter_context(SyncNode(machine(), LocalEngine()))
+            proxies = [proxy(node, machine) for _ in NAMES]
+        else:
+            members, proxies = dict(zip(NAMES, free_addresses(3), strict=True)), []
+            for name in NAMES:
+                replica = Replica(name, members, f"{directory}/{name}", engine=engine)
+                proxies.append(replica.replicate(machine()))
+                running.enter_context(replica)
+        try:
+            asyncio.run(example(*proxies))
+        except (ConsensusError, Refused) as error:
+            sys.exit(f"{parser.prog}: {error}")

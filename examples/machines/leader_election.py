@@ -2,20 +2,16 @@
 
 The leader sends heartbeats to keep its leadership. Each of its writes includes its term, and the
 store refuses terms below the largest that it has seen. A paused leader that was replaced therefore
-cannot write.
+cannot write. For a function that runs on the leader, see ``singleton`` in ``examples/workers.py``.
 
     python -m examples.machines.leader_election [--engine native|pysyncobj|local]
 """
 
 from __future__ import annotations
 
-import asyncio
-
-from consensus import Handle, Node, Refused
+from consensus import Refused
 from examples.machines.group import run
 from statemachines import Elections
-
-TTL_MS = 1000
 
 
 class Store:
@@ -30,37 +26,33 @@ class Store:
         print(f"store: {who}, term {term}: {'written' if taken else 'refused, an older term'}")
 
 
-async def candidate(node: Node, name: str, store: Store, beats: int) -> int:
-    """Campaign; as the leader, write and send ``beats`` heartbeats, then stop sending."""
-    elections = Handle(node, Elections)
-    while True:
-        office = await elections.campaign(election="billing", candidate=name, ttl_ms=TTL_MS)
-        if office["leads"]:
-            break
-        await asyncio.sleep(TTL_MS / 10_000)
+async def become_leader(elections: Elections, name: str, ttl_ms: int) -> int:
+    """Wait in the queue of candidates; return the term."""
+    while not (office := await elections.campaign.aio("billing", name, ttl_ms))["leads"]:
+        async for election in elections.observe.watch("billing"):
+            if election is None or name not in election["candidates"]:
+                break
     print(f"{name}: leads in term {office['term']}")
-    store.write(name, office["term"])
-    for _ in range(beats):
-        await asyncio.sleep(TTL_MS / 4000)
-        await elections.heartbeat(election="billing", term=office["term"])
-    print(f"{name}: is paused and sends no more heartbeats")
     return int(office["term"])
 
 
-async def main(nodes: list[Node]) -> None:
+async def main(on_n1: Elections, on_n2: Elections, _: Elections) -> None:
     """Leader election on a replicated machine."""
     store = Store()
-    first = asyncio.create_task(candidate(nodes[0], "host-1", store, beats=2))
-    second = asyncio.create_task(candidate(nodes[1], "host-2", store, beats=2))
-    terms = await asyncio.gather(first, second)
+    old_term = await become_leader(on_n1, "host-1", ttl_ms=1000)
+    store.write("host-1", old_term)
+    print("host-1: is paused and sends no heartbeats")
 
-    early = min(range(2), key=lambda number: terms[number])
-    print(f"host-{early + 1}: resumes and acts as the leader")
-    store.write(f"host-{early + 1}", terms[early])
+    term = await become_leader(on_n2, "host-2", ttl_ms=30_000)
+    store.write("host-2", term)
+    await on_n2.heartbeat.aio("billing", term)
+
+    print("host-1: resumes and acts as the leader")
+    store.write("host-1", old_term)
     try:
-        await Handle(nodes[2], Elections).heartbeat(election="billing", term=terms[early])
+        await on_n1.heartbeat.aio("billing", old_term)
     except Refused as refusal:
-        print(f"host-{early + 1}: hears: {refusal}")
+        print(f"host-1: gets the error: {refusal}")
 
 
 if __name__ == "__main__":

@@ -11,47 +11,45 @@ from __future__ import annotations
 
 import asyncio
 
-from consensus import Handle, Node, Refused
+from consensus import Refused
 from examples.machines.group import run
 from statemachines import Scheduler
 
-TTL_MS = 1000
+TTL_MS = 2000
 TASKS = ("fetch", "resize", "upload", "index")
 
 
-async def worker(node: Node, name: str) -> None:
-    """Claim tasks and do them, until all are done."""
-    scheduler = Handle(node, Scheduler)
-    await scheduler.join(worker=name, capacity=2, ttl_ms=TTL_MS)
-    while (await scheduler.totals())["done"] < len(TASKS):
-        for work in await scheduler.claim(worker=name):
+async def worker(scheduler: Scheduler, name: str) -> None:
+    """Claim the tasks that are assigned to this worker and do them, until all are done."""
+    await scheduler.join.aio(name, capacity=2, ttl_ms=60_000)  # a longer run needs heartbeats
+    async for totals in scheduler.totals.watch():
+        if totals["done"] == len(TASKS):
+            return
+        for work in await scheduler.claim.aio(name) if totals["assigned"] else ():
             task, attempt = work["task"], work["attempt"]
-            await scheduler.complete(
-                worker=name, task=task, attempt=attempt, result=work["payload"] ** 2
-            )
+            await scheduler.complete.aio(name, task, attempt, result=work["payload"] ** 2)
             print(f"{name}: did {task}, attempt {attempt}")
-        await asyncio.sleep(TTL_MS / 5000)
 
 
-async def main(nodes: list[Node]) -> None:
+async def main(scheduler: Scheduler, on_n2: Scheduler, on_n3: Scheduler) -> None:
     """Application scheduling on a replicated scheduler."""
-    scheduler = Handle(nodes[0], Scheduler)
-    await scheduler.join(worker="lost worker", capacity=2, ttl_ms=TTL_MS)
     for number, task in enumerate(TASKS):
-        placed = await scheduler.submit(task=task, payload=number)
-        print(f"{task}: {placed['state']}, worker: {placed['worker']}")
-    lost = await scheduler.claim(worker="lost worker")
-    print("lost worker: claims", ", ".join(work["task"] for work in lost), "and falls silent")
+        await scheduler.submit.aio(task, payload=number)
+    await scheduler.join.aio("lost worker", capacity=2, ttl_ms=TTL_MS)
+    lost = await scheduler.claim.aio("lost worker")
+    print(
+        "lost worker: claims", ", ".join(work["task"] for work in lost), "and sends no heartbeats"
+    )
 
-    await asyncio.gather(*(worker(node, f"worker on {node.engine.node_id}") for node in nodes[1:]))
+    await asyncio.gather(worker(on_n2, "worker on n2"), worker(on_n3, "worker on n3"))
 
     try:
-        await scheduler.complete(worker="lost worker", task="fetch", attempt=1, result="late")
+        await scheduler.complete.aio("lost worker", "fetch", attempt=1, result="late")
     except Refused as refusal:
         print(f"lost worker: resumes and gets the error: {refusal}")
     for task in TASKS:
-        status = await scheduler.status(task=task)
-        print(f"{task}: {status['state']}, attempt {status['attempt']}: {status['result']}")
+        if status := await scheduler.status.aio(task):
+            print(f"{task}: {status['state']}, attempt {status['attempt']}: {status['result']}")
 
 
 if __name__ == "__main__":

@@ -38,12 +38,12 @@ def test_leader_election(engine: str) -> None:
     assert "leads in term 2\n" in output
     assert "term 2: written\n" in output
     assert "term 1: refused, an older term\n" in output
-    assert "hears: term 1 does not hold election 'billing'" in output
+    assert "gets the error: term 1 does not hold election 'billing'" in output
 
 
 def test_scheduling(engine: str) -> None:
     output = output_of("machines.scheduling", engine)
-    assert "lost worker: claims fetch, resize and falls silent" in output
+    assert "lost worker: claims fetch, resize and sends no heartbeats" in output
     assert "lost worker: resumes and gets the error: attempt 1 of task 'fetch'" in output
     assert output.endswith(
         "fetch: done, attempt 2: 0\n"
