@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from consensus.runtime.exports import export_lazily
 
 if TYPE_CHECKING:
+    from consensus import context
     from consensus.calls.proxies import proxy, with_options
     from consensus.calls.streams import Stream
     from consensus.calls.subscriptions import Event, GroupStatus, events, observe
@@ -47,6 +48,7 @@ if TYPE_CHECKING:
     )
     from consensus.handle import Handle
     from consensus.machines.codec import register_type
+    from consensus.machines.durable import DurableMethodMachine
     from consensus.machines.machine_set import MachineSet
     from consensus.methods import MethodMachine, Refused, command, query
     from consensus.node.node import Node
@@ -90,6 +92,7 @@ __all__ = [
     "ConfigError",
     "ConsensusError",
     "Consistency",
+    "DurableMethodMachine",
     "Engine",
     "EngineHost",
     "EngineStatus",
@@ -140,6 +143,7 @@ __all__ = [
     "Unsupported",
     "UpdateMember",
     "command",
+    "context",
     "events",
     "observe",
     "proxy",
@@ -158,6 +162,7 @@ export_lazily(
     ".methods",
     ".machines.machine_set",
     ".node.node",
+    ".machines.durable",
     ".calls.proxies",
     ".calls.subscriptions",
     ".handle",

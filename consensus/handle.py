@@ -12,8 +12,8 @@ from consensus.calls.options import CallOptions
 from consensus.calls.proxies import target_of
 from consensus.calls.retries import RETRY_S as RETRY_S
 from consensus.calls.retries import Retry
+from consensus.machines.method_machine import MethodMachine
 from consensus.machines.signatures import Method
-from consensus.methods import MethodMachine
 from consensus.node.node import PROPOSE_TIMEOUT_S
 from consensus.types import Caller, Consistency
 

@@ -15,9 +15,9 @@ from consensus.calls.streams import Stream
 from consensus.errors import Unsupported
 from consensus.machines.calls import decode_call
 from consensus.machines.codec import SCALARS
+from consensus.machines.method_machine import MethodMachine
 from consensus.machines.results import ErrorResult, decode_result
 from consensus.machines.signatures import Method
-from consensus.methods import MethodMachine
 from consensus.types import Consistency
 
 Arguments = dict[str, Any]
@@ -132,12 +132,12 @@ class JsonChannel(MachineChannel):
     def encode(
         self, method: Method, arguments: Arguments, options: CallOptions
     ) -> tuple[bytes, bool]:
-        request = vars(MethodMachine)["encode"].__func__(self.machine, method.name, **arguments)
+        request = self.machine._methods.encode(method.name, arguments)
         if self.dispatcher().route.is_remote:
             call = decode_call(request)
             if call.tagged_text:
                 return super().encode(method, arguments, options)
-            call.encode_result = True
+            call.encode_result = call.encode_exception = True
             request = call.encode(None)
         return request, False
 

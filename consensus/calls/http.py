@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, Any, Final
 from consensus.calls import wire
 from consensus.calls.links import CallerLink
 from consensus.calls.polls import Poll, PollResult
-from consensus.errors import ConfigError, NotLeader, OutcomeUnknown, ReadFailed
+from consensus.errors import NotLeader, OutcomeUnknown, ReadFailed
 from consensus.node.node import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
+from consensus.runtime.extras import needs_extra
 from consensus.types import Applied, Consistency
 
 if TYPE_CHECKING:
@@ -27,10 +28,8 @@ TIMEOUT_S_MAX: Final = 60.0
 
 def new_pool(tls: ssl.SSLContext) -> httpx.AsyncClient:
     """Return a pool of HTTP connections."""
-    try:
+    with needs_extra("client"):
         import httpx
-    except ImportError:
-        raise ConfigError("this request needs the package httpx: pip install httpx") from None
     return httpx.AsyncClient(trust_env=False, verify=tls)
 
 

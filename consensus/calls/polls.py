@@ -12,8 +12,8 @@ import hashlib
 import time
 from typing import Any, Final, Literal, NamedTuple
 
-from consensus.errors import Halted, InvalidCommand, Stopped, Unsupported
-from consensus.machines.machine_set import MachineSet, prefix_of
+from consensus.errors import Halted, Stopped, Unsupported
+from consensus.machines.machine_set import prefix_of
 from consensus.node.node import Node
 from consensus.types import Consistency
 
@@ -98,10 +98,6 @@ async def _next_events(node: Node, poll: Poll) -> PollResult:
     """The cursor is the position of the last event, or None for the present."""
     if node.group is None:
         raise Unsupported("only the commands of a MethodMachine emit events")
-    names = node.machine.machines if isinstance(node.machine, MachineSet) else [""]
-    if poll.machine not in names:
-        known = ", ".join(names) or "one without a name"
-        raise InvalidCommand(f"there is no machine {poll.machine!r}; the group has: {known}")
     after = node.group.event_position() if poll.cursor is None else poll.cursor
     if after == 0 and not node.group.events(poll.machine, 0, 1):
         after = node.group.event_position()  # from now on a gap is an error

@@ -13,8 +13,8 @@ from consensus.calls.dispatcher import Dispatcher, Target
 from consensus.calls.options import CallOptions
 from consensus.calls.streams import Stream
 from consensus.errors import InvalidCommand
+from consensus.machines.method_machine import MethodMachine
 from consensus.machines.signatures import Method
-from consensus.methods import MethodMachine
 from consensus.node.node import PROPOSE_TIMEOUT_S
 from consensus.types import Consistency
 
@@ -157,7 +157,9 @@ def target_of(machine: type[MethodMachine], name: str | None = None) -> Target:
         raise TypeError(f"machine must be a subclass of MethodMachine, not {machine!r}")
     if name:
         return Target(name)
-    return Target(next(iter(machine._raftyard_former_names), machine.__name__), is_default=True)
+    return Target(
+        next(iter(machine._raftyard_options.former_names), machine.__name__), is_default=True
+    )
 
 
 def channel_of(proxy: object, function: str) -> tuple[MachineChannel, CallOptions]:

@@ -13,7 +13,7 @@ from consensus.calls.dispatcher import Target
 from consensus.calls.polls import Poll
 from consensus.calls.proxies import channel_of
 from consensus.calls.streams import SKIP, Stream
-from consensus.methods import MethodMachine
+from consensus.machines.method_machine import MethodMachine
 from consensus.node.node import READ_TIMEOUT_S
 
 T = TypeVar("T")

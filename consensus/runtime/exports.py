@@ -21,13 +21,14 @@ def export_lazily(package_name: str, *sources: str) -> None:
     package = sys.modules[package_name]
 
     def get_attribute(name: str) -> object:
-        if name in package.__all__:
+        is_module = name.isidentifier() and name[0] != "_" and find_spec(f".{name}", package_name)
+        if name in package.__all__ and (not is_module or f".{name}" in sources):
             for source in sources:
                 names = vars(import_module(source, package_name))
                 if name in names:
                     setattr(package, name, names[name])
                     return names[name]
-        elif name.isidentifier() and name[0] != "_" and find_spec(f".{name}", package_name):
+        elif is_module:
             return import_module(f".{name}", package_name)
         raise AttributeError(f"module {package_name!r} has no attribute {name!r}")
 
