@@ -57,6 +57,8 @@ class Stream:
     """Whether either side has reset the stream, or the connection is lost."""
     body: list[bytes] = attrs.field(factory=list)
     """Parts of the request's body that the application has not received."""
+    trailers: bytes = b""
+    """After ``answer_first_message``, what ends the response if no message follows."""
     _body_consumed: bool = False
     _reader: asyncio.Future[None] | None = None
     _uncredited: int = 0
@@ -147,6 +149,15 @@ class Stream:
         self.local_open = False
         self.close(self, NO_ERROR)
 
+    def answer_first_message(self, head: bytes, body: bytes, trailers: bytes) -> None:
+        """Begin the response and consume the first part of the request, if the windows allow it."""
+        if len(body) <= self.send_window and self._writer.can_send(len(body)):
+            self._writer.write_headers(self.id, head, end_stream=False)
+            self._writer.write_data(self.id, body, 0)
+            self.send_window -= len(body)
+            self.trailers = trailers
+            del self.body[0]
+
     async def _respond_in_parts(self, body: bytes, trailers: bytes) -> None:
         with contextlib.suppress(ConnectionResetError):
             await self._send_in_parts(body, end_stream=False)
@@ -177,7 +188,10 @@ class Stream:
     def _start_response(self, message: Message) -> None:
         block = encode_response(message["status"], tuple(message.get("headers", ())))
         self._has_trailers = message.get("trailers", False)
-        if self._has_trailers:
+        if self.trailers:  # The response has begun already, so an early status becomes trailers.
+            if not self._has_trailers:
+                self._response_head = encode_fields(tuple(message.get("headers", ())))
+        elif self._has_trailers:
             self._writer.write_headers(self.id, block, end_stream=False)
         else:
             # Without a body the header frame ends the stream, so the first body message sends it.

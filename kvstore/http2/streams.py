@@ -15,6 +15,7 @@ from typing import Final
 from kvstore.http2 import frames
 from kvstore.http2.asgi import AsgiRunner
 from kvstore.http2.fields import Field
+from kvstore.http2.first_message import FirstMessage, is_one_message
 from kvstore.http2.frames import (
     END_STREAM,
     STREAM_MASK,
@@ -26,7 +27,7 @@ from kvstore.http2.frames import (
 )
 from kvstore.http2.headers import HeadersTooLarge, Request, check_trailers, encode_response
 from kvstore.http2.stream import STREAM_WINDOW, Stream
-from kvstore.http2.unary import UnaryHandler
+from kvstore.http2.unary import FirstMessageHandler, UnaryHandler
 from kvstore.http2.writer import FrameWriter
 
 CONNECTION_WINDOW: Final = 16 * 1024 * 1024
@@ -79,8 +80,8 @@ class Streams:
         self._in_batch = False
         if self._window_change:
             self._update_windows()
-        if self._unary and self._unary_timer is None:
-            self._unary_timer = self._loop.call_later(UNARY_WAIT_S, self._start_waiting)
+        if self._unary:
+            self._set_timer()
         if (excess := len(self._closed) - CLOSED_STREAMS_MAX) > CLOSED_STREAMS_MAX:
             self._closed = dict(islice(self._closed.items(), excess, None))
 
@@ -108,6 +109,20 @@ class Streams:
             self._unary[stream_id] = request.unary
             return
         self._runner.start(stream)
+
+    def _after_first_message(self, stream: Stream) -> None:
+        if stream.body:
+            self._runner.start(stream)
+        elif stream.remote_open:
+            assert stream.request.unary is not None
+            self._unary[stream.id] = stream.request.unary
+            self._set_timer()
+        else:
+            stream.respond(stream.trailers, b"", b"")
+
+    def _set_timer(self) -> None:
+        if self._unary_timer is None:
+            self._unary_timer = self._loop.call_later(UNARY_WAIT_S, self._start_waiting)
 
     def _start_waiting(self) -> None:
         self._unary_timer = None
@@ -172,7 +187,8 @@ class Streams:
                 raise Http2StreamError(ErrorCode.STREAM_CLOSED, "DATA on a closed stream")
             return
         handler = self._unary.pop(stream_id, None)
-        if handler is not None and flags & END_STREAM and not self._window_change:
+        streaming = type(handler) is FirstMessageHandler
+        if handler is not None and flags & END_STREAM and not streaming and not self._window_change:
             stream.remote_open = False
             if stream.body:
                 body, stream.body = b"".join([*stream.body, body]), []
@@ -181,7 +197,12 @@ class Streams:
         stream.receive_data(body, len(payload), bool(flags & END_STREAM))
         if handler is None:
             return
-        if stream.remote_open and stream.receive_window > STREAM_WINDOW // 2:
+        if stream.trailers:
+            self._after_first_message(stream)
+        elif streaming and is_one_message(body):
+            responder = FirstMessage(stream, self._after_first_message)
+            handler(responder, body, stream.timeout, stream.received_s)
+        elif not streaming and stream.remote_open and stream.receive_window > STREAM_WINDOW // 2:
             self._unary[stream_id] = handler
         else:
             self._runner.start(stream)

@@ -7,6 +7,7 @@ arrives without delay, and serves the same request through ASGI otherwise.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Protocol, runtime_checkable
 
 
@@ -23,6 +24,15 @@ class Responder(Protocol):
 UnaryHandler = Callable[[Responder, bytes, bytes | None, float], None]
 """Takes the request's body, its ``grpc-timeout`` and the arrival of its headers
 (``time.monotonic``), and responds now or later."""
+
+
+class FirstMessageHandler(partial[None]):
+    """A ``UnaryHandler`` for the first message of a gRPC stream, which often is its only one.
+
+    If the stream stays open, the ASGI application serves the rest as a new call. If the handler
+    responds with an error, the application gets the first message, too. So each message must be
+    independent of earlier ones, and safe to repeat.
+    """
 
 
 @runtime_checkable

@@ -6,8 +6,6 @@ linearizable read waits for the leader's read index. All reads use this member's
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Generator
 from typing import Any, Final
 
 from google.protobuf.message import DecodeError, Message
@@ -28,6 +26,7 @@ from kvstore.errors import (
     EtcdError,
     Status,
 )
+from kvstore.mvcc.steps import run_steps as run_steps
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command
 from kvstore.rpc.leader import LeaderMonitor
@@ -201,16 +200,3 @@ def check_decodable(data: bytes) -> None:
         Command.FromString(data)
     except DecodeError:
         raise EtcdError(NESTED_TOO_DEEPLY) from None
-
-
-async def run_steps(steps: Generator[None, None, Any]) -> Any:
-    """Return the result of a generator, and run each of its steps in its own loop iteration."""
-    try:
-        while True:
-            try:
-                next(steps)
-            except StopIteration as done:
-                return done.value
-            await asyncio.sleep(0)
-    finally:
-        steps.close()

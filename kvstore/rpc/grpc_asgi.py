@@ -219,10 +219,12 @@ class GrpcApp:
         self._closing = False
         self.traffic = Traffic()
         self._unary = UnaryCalls(self._limit, status_of, self.traffic)
-        self.unary_paths = frozenset(
-            path for path, method in self._methods.items() if not method.needs_task
-        )
-        """The methods that ``unary_handler`` serves."""
+        self.unary_paths = {
+            path: method.first_message is not None
+            for path, method in self._methods.items()
+            if method.first_message is not None or not method.needs_task
+        }
+        """The methods that ``unary_handler`` serves; True if only their first message."""
 
     @property
     def open_calls(self) -> int:

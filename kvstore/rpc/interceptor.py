@@ -94,7 +94,9 @@ def _with_authorization(method: Method, context: ServerContext) -> Handler:
     if method.path in FOR_ROOT:
         return _with_permission_check(method.handler, context, context.machine.auth.check_root)
     if method.path in FOR_USERS:
-        return _with_permission_check(method.handler, context, context.machine.auth.check_user)
+        return _with_permission_check(
+            method.handler, context, context.machine.auth.check_identified
+        )
     if method.path in LONG_CALLS:
         return _with_pinned_token(method.handler, context)
     if method.path.startswith((*AUTHORIZED_LATER, *PUBLIC)):

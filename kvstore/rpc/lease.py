@@ -12,11 +12,13 @@ from typing import Final
 
 from consensus.types import Consistency
 from kvstore.apply.quota import LEASE_BYTES
+from kvstore.errors import RPC_NOT_SUPPORTED_FOR_LEARNER, TIMEOUT, EtcdError
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command, LeaderRequest, LeaderResponse, LeaseRemaining
 from kvstore.rpc.context import ServerContext, run_steps
 from kvstore.rpc.kv import ensure_space
 from kvstore.rpc.registry import Call, Service, Stream
+from kvstore.rpc.renewals import SharedRenewals
 
 RENEWALS_MAX: Final = 256
 """Renewals of one stream that share a request to the leader."""
@@ -32,6 +34,7 @@ class LeaseService(Service):
 
     def __init__(self, context: ServerContext) -> None:
         self._context = context
+        self._shared = SharedRenewals(context.node)
 
     async def lease_grant(self, request: pb.LeaseGrantRequest, call: Call) -> pb.LeaseGrantResponse:
         """Create a lease, with a random ID unless the request has one."""
@@ -66,6 +69,27 @@ class LeaseService(Service):
             finally:
                 reader.cancel()
                 await asyncio.gather(reader, return_exceptions=True)
+
+    async def lease_keep_alive_first_message(
+        self, request: pb.LeaseKeepAliveRequest, call: Call
+    ) -> pb.LeaseKeepAliveResponse:
+        """Renew a live lease. After any error, ``lease_keep_alive`` gets the request."""
+        context, machine = self._context, self._context.machine
+        if context.is_learner:
+            raise EtcdError(RPC_NOT_SUPPORTED_FOR_LEARNER)
+        context.leader.check(call.metadata)
+        await context.authenticator.sync_token(call)
+        if machine.auth.enabled:
+            await context.authenticator.authorize(call, machine.authorizer.check_lease, request)
+        response = pb.LeaseKeepAliveResponse()
+        header = response.header
+        header.revision = machine.store.current_revision
+        context.complete_header(header)
+        response.ID = request.ID
+        response.TTL = await self._shared.try_renew(request.ID)
+        if not response.TTL:
+            raise EtcdError(TIMEOUT)
+        return response
 
     async def _read_renewals(
         self, stream: Stream[pb.LeaseKeepAliveRequest], renewals: Renewals

@@ -95,6 +95,9 @@ class Method:
     handler: Handler
     needs_task: bool = True
     """False if ``kvstore.rpc.unary`` may run the handler."""
+    first_message: Handler | None = None
+    """For a stream, an optional unary handler: see ``kvstore.http2.unary.FirstMessageHandler``.
+    ``kvstore.rpc.interceptor`` does not check its calls."""
     stats: MethodStats = attrs.field(factory=MethodStats, init=False)
 
     @property
@@ -133,6 +136,7 @@ class Service:
                 kind,
                 handlers.get(name) or getattr(self, name),
                 needs_task=self.needs_tasks or kind is not Kind.UNARY,
+                first_message=getattr(self, f"{name}_first_message", None),
             )
 
 

@@ -13,10 +13,12 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple
 
+import attrs
+
 from consensus.runtime.deadlines import Deadline, Deadlines
 from kvstore.errors import SERVER_STOPPED, Code, Status
 from kvstore.http2.headers import encode_fields, encode_response
-from kvstore.http2.unary import Responder, UnaryHandler
+from kvstore.http2.unary import FirstMessageHandler, Responder, UnaryHandler
 from kvstore.rpc.framing import (
     CONTENT_TYPE,
     DEADLINE_EXCEEDED,
@@ -62,7 +64,11 @@ class UnaryCalls:
         """Return the handler for the calls of a method with one scope."""
         name = scope["extensions"].get("certificate_name", "")
         info = CallInfo(dict(scope["headers"]), name, client_host(scope))
-        return partial(self._start, method, info)
+        if method.first_message is None:
+            return partial(self._start, method, info)
+        # The copy has its own counters, so that a failed attempt is not in the metrics.
+        attempt = attrs.evolve(method, handler=partial(_answer_first_message, method))
+        return FirstMessageHandler(self._start, attempt, info)
 
     def close(self) -> None:
         """End all calls with SERVER_STOPPED, and refuse new ones."""
@@ -183,6 +189,17 @@ class UnaryCall:
         deadline = self._calls.waiting.pop(self, None)
         if deadline is not None:
             deadline.cancel()
+
+
+async def _answer_first_message(method: Method, request: Any, call: CallInfo) -> Any:
+    assert method.first_message is not None
+    response = await method.first_message(request, call)
+    stats = method.stats
+    stats.started += 1
+    stats.received += 1
+    stats.sent += 1
+    stats.finish(OK)
+    return response
 
 
 def _refuse(method: Method, responder: Responder, status: Status) -> None:

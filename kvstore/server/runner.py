@@ -13,9 +13,9 @@ from contextlib import AsyncExitStack
 from functools import partial
 from typing import Any, Final
 
+from consensus.runtime.deferred_http1 import HTTP1_MODULES
 from consensus.runtime.imports import preload
 from consensus.runtime.logs import get_logger
-from consensus.serve.deferred_http1 import HTTP1_MODULES
 from kvstore.auth.signed import SignedTokens
 from kvstore.auth.tokens import SimpleTokens
 from kvstore.server.bootstrap import complete_config
@@ -105,6 +105,7 @@ class ServerRunner:
             services.client_app,
             WorkerConfig(config.client_tls, services.grpc.unary_paths, limits, authorities),
         )
+        services.metrics.worker_pids = workers.pids
         listeners: list[Listeners] = []
 
         async def stop_listeners() -> None:

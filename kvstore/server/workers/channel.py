@@ -34,7 +34,7 @@ class WorkerConfig(NamedTuple):
     """What a worker needs to know; ``limits`` are keyword arguments of ``Listeners``."""
 
     tls: TlsFiles
-    unary_paths: frozenset[str]
+    unary_paths: dict[str, bool]
     limits: dict[str, Any]
     authorities: bytes = b""
     """``read_authorities`` at the member's start: all its processes must trust the same ones."""

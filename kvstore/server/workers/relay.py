@@ -10,7 +10,7 @@ from itertools import count
 from typing import Any
 
 from kvstore.http2.stream import Message, Receive, Send
-from kvstore.http2.unary import Responder, UnaryHandler
+from kvstore.http2.unary import FirstMessageHandler, Responder, UnaryHandler
 from kvstore.rpc.framing import is_plain_call
 from kvstore.server.workers.channel import SEND_WINDOW_BYTES, Channel, WorkerConfig, window_bytes
 
@@ -38,9 +38,11 @@ class Relay(Channel):
 
     def unary_handler(self, scope: Mapping[str, Any]) -> UnaryHandler | None:
         """See ``kvstore.http2.unary``."""
-        if scope["path"] in self.config.result().unary_paths and is_plain_call(scope):
-            return partial(self._forward_call, pickle.dumps(scope))
-        return None
+        streaming = self.config.result().unary_paths.get(scope["path"])
+        if streaming is None or not is_plain_call(scope):
+            return None
+        handler = partial(self._forward_call, pickle.dumps(scope))
+        return FirstMessageHandler(handler) if streaming else handler
 
     def _forward_call(
         self,

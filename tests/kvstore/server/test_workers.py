@@ -55,6 +55,10 @@ def test_connections_are_distributed(member):
             stack.enter_context(socket.create_connection(member.client.split(":")))
         wait_until_sync(lambda: min(map(descriptors, (first, second))) > 100, 60)
         wait_until_sync(lambda: descriptors(member.process.pid) < 60, 60)
+        lines = httpx.get(f"http://{member.client}/metrics", timeout=60).text.splitlines()
+        metrics = dict(line.rsplit(" ", 1) for line in lines)
+        assert 100 < float(metrics["os_fd_used"]) == float(metrics["process_open_fds"]) < 200
+        assert float(metrics["raftyard_workers"]) == 2
     wait_until_sync(lambda: max(map(descriptors, (first, second))) < 60, 60)
 
 

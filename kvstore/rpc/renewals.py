@@ -1,0 +1,60 @@
+"""Lets the lease renewals of different streams share a request to the leader."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import cached_property
+from itertools import zip_longest
+from typing import Final
+
+from consensus.errors import ConsensusError
+from consensus.node.node import Node
+from kvstore.pb.command_pb2 import LeaderRequest, LeaderResponse
+from kvstore.pb.etcdserverpb_pb2 import LeaseKeepAliveRequest
+
+BATCH_MAX: Final = 4096
+TIMEOUT_S: Final = 0.25
+"""Short, because a lost request delays all streams. They then ask the leader on their own."""
+
+
+class SharedRenewals:
+    """Sends one request at a time; the renewals that arrive meanwhile share the next one."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._next: list[tuple[int, asyncio.Future[int]]] = []
+        self._task: asyncio.Task[None] | None = None
+
+    @cached_property
+    def _loop(self) -> asyncio.AbstractEventLoop:
+        """The running event loop; ``asyncio.get_running_loop`` makes a system call."""
+        return asyncio.get_running_loop()
+
+    def try_renew(self, lease_id: int) -> asyncio.Future[int]:
+        """Return a future of the lease's TTL in seconds, or of 0 if the outcome is unknown."""
+        future: asyncio.Future[int] = self._loop.create_future()
+        if len(self._next) >= BATCH_MAX:
+            future.set_result(0)
+            return future
+        self._next.append((lease_id, future))
+        if self._task is None or self._task.done():
+            self._task = self._loop.create_task(self._run())
+        return future
+
+    async def _run(self) -> None:
+        while self._next:
+            ids, futures = zip(*self._next, strict=True)
+            self._next = []
+            # With the ID 0 first, the leader waits for no unknown or expired lease.
+            request = LeaderRequest(keep_alive=LeaseKeepAliveRequest(), more_keep_alives=ids)
+            ttls_s: Sequence[int] = ()
+            try:
+                with suppress(ConsensusError):
+                    answer = await self._node.ask_leader(request.SerializeToString(), TIMEOUT_S)
+                    ttls_s = LeaderResponse.FromString(answer).more_ttls_s
+            finally:
+                for future, ttl_s in zip_longest(futures, ttls_s):
+                    if not future.done():
+                        future.set_result(ttl_s or 0)
