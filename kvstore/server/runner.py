@@ -1,13 +1,14 @@
 """Starts and stops a member together with its data directory and its ports.
 
-The ports are bound first, so that a wrong address leaves no data directory behind. They accept
-connections when the member is ready.
+The ports are bound first, so that a wrong address leaves no data directory behind. The client ports
+accept connections when the member is ready, the metrics ports also while it waits for a majority.
 """
 
 from __future__ import annotations
 
 import asyncio
 import gc
+import socket
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from functools import partial
@@ -18,6 +19,8 @@ from consensus.runtime.imports import preload
 from consensus.runtime.logs import get_logger
 from kvstore.auth.signed import SignedTokens
 from kvstore.auth.tokens import SimpleTokens
+from kvstore.flags.urls import Url
+from kvstore.http2.stream import App
 from kvstore.server.bootstrap import complete_config
 from kvstore.server.certificates import load_certificates
 from kvstore.server.config import ServerConfig
@@ -116,10 +119,8 @@ class ServerRunner:
         cleanup.push_async_callback(stop_listeners)
         cleanup.push_async_callback(server.end_calls)
         workers.start(config.workers, server.tasks)
-        await server.start(self._on_waiting, peers.unreachable)
-        await workers.wait_started()
-        apps = (services.client_app, services.http_app, services.metrics_app)
-        for app, port in zip(apps, ports, strict=True):
+
+        async def serve(app: App, port: list[tuple[Url, socket.socket]]) -> None:
             if port:
                 listening = Listeners(
                     app,
@@ -131,6 +132,12 @@ class ServerRunner:
                 )
                 listeners.append(listening)
                 await listening.start()
+
+        serve_metrics = partial(serve, services.metrics_app, ports[2])
+        await server.start(self._on_waiting, peers.unreachable, serve_metrics)
+        await workers.wait_started()
+        await serve(services.client_app, ports[0])
+        await serve(services.http_app, ports[1])
         # Objects from the start live until the end: the garbage collector need not visit them.
         gc.collect()
         gc.freeze()
