@@ -9,6 +9,7 @@ from typing import Any, Final, NoReturn
 
 import click
 
+from consensus.cli.flags import read_secret
 from consensus.client import Client
 from consensus.errors import ConsensusError, OutcomeUnknown
 from consensus.node.node import PROPOSE_TIMEOUT_S
@@ -18,6 +19,7 @@ EXIT_FAILED: Final = 1
 EXIT_UNKNOWN: Final = 3
 
 _TLS_OPTIONS: Final = {
+    "secret-file": "File with the group's secret.  [default: the value of RAFTYARD_SECRET]",
     "key": "Private key of --cert.",
     "cert": "This client's certificate.",
     "cacert": "CA of the members' certificates.",
@@ -46,7 +48,7 @@ def client_options(function: Callable[..., None]) -> Callable[..., None]:
         function = click.option(
             f"--{name}",
             metavar="PATH",
-            envvar=f"RAFTYARD_{name.upper()}",
+            envvar=f"RAFTYARD_{name.upper().replace('-', '_')}",
             expose_value=False,
             callback=_keep_in_context,
             help=text,
@@ -60,10 +62,12 @@ def _keep_in_context(context: click.Context, option: click.Parameter, path: str 
 
 def run_with_client(endpoints: str, call: Callable[[Client], Coroutine[Any, Any, Any]]) -> Any:
     """Return the result of ``call``; print an error and exit if it fails."""
-    files = click.get_current_context().meta[__name__]
+    files = click.get_current_context().meta[__name__].copy()
 
     async def run() -> Any:
-        async with Client(endpoints, **files) as client:
+        path = files.pop("secret_file")
+        secret = read_secret(path) if path or not any(files.values()) else None
+        async with Client(endpoints, secret=secret, **files) as client:
             return await call(client)
 
     try:

@@ -12,9 +12,9 @@ import rich.console
 import rich.table
 
 from consensus.cli.common import client_options, fail, run_with_client
+from consensus.cli.flags import parse_member
 from consensus.client import Client
 from consensus.errors import ConfigError, OutcomeUnknown, ReadFailed
-from consensus.serve.flags import parse_member
 from consensus.types import AddMember, MemberChange, PromoteMember, RemoveMember, UpdateMember
 
 
@@ -35,7 +35,7 @@ def list_members(as_json: bool, endpoints: str, timeout_s: float) -> None:
     table = rich.table.Table("name", "peer address", "role", box=rich.box.SIMPLE)
     for each in members:
         table.add_row(each["id"], each["address"], "learner" if each["learner"] else "voter")
-    rich.console.Console().print(table)
+    rich.console.Console(markup=False, emoji=False).print(table)
 
 
 @member.command("add")
@@ -91,6 +91,15 @@ def update_member(named_peer: str, endpoints: str, timeout_s: float) -> None:
 def remove_member(name: str, endpoints: str, timeout_s: float) -> None:
     """Remove a member. Its name and its data cannot be used again."""
     _change(endpoints, RemoveMember(name), timeout_s, f"{name} was removed")
+
+
+@member.command("rebuild")
+@click.argument("name")
+@client_options
+def rebuild_member(name: str, endpoints: str, timeout_s: float) -> None:
+    """Replace the state of a member with the leader's. It must be among the endpoints."""
+    run_with_client(endpoints, lambda client: client.rebuild(name, timeout_s))
+    click.echo(f"{name} was rebuilt")
 
 
 def _parse_member(text: str) -> tuple[str, str]:

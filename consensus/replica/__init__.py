@@ -1,5 +1,5 @@
 """``Replica``: a member of a group inside any Python program."""
 
-from consensus.replica.replica import Replica
+from consensus.hosting.replica import Replica
 
 __all__ = ["Replica"]

@@ -6,7 +6,7 @@ from click.testing import CliRunner
 from consensus import ConfigError, ConsensusError, ProposalDropped, proxy
 from consensus.cli import main
 from consensus.client import Client, SyncClient
-from consensus.serve.flags import _client_files
+from consensus.cli.flags import _client_files
 from tests.certificates import Authority
 from tests.consensus.served import Served
 from tests.consensus.shop import ORDER, Shop

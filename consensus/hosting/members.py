@@ -7,8 +7,8 @@ import contextlib
 from typing import Final
 
 from consensus import errors
+from consensus.hosting.settings import check_address
 from consensus.node.node import Node
-from consensus.transport.dialling import split_address
 from consensus.types import AddMember, Member, MemberChange, PromoteMember, RemoveMember
 
 RETRY_S: Final = 0.05
@@ -22,17 +22,6 @@ _ADVICE: Final[dict[type[errors.ChangeRefused], str]] = {
     errors.NotEnoughStarted: "an added member starts with Replica(..., join=True)",
     errors.TooManyLearners: "see promote_member() and Replica(..., learners_max=)",
 }
-
-
-def check_address(argument: str, address: object) -> None:
-    """Raise ``ConfigError`` unless ``address`` is "host:port"."""
-    try:
-        if isinstance(address, str) and "://" not in address:
-            split_address(address)
-            return
-    except errors.ConfigError:
-        pass
-    raise errors.ConfigError(f'{argument}: {address!r} is not an address such as "10.0.0.1:7001"')
 
 
 async def current_members(node: Node) -> dict[str, str]:

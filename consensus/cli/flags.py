@@ -1,4 +1,4 @@
-"""Creates the engine of ``raftyard serve`` from its flags, given by names without dashes."""
+"""Reads the flags of ``raftyard serve``, given by names without dashes."""
 
 from __future__ import annotations
 
@@ -8,10 +8,9 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from consensus.engine import Engine
-from consensus.engines.local import LocalEngine
-from consensus.engines.native import NativeEngine
 from consensus.errors import ConfigError
+from consensus.hosting.settings import MemberSettings
+from consensus.runtime.addresses import split_members
 from consensus.runtime.certificates import Certificates
 from consensus.runtime.tls import TlsFiles, check_peer_urls
 from consensus.transport.peerdial import PEER_DIAL_VARIABLE, read_peer_dial
@@ -30,6 +29,12 @@ def client_addresses(flags: Flags) -> list[str]:
     return [urlsplit(url).netloc for url in _client_urls(flags)]
 
 
+def metrics_addresses(flags: Flags) -> list[str]:
+    """Return the addresses to listen on for probes and Prometheus."""
+    urls = _split(flags["listen-metrics-urls"]) if flags["listen-metrics-urls"] else []
+    return [urlsplit(_listen_url(url, "--listen-metrics-urls", ("http",))).netloc for url in urls]
+
+
 def _client_urls(flags: Flags) -> list[str]:
     urls = _split(flags["listen-client-urls"])
     return [_listen_url(url, "--listen-client-urls", PEER_SCHEMES) for url in urls]
@@ -42,7 +47,7 @@ def _client_files(flags: Flags) -> TlsFiles:
         raise ConfigError("--client-cert-auth needs --trusted-ca-file")
     for url in _client_urls(flags):
         secure = urlsplit(url).scheme == "https"
-        if secure and files.empty:
+        if secure and files.empty and flags.get("secret") is None:
             raise ConfigError(f"--listen-client-urls: {url} needs --cert-file and --key-file")
         if not secure and not files.empty:
             raise ConfigError(f"--listen-client-urls: with certificates, {url} must be https://")
@@ -61,57 +66,80 @@ def load_certificates(flags: Flags) -> Certificates:
     if flags["engine"] != "native" and (https or not files.empty):
         reason = f"{https[0]} cannot be served" if https else "remove the --peer-*-file flags"
         raise ConfigError(f"--engine {flags['engine']} has no TLS between members: {reason}")
-    check_peer_urls(files, urls)
+    if flags["secret"] is None:
+        check_peer_urls(files, [*urls, flags["join"]] if "://" in flags["join"] else urls)
     return Certificates(peers=files, clients=_client_files(flags))
 
 
-def create_engine(flags: Flags, directory: Path, certificates: Certificates) -> Engine:
-    """Return the engine of this member.
-
-    Args:
-        flags: the flags.
-        directory: the data directory.
-        certificates: for connections between members.
+def member_settings(
+    flags: Flags, directory: Path, certificates: Certificates, default_cluster: str
+) -> MemberSettings:
+    """Return the settings of this member.
 
     Raises:
         ConfigError: a flag is wrong, or flags contradict each other.
     """
-    engine, name = flags["engine"], flags["name"]
-    listen = urlsplit(_peer_url(flags)).netloc
     members = {member: urlsplit(url).netloc for member, url in _member_urls(flags).items()}
-    if engine == "local":
-        if len(members) > 1:
-            raise ConfigError("--engine local is one member in memory; it cannot be a cluster")
-        return LocalEngine(name)
-    common: dict[str, Any] = {
+    if flags["engine"] == "local" and len(members) > 1:
+        raise ConfigError("--engine local is one member in memory; it cannot be a cluster")
+    is_added = flags["initial-cluster-state"] == "existing" and flags["engine"] != "local"
+    join = flags["join"] and _peer_address(flags["join"], "--join")
+    for flag, is_set in (
+        ("--initial-cluster-state existing", is_added),
+        ("--force-new-cluster", flags["force-new-cluster"]),
+    ):
+        if is_set and flags["engine"] != "native":
+            raise ConfigError(f"{flag} needs --engine native")
+    return MemberSettings(
+        name=flags["name"],
+        members=members,
+        directory=directory,
+        engine=flags["engine"],
+        join=join or is_added,
+        restore=flags["restore"],
+        secret=flags["secret"],
+        default_cluster=default_cluster,
+        options=_engine_options(flags, certificates),
+    )
+
+
+def _engine_options(flags: Flags, certificates: Certificates) -> dict[str, Any]:
+    if flags["engine"] == "local":
+        return {}
+    options: dict[str, Any] = {
         "election_timeout_ms": flags["election-timeout"],
         "heartbeat_interval_ms": flags["heartbeat-interval"],
         "snapshot_entries": flags["snapshot-count"],
-        "listen": listen,
+        "listen": urlsplit(_peer_url(flags)).netloc,
         "dial": read_peer_dial(os.environ.get(PEER_DIAL_VARIABLE, "")),
     }
-    join = flags["initial-cluster-state"] == "existing"
-    if engine == "native":
-        if flags["peer-password-file"] is not None:
-            raise ConfigError("--peer-password-file belongs to --engine pysyncobj; remove it")
-        return NativeEngine(
-            name,
-            members,
-            directory,
-            cluster=flags["initial-cluster-token"],
-            join=join,
-            tls_server=certificates.peers_in,
-            tls_client=certificates.peers_out,
-            **common,
-        )
-    if join:
-        raise ConfigError("--initial-cluster-state existing needs --engine native")
-    try:
-        from consensus.engines.pysyncobj import PySyncObjEngine
-    except ModuleNotFoundError:
-        raise ConfigError("--engine pysyncobj needs the extra [pysyncobj]: install it") from None
-    password = _read_password(flags["peer-password-file"])
-    return PySyncObjEngine(name, members, directory, password=password, **common)
+    password_file = flags["peer-password-file"]
+    if flags["engine"] == "pysyncobj":
+        password = password_file and _read_file(password_file, "--peer-password-file").decode()
+        return {**options, "password": password}
+    if password_file is not None:
+        raise ConfigError("--peer-password-file belongs to --engine pysyncobj; remove it")
+    if flags["initial-cluster-token"]:
+        options["cluster"] = flags["initial-cluster-token"]
+    return {
+        **options,
+        "force_new_cluster": flags["force-new-cluster"],
+        "tls_server": certificates.peers_in,
+        "tls_client": certificates.peers_out,
+    }
+
+
+def parse_founders(text: str) -> dict[str, str]:
+    """Return the addresses in ``--initial-cluster``, whose URLs may lack their scheme."""
+    pairs = split_members(text, "--initial-cluster")
+    if len(dict(pairs)) < len(pairs):
+        raise ConfigError("--initial-cluster: a member is named twice")
+    return {name: _peer_address(url, "--initial-cluster") for name, url in pairs}
+
+
+def _peer_address(text: str, flag: str) -> str:
+    url = text if "://" in text else f"http://{text}"
+    return urlsplit(_check_url(url, flag, PEER_SCHEMES)).netloc
 
 
 def parse_member(text: str, flag: str) -> tuple[str, str]:
@@ -173,13 +201,18 @@ def _check_url(url: str, flag: str, schemes: tuple[str, ...]) -> str:
     raise ConfigError(f"{flag}: {url!r} is not {expected}")
 
 
-def _read_password(path: Path | None) -> str | None:
-    if path is None:
-        return None
+def read_secret(path: Path | str | None) -> bytes | None:
+    """Return the content of ``--secret-file``, or else of ``RAFTYARD_SECRET``."""
+    if path is not None:
+        return _read_file(Path(path), "--secret-file")
+    return os.environb.get(b"RAFTYARD_SECRET")
+
+
+def _read_file(path: Path, flag: str) -> bytes:
     try:
-        password = path.read_text().strip()
+        content = path.read_bytes().strip()
     except OSError as error:
-        raise ConfigError(f"--peer-password-file: {path}: {error.strerror}") from None
-    if not password:
-        raise ConfigError(f"--peer-password-file: {path} is empty")
-    return password
+        raise ConfigError(f"{flag}: {path}: {error.strerror}") from None
+    if not content:
+        raise ConfigError(f"{flag}: {path} is empty")
+    return content

@@ -1,0 +1,156 @@
+"""``raftyard serve``. Flags that exist in etcd have the same names and meaning."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, Final
+
+import click
+import uvloop
+
+from consensus.cli.common import DEFAULT_CLIENT_URL, fail
+from consensus.cli.flags import (
+    client_addresses,
+    load_certificates,
+    member_settings,
+    metrics_addresses,
+    read_secret,
+)
+from consensus.errors import ConfigError, StorageError
+from consensus.hosting.launcher import create_launcher
+from consensus.hosting.loading import cluster_token, load_machine
+from consensus.hosting.port import ClientPort, MetricsPort
+from consensus.hosting.process import run_process
+from consensus.hosting.runner import Runner
+from consensus.hosting.settings import data_directory
+from consensus.runtime import descriptors
+from consensus.runtime.logoutput import open_standard_streams
+from consensus.runtime.logs import log_to_stdout
+from consensus.runtime.secret import secret_contexts
+
+DEFAULT_PEER_URL: Final = "http://localhost:2380"
+
+
+@click.command()
+@click.argument("machine", metavar="MODULE:MACHINE")
+@click.option("--name", default="default", show_default=True, help="This member's name.")
+@click.option("--data-dir", type=click.Path(path_type=Path), help="Default: NAME.raftyard.")
+@click.option("--listen-peer-urls", default=DEFAULT_PEER_URL, show_default=True)
+@click.option("--listen-client-urls", default=DEFAULT_CLIENT_URL, show_default=True)
+@click.option("--listen-metrics-urls", default="", help="Serve only health and metrics there.")
+@click.option(
+    "--initial-cluster",
+    default="",
+    help="All members: name=http://host:port,... (or https:// for all)",
+)
+@click.option(
+    "--initial-cluster-state",
+    type=click.Choice(["new", "existing"]),
+    default="new",
+    show_default=True,
+    help="existing: join a running group (see `raftyard member add`).",
+)
+@click.option(
+    "--initial-cluster-token",
+    metavar="TEXT",
+    help="Members with another token are refused.  [default: the name of the machine]",
+)
+@click.option(
+    "--join", default="", metavar="PEER_URL", help="Join the group of this running member."
+)
+@click.option(
+    "--restore", type=click.Path(path_type=Path), help="Begin a new group with this backup."
+)
+@click.option(
+    "--force-new-cluster",
+    is_flag=True,
+    help="Continue as the only member after the loss of the majority. Acts at one start.",
+)
+@click.option(
+    "--secret-file",
+    metavar="PATH",
+    envvar="RAFTYARD_SECRET_FILE",
+    help="Protect the peer and client ports with this secret.  [default: the value of RAFTYARD_SECRET]",
+)
+@click.option("--checking", is_flag=True, help="Report calls that break the rules. For tests.")
+@click.option(
+    "--engine",
+    type=click.Choice(["native", "pysyncobj", "local"]),
+    default="native",
+    show_default=True,
+    help="pysyncobj does not sync to disk. local is one member in memory.",
+)
+@click.option("--election-timeout", default=1000, show_default=True, help="Milliseconds.")
+@click.option("--heartbeat-interval", default=100, show_default=True, help="Milliseconds.")
+@click.option(
+    "--snapshot-count", default=10_000, show_default=True, help="Commands between snapshots."
+)
+@click.option(
+    "--peer-password-file", type=click.Path(path_type=Path), help="For --engine pysyncobj."
+)
+@click.option("--cert-file", metavar="PATH", help="Certificate for https:// client URLs.")
+@click.option("--key-file", metavar="PATH", help="Its private key.")
+@click.option("--trusted-ca-file", metavar="PATH", help="CA of the clients' certificates.")
+@click.option(
+    "--client-cert-auth",
+    is_flag=True,
+    help="Refuse clients without a trusted certificate (implied by --trusted-ca-file).",
+)
+@click.option("--peer-cert-file", metavar="PATH", help="This member's certificate: https:// peers.")
+@click.option("--peer-key-file", metavar="PATH", help="Its private key.")
+@click.option("--peer-trusted-ca-file", metavar="PATH", help="CA of the members' certificates.")
+@click.option(
+    "--peer-client-cert-auth",
+    is_flag=True,
+    help="Refuse members without a trusted certificate (implied by --peer-trusted-ca-file).",
+)
+@click.option(
+    "--skip-call",
+    metavar="NAME",
+    multiple=True,
+    help="Skip logged calls of this command if the machine does not know it. "
+    "Set it on all members.",
+)
+def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
+    """Run one member of a group that replicates a state machine.
+
+    MODULE:MACHINE is a class or function that creates the machine. It is called without arguments,
+    or with `directory` if it has that parameter. Clients use HTTP: POST /propose, POST /query, GET
+    /status.
+    """
+    flags = {name.replace("_", "-"): value for name, value in options.items()}
+    directory = data_dir or Path(f"{flags['name']}.raftyard")
+    if data_dir is None and not directory.exists():
+        # A Replica and a restore replace characters such as ":" in the name.
+        other = data_directory(flags["name"], None)
+        directory = other if other.exists() else directory
+
+    async def run() -> str:
+        flags["secret"] = read_secret(flags["secret-file"])
+        clients, certificates = client_addresses(flags), load_certificates(flags)
+        loaded = load_machine(machine, directory / "machine")
+        settings = member_settings(flags, directory, certificates, cluster_token(machine, loaded))
+        runner = Runner(
+            loaded,
+            create_launcher(settings),
+            skip_calls=flags["skip-call"],
+            checking=flags["checking"],
+        )
+        tls = certificates.clients
+        if tls is None and settings.secret is not None:
+            tls = secret_contexts(settings.secret).server
+        runner.ports.append(ClientPort(runner, clients, tls))
+        runner.ports.append(MetricsPort(runner, metrics_addresses(flags)))
+        runner.background["certificate renewal"] = certificates.run
+        return await run_process(runner, clients)
+
+    open_standard_streams()
+    log_to_stdout()
+    descriptors.raise_fd_limit()
+    try:
+        reason = uvloop.run(run())
+    except (ConfigError, StorageError) as error:
+        fail(error)
+    else:
+        if reason:
+            fail(f"stopped: {reason}")

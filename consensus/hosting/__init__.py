@@ -1,0 +1,1 @@
+"""Runs a member: its start and stop, its ports, backups and recovery."""

@@ -1,0 +1,91 @@
+"""Members move to other addresses.
+
+The group's log has the addresses. One that has changed in a member's arguments since its last
+start is newer than the log: the member connects to it, and the member that has moved logs it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from consensus import errors
+from consensus.engines.native import NativeEngine
+from consensus.hosting.record import HostRecord
+from consensus.hosting.settings import MemberSettings
+from consensus.node.node import Node
+from consensus.runtime.addresses import split_address
+from consensus.runtime.sockets import UNSPECIFIED
+from consensus.types import UpdateMember
+
+RETRY_S: Final = 0.2
+REQUEST_TIMEOUT_S: Final = 3.0
+
+
+def logged_addresses(node: Node) -> dict[str, str]:
+    """Return the address of each member in this member's log."""
+    return {member.id: member.address for member in node.engine.status().members}
+
+
+def find_moved(
+    settings: MemberSettings, record: HostRecord, logged: Mapping[str, str], *, forced: bool
+) -> dict[str, str]:
+    """Return the addresses in the settings that replace those in the log."""
+    before = record.addresses
+    # Without a record, only the address on which this member listens is evidence of a move.
+    listens_elsewhere = settings.listen == settings.address != logged.get(settings.name)
+    if forced or (not before and listens_elsewhere and not settings.join):
+        before = dict(logged)
+    return {
+        name: address
+        for name, address in settings.members.items()
+        if name in logged
+        and (
+            name in record.moved or before.get(name, logged[name] if before else address) != address
+        )
+        and split_address(address)[0] not in UNSPECIFIED
+    }
+
+
+async def log_moves(
+    node: Node,
+    engine: NativeEngine,
+    moved: dict[str, str],
+    save: Callable[[], None],
+    report: Callable[[str], None],
+) -> None:
+    """Log this member's address, and remove committed addresses from ``moved`` until it is empty."""
+    while moved:
+        logged = logged_addresses(node)
+        pending = {name: new for name, new in moved.items() if logged.get(name, new) != new}
+        waits = ", ".join(f"{name} at {address}" for name, address in pending.items())
+        try:
+            if engine.node_id in pending:
+                steps = _steps(engine.node_id, pending, logged)
+                if engine.status().leader is None:
+                    await engine.request_change(steps, REQUEST_TIMEOUT_S)
+                else:
+                    await node.change_membership(steps, REQUEST_TIMEOUT_S)
+            elif pending != moved:
+                log_index = engine.status().log_index
+                if await node.read_index() >= log_index and logged == logged_addresses(node):
+                    moved.clear()
+                    moved.update(pending)
+                    engine.redirect(moved)
+                    save()
+            else:
+                report(f"the settings name {waits}, but no member has started there")
+        except (errors.Halted, errors.Stopped, errors.StorageError):
+            raise
+        except errors.ConsensusError as error:
+            report(f"the group has not stored the new addresses yet: {error}")
+        await asyncio.sleep(RETRY_S)
+
+
+def _steps(name: str, pending: Mapping[str, str], logged: Mapping[str, str]) -> list[UpdateMember]:
+    if pending[name] not in logged.values():
+        return [UpdateMember(name, pending[name])]
+    # Members exchange addresses. The first steps free them; only the result of all steps is logged.
+    freeing = [UpdateMember(each, f"moving.invalid:{port}") for port, each in enumerate(pending, 1)]
+    return freeing + [UpdateMember(each, address) for each, address in pending.items()]

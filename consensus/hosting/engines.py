@@ -1,0 +1,82 @@
+"""Creates the engine that a member's settings describe."""
+
+from __future__ import annotations
+
+import difflib
+import inspect
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from consensus.engine import Engine
+from consensus.engines.local import LocalEngine
+from consensus.engines.native import NativeEngine
+from consensus.engines.native.options import EngineOptions
+from consensus.errors import ConfigError
+from consensus.hosting.settings import MemberSettings
+from consensus.runtime.secret import secret_bytes, secret_contexts
+
+
+class UnknownOption(ConfigError, TypeError):
+    """The engine has no option of this name."""
+
+
+def create_engine(settings: MemberSettings) -> Engine:
+    """Return an engine that is not started; raise ``ConfigError`` for wrong settings."""
+    if settings.engine == "native":
+        return native_engine(settings)
+    if settings.engine not in ("pysyncobj", "local"):
+        raise ConfigError(f'engine={settings.engine!r}: use "native", "pysyncobj" or "local"')
+    if settings.join or settings.restore:
+        raise ConfigError(f"{'join' if settings.join else 'restore'} needs the native engine")
+    if settings.engine == "pysyncobj":
+        return _pysyncobj_engine(settings)
+    if len(settings.members) > 1:
+        raise ConfigError("the local engine is one member in memory; it cannot be a cluster")
+    _check_names(settings, ())
+    return LocalEngine(settings.name)
+
+
+def native_engine(
+    settings: MemberSettings, members: Mapping[str, str] | None = None, **changed: Any
+) -> NativeEngine:
+    """Return the native engine, with other members or options than those of the settings."""
+    _check_names(settings, EngineOptions.__optional_keys__)
+    if settings.join and settings.restore:
+        raise ConfigError("restore founds a new group, and join enters a running one: use one")
+    options = {**settings.options, **peer_tls(settings), "join": bool(settings.join), **changed}
+    return NativeEngine(settings.name, members or settings.members, settings.directory, **options)
+
+
+def peer_tls(settings: MemberSettings) -> dict[str, Any]:
+    """Return ``tls_server`` and ``tls_client`` of the native engine."""
+    server, client = settings.options.get("tls_server"), settings.options.get("tls_client")
+    if settings.secret is not None:
+        if server or client:
+            raise ConfigError("members use either a secret or certificates, not both")
+        server, client, _ = secret_contexts(settings.secret)
+    elif (server is None) != (client is None) and not settings.options.get("network"):
+        raise ConfigError(
+            "pass both tls_server= and tls_client=, or neither: all connections between members "
+            "use TLS, or none does"
+        )
+    return {"tls_server": server, "tls_client": client}
+
+
+def _pysyncobj_engine(settings: MemberSettings) -> Engine:
+    try:
+        from consensus.engines.pysyncobj import PySyncObjEngine
+    except ModuleNotFoundError:
+        raise ConfigError("the engine pysyncobj needs the extra [pysyncobj]: install it") from None
+    _check_names(settings, inspect.signature(PySyncObjEngine).parameters)
+    options = dict(settings.options)
+    if settings.secret is not None and not options.get("password"):
+        options["password"] = secret_bytes(settings.secret).decode(errors="backslashreplace")
+    return PySyncObjEngine(settings.name, settings.members, settings.directory, **options)
+
+
+def _check_names(settings: MemberSettings, known: Collection[str]) -> None:
+    for name in settings.options:
+        if name not in known:
+            similar = difflib.get_close_matches(name, known, 1)
+            advice = f"; did you mean {similar[0]}?" if similar else ""
+            raise UnknownOption(f"the {settings.engine} engine has no option {name!r}{advice}")

@@ -1,0 +1,94 @@
+"""A new member adds itself to a running group as a learner, and asks for its promotion."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from typing import Final
+
+from consensus import errors
+from consensus.engines.native import NativeEngine
+from consensus.hosting.engines import peer_tls
+from consensus.hosting.settings import MemberSettings
+from consensus.node.node import Node
+from consensus.runtime.addresses import split_address
+from consensus.runtime.sockets import UNSPECIFIED
+from consensus.transport.handshake import OtherCluster, ask_members
+from consensus.types import AddMember, Member, PromoteMember
+
+FIND_TIMEOUT_S: Final = 30.0
+ASK_TIMEOUT_S: Final = 3.0
+RETRY_S: Final = 0.1
+
+
+async def ask(settings: MemberSettings, address: str, cluster: str) -> tuple[Member, ...]:
+    """Return the members that the one at ``address`` knows; raise ``OSError``."""
+    address = (settings.options.get("dial") or {}).get(address, address)
+    return await ask_members(address, cluster, ASK_TIMEOUT_S, peer_tls(settings)["tls_client"])
+
+
+async def find_group(settings: MemberSettings, cluster: str) -> tuple[str, dict[str, str]]:
+    """Return the name and the members of the group at the address ``settings.join``.
+
+    Raises:
+        ConfigError: no member answers in time, or this member's name or address is in use.
+    """
+    if settings.join == settings.address:
+        raise errors.ConfigError(f"join: {settings.join} is this member; name one that runs")
+    if split_address(settings.address)[0] in UNSPECIFIED:
+        raise errors.ConfigError(
+            f"other members cannot connect to {settings.address}: give this member's own address "
+            "in members= (--initial-cluster NAME=URL)"
+        )
+    loop = asyncio.get_running_loop()
+    ends_s = loop.time() + FIND_TIMEOUT_S
+    while True:
+        reason = f"{settings.join} has not joined it either"
+        try:
+            if members := await ask(settings, str(settings.join), cluster):
+                break
+        except OtherCluster as error:
+            if "cluster" in settings.options:
+                raise errors.ConfigError(f"cannot join the group: {error}") from None
+            cluster = error.cluster
+        except OSError as error:
+            reason = str(error)
+        if loop.time() >= ends_s:
+            raise errors.ConfigError(
+                f"cannot join the group: {reason}. Give the peer address of a running member, and "
+                "the group's secret or certificates"
+            )
+        await asyncio.sleep(RETRY_S)
+    for member in members:
+        if (member.id == settings.name) != (member.address == settings.address):
+            raise errors.ConfigError(
+                f"cannot join the group: it has a member {member.id!r} at {member.address}. Use a "
+                "new name and address; an address is free again when its member is removed"
+            )
+    return cluster, {member.id: member.address for member in members}
+
+
+async def join(
+    node: Node, engine: NativeEngine, address: str, report: Callable[[str], None]
+) -> None:
+    """Return when this member votes. ``report`` receives the reasons for which it has to wait."""
+    name = engine.node_id
+    while True:
+        own = next((member for member in engine.status().members if member.id == name), None)
+        try:
+            if own is None:
+                with contextlib.suppress(errors.MemberExists):  # its log has not arrived yet
+                    step = AddMember(name, address, learner=True)
+                    await engine.request_change([step], ASK_TIMEOUT_S)
+            else:
+                await node.read_index()
+                await node.change_membership([PromoteMember(name)])
+                return
+        except errors.NotLearner:
+            return
+        except (errors.Halted, errors.Stopped):
+            raise
+        except errors.ConsensusError as error:
+            report(f"this member has not joined the group yet: {error}")
+        await asyncio.sleep(RETRY_S)

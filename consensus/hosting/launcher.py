@@ -1,0 +1,146 @@
+"""Provides the engine for each start of a member, and does the work that follows the start."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Final
+
+from consensus.engine import Engine
+from consensus.engines.native import NativeEngine
+from consensus.errors import ConfigError, Halted, Stopped
+from consensus.hosting import addresses, joining
+from consensus.hosting.engines import create_engine, native_engine, peer_tls
+from consensus.hosting.exposure import warn_if_unprotected
+from consensus.hosting.record import HostRecord
+from consensus.hosting.recovery import should_force
+from consensus.hosting.restore import is_restored, restore_once
+from consensus.hosting.runner import Launcher
+from consensus.hosting.settings import MemberSettings
+from consensus.node.node import Node
+from consensus.runtime.logs import get_logger
+from consensus.runtime.supervisor import TaskSupervisor
+from consensus.storage.directory import StoredGroup, stored_group
+from consensus.types import UpdateMember
+
+log = get_logger(__name__)
+
+QUIET_S: Final = 5.0
+"""Seconds that joining or moving may take before the reason is logged."""
+
+
+def create_launcher(settings: MemberSettings) -> Launcher:
+    """Return the launcher of a member; raise ``ConfigError`` for wrong settings."""
+    engine = create_engine(settings)
+    if isinstance(engine, NativeEngine):
+        return _NativeLauncher(settings, engine)
+    return Launcher(engine)
+
+
+class _NativeLauncher(Launcher):
+    """Restores, joins, recovers and moves a member of the native engine."""
+
+    engine: NativeEngine
+    can_restart = True
+
+    def __init__(self, settings: MemberSettings, engine: NativeEngine) -> None:
+        super().__init__(engine)
+        self._settings = settings
+        self._record = HostRecord()
+        self._stored: StoredGroup | None = None
+        self._forces = False
+
+    @property
+    def is_joining(self) -> bool:
+        return bool(self._record.joining)
+
+    async def prepare(self) -> Engine:
+        settings, options = self._settings, self._settings.options
+        restore_once(settings)
+        stored = self._stored = stored_group(settings.directory)
+        record = self._record = HostRecord.read(settings.directory)
+        # Hosts have different names for a new group. An existing group keeps its name.
+        cluster = options.get("cluster", stored.cluster if stored else settings.default_cluster)
+        if not isinstance(settings.join, str):
+            record.joining = {}
+        elif settings.join and not (stored and (stored.origin or record.addresses)):
+            cluster, record.joining = await joining.find_group(settings, cluster)
+        asked = bool(options.get("force_new_cluster"))
+        self._forces = asked and bool(stored) and await should_force(settings, record, cluster)
+        record.forced = asked
+        record.recovered |= self._forces
+        origin = options.get("origin")
+        if stored and (record.recovered or is_restored(stored)):
+            origin = stored.origin  # the arguments need not name the founders
+        self.engine = native_engine(
+            settings,
+            {**record.joining, **settings.members},
+            cluster=cluster,
+            origin=origin,
+            force_new_cluster=self._forces,
+        )
+        return self.engine
+
+    async def started(self, node: Node, tasks: TaskSupervisor) -> None:
+        settings, record = self._settings, self._record
+        logged = addresses.logged_addresses(node)
+        is_alone = logged.keys() == {settings.name}
+        if is_alone and isinstance(settings.join, str) and settings.join and not record.recovered:
+            self._refuse_own_group()
+        record.moved = addresses.find_moved(settings, record, logged, forced=self._forces)
+        record.addresses = dict(settings.members)
+        self._save()
+        if not (settings.options.get("network") or settings.options.get("shared_port")):
+            warn_if_unprotected("peer", settings.listen, peer_tls(settings)["tls_server"])
+        if record.moved:
+            self.engine.redirect(record.moved)
+            if is_alone and logged != record.moved:
+                await self.engine.change_membership(
+                    [UpdateMember(settings.name, settings.address)], joining.FIND_TIMEOUT_S
+                )
+            tasks.start("addresses", partial(self._log_moves, node))
+        if record.joining:
+            tasks.start("joining", partial(self._join, node))
+        self.engine.start_first_election()
+
+    def _refuse_own_group(self) -> None:
+        settings = self._settings
+        if self._stored and self._stored.origin == settings.name:
+            raise ConfigError(
+                f"cannot join {settings.join}: {settings.directory} has the data of a group that "
+                "this member founded alone. Use an empty directory, or start without join"
+            )
+
+    def _save(self) -> None:
+        self._record.write(self._settings.directory)
+
+    async def _log_moves(self, node: Node) -> None:
+        with self._reporting("addresses") as report:
+            await addresses.log_moves(node, self.engine, self._record.moved, self._save, report)
+
+    async def _join(self, node: Node) -> None:
+        with self._reporting("joining") as report:
+            await joining.join(node, self.engine, self._settings.address, report)
+            self._record.joining = {}
+            self._save()
+            log.info("joined the group as a voter", name=self._settings.name)
+
+    @contextlib.contextmanager
+    def _reporting(self, task: str) -> Iterator[Callable[[str], None]]:
+        """Yield a function that makes a text a problem of this member until the task ends."""
+        due_s = time.monotonic() + QUIET_S
+
+        def report(text: str) -> None:
+            nonlocal due_s
+            self.problems[task] = text
+            if time.monotonic() >= due_s:
+                due_s = time.monotonic() + 60
+                log.warning("this member waits for its group", reason=text)
+
+        try:
+            with contextlib.suppress(Halted, Stopped):
+                yield report
+        finally:
+            self.problems.pop(task, None)

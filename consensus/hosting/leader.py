@@ -1,0 +1,149 @@
+"""Operations that any member can begin, but that the leader decides."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import time
+from collections.abc import Callable
+from typing import Final
+
+from consensus import errors
+from consensus.node.node import Node
+
+PREFIX: Final = b"host "
+POLL_S: Final = 0.02
+ATTEMPT_S: Final = 2.0
+CATCH_UP_S: Final = 0.2
+"""Seconds in which a healthy voter receives the committed entries."""
+REBUILD_GRANT_S: Final = 30.0
+"""Seconds in which a member that may be rebuilt has certainly closed its connections."""
+
+
+class LeaderService:
+    """Answers the requests of this module while the node leads."""
+
+    def __init__(self, node: Callable[[], Node]) -> None:
+        self._node = node
+        self._transfer: asyncio.Task[None] | None = None
+        self._grant = ("", 0, 0.0)
+        """The member that may be rebuilt, with the term and the end of that permission."""
+
+    async def answer(self, request: bytes) -> bytes:
+        """Return why a request is refused; empty if it is accepted."""
+        if not request.startswith(PREFIX):
+            raise errors.ReadFailed("the leader does not know this request")
+        match json.loads(request.removeprefix(PREFIX)):
+            case ["transfer", str(leader), target]:
+                return (await self._begin_transfer(leader, target)).encode()
+            case ["rebuild", str(name)]:
+                return (await self._allow_rebuild(name)).encode()
+        return b"the leader does not know this request"
+
+    async def _begin_transfer(self, leader: str, target: str | None) -> str:
+        node = self._node()
+        if leader != node.engine.node_id:
+            return ""
+        # The group accepts no commands during a transfer, so it must not wait for a stopped member.
+        ready = await _current_voters(node) - {leader}
+        chosen = target or min(ready, default="")
+        if chosen not in ready:
+            return f"{target or 'every other voter'} is not connected, or is behind"
+        if self._transfer is None or self._transfer.done():
+            self._transfer = asyncio.create_task(_try_transfer(node, chosen))
+        return ""
+
+    async def _allow_rebuild(self, name: str) -> str:
+        node = self._node()
+        others = await _current_voters(node) - {name}
+        term = node.engine.status().term
+        granted, granted_term, ends_s = self._grant
+        if granted != name and granted_term == term and time.monotonic() < ends_s:
+            return f"{granted} is being rebuilt"
+        if 2 * len(others) <= len(_voters(node)):
+            return f"the other voters that are up to date ({', '.join(sorted(others))}) are too few"
+        self._grant = name, term, time.monotonic() + REBUILD_GRANT_S
+        return ""
+
+
+def _voters(node: Node) -> set[str]:
+    return {member.id for member in node.engine.status().members if not member.learner}
+
+
+async def _current_voters(node: Node) -> set[str]:
+    """Return the connected voters that have all committed entries; all if the engine cannot tell."""
+    voters = _voters(node)
+    match_indexes = getattr(node.engine, "match_indexes", None)
+    if match_indexes is None:
+        return voters
+    committed = match_indexes().get(node.engine.node_id, 0)
+    ends_s = time.monotonic() + CATCH_UP_S
+    while True:
+        connected = {name: index for name, index in match_indexes().items() if name in voters}
+        current = {name for name, index in connected.items() if index >= committed}
+        if current == connected.keys() or time.monotonic() >= ends_s:
+            return current
+        await asyncio.sleep(POLL_S)
+
+
+async def _try_transfer(node: Node, target: str) -> None:
+    with contextlib.suppress(errors.ConsensusError):  # the member that asked sees who leads
+        await node.transfer_leadership(target)
+
+
+async def _ask(node: Node, *request: str | None) -> str:
+    try:
+        return (await node.ask_leader(PREFIX + json.dumps(request).encode(), ATTEMPT_S)).decode()
+    except (errors.NotLeader, errors.ReadFailed) as error:
+        return str(error)
+
+
+async def transfer_leadership(node: Node, target: str | None, timeout_s: float) -> str:
+    """Make ``target`` the leader, or else any other voter; return the new leader."""
+    if not node.engine.capabilities.leadership_transfer:
+        raise errors.Unsupported(f"{type(node.engine).__name__} cannot transfer leadership")
+    ends_s = time.monotonic() + timeout_s
+    await node.read_index(timeout_s)
+    voters = _voters(node)
+    if target is not None and target not in voters:
+        names = ", ".join(sorted(voters))
+        raise errors.BadTransferTarget(f"{target!r} is not one of the voters: {names}")
+    if target is None and len(voters) == 1:
+        raise errors.BadTransferTarget("the leader is the only voter")
+    first, reason, ask_s = None, "", 0.0
+    while True:
+        leader = node.engine.status().leader
+        first = first or leader
+        if leader is not None and (leader == target if target else leader != first):
+            return leader
+        if time.monotonic() >= ends_s:
+            reason = reason or f"no election ended in {timeout_s:g} s"
+            raise errors.ProposalDropped(f"the leadership was not transferred: {reason}")
+        if leader is not None and time.monotonic() >= ask_s:
+            reason = await _ask(node, "transfer", leader, target)
+            ask_s = time.monotonic() + (CATCH_UP_S if reason else ATTEMPT_S)
+        await asyncio.sleep(POLL_S)
+
+
+async def prepare_rebuild(node: Node, timeout_s: float) -> None:
+    """Return when the group can work without this member; raise ``GroupUnhealthy`` otherwise."""
+    name, voters = node.engine.node_id, _voters(node)
+    if not hasattr(node.engine, "match_indexes"):
+        raise errors.Unsupported("only a member of the native engine can be rebuilt")
+    if 2 * len(voters - {name}) <= len(voters) or len(voters) == 1:
+        raise errors.GroupUnhealthy(
+            f"{name} was not rebuilt: a group of {len(voters)} has no majority without one of its "
+            "voters. Add a member first, or restore a backup"
+        )
+    ends_s = time.monotonic() + timeout_s
+    while True:
+        reason = await _ask(node, "rebuild", name)
+        if not reason and node.engine.status().leader != name:
+            return
+        if time.monotonic() >= ends_s:
+            raise errors.GroupUnhealthy(f"{name} was not rebuilt: {reason or 'it still leads'}")
+        if reason:
+            await asyncio.sleep(CATCH_UP_S)
+        else:
+            await transfer_leadership(node, None, timeout_s)

@@ -1,0 +1,89 @@
+"""Creates a state machine from ``module:Machine`` on a command line."""
+
+from __future__ import annotations
+
+import importlib
+import inspect
+import os
+import sys
+from pathlib import Path
+from typing import Any
+
+from consensus.errors import ConfigError
+from consensus.machines.adapter import adapter_of
+from consensus.statemachine import StateMachine
+
+
+def load_machine(name: str, directory: Path) -> StateMachine:
+    """Return the machine that ``name`` refers to.
+
+    Args:
+        name: "module:Machine"; modules in the current directory are found, too. A class or function
+            is called, with ``directory`` if it has a parameter of that name.
+        directory: where a durable machine can keep its state.
+
+    Raises:
+        ConfigError: it cannot be imported or created, or is not a state machine.
+    """
+    module_name, colon, path = name.partition(":")
+    if not colon or not module_name or not path:
+        raise ConfigError(f"{name!r} is not module:Machine, as in examples.counter:Counter")
+    if os.getcwd() not in sys.path:
+        sys.path.insert(0, os.getcwd())
+    try:
+        found: Any = importlib.import_module(module_name)
+    except ImportError as error:
+        raise ConfigError(
+            f"cannot import {module_name!r}: {error}. Check the spelling, and that it is installed "
+            f"or located in {os.getcwd()}"
+        ) from None
+    except Exception as error:
+        raise ConfigError(
+            f"importing {module_name!r} failed: {type(error).__name__}: {error}. "
+            f"Run `python -c 'import {module_name}'` to see where"
+        ) from None
+    for part in path.split("."):
+        if not hasattr(found, part):
+            machines = ", ".join(_machine_classes(sys.modules[module_name]))
+            has = f"it has the machines {machines}" if machines else "it has no state machine"
+            raise ConfigError(f"{module_name!r} has no {path!r}; {has}")
+        found = getattr(found, part)
+    if isinstance(found, StateMachine):
+        return found
+    if not callable(found):
+        raise ConfigError(f"{name} is neither a state machine nor a function that makes one")
+    try:
+        if "directory" in inspect.signature(found).parameters:
+            directory.mkdir(parents=True, exist_ok=True)
+            machine = found(directory=directory)
+        else:
+            machine = found()
+    except TypeError as error:
+        raise ConfigError(
+            f"{name} cannot be made: {error}. It is called without arguments, or with `directory`"
+        ) from None
+    if not isinstance(machine, StateMachine):
+        raise ConfigError(f"{name} makes a {type(machine).__name__}, which is not a StateMachine")
+    return machine
+
+
+def _machine_classes(module: Any) -> list[str]:
+    return [
+        name
+        for name, found in vars(module).items()
+        if inspect.isclass(found)
+        and issubclass(found, StateMachine)
+        and not inspect.isabstract(found)
+    ]
+
+
+def cluster_token(name: str, machine: StateMachine) -> str:
+    """Return the default ``--initial-cluster-token``: the part of ``name`` after the colon.
+
+    For a renamed class it is the oldest name, so that members of all releases have the same token.
+    """
+    path = name.partition(":")[2]
+    identity = adapter_of(machine).identity()
+    if identity is None or identity.name != path:
+        return path
+    return next(iter(identity.former_names), path)

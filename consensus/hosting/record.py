@@ -1,0 +1,59 @@
+"""``host.json`` in a data directory records the arguments of the member's last start.
+
+Some arguments act only when they change, so that they can stay in a program.
+"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Final
+
+import attrs
+
+from consensus.errors import StorageError
+from consensus.storage.durable import replace_text
+
+FILE_NAME: Final = "host.json"
+
+
+@attrs.define
+class HostRecord:
+    """The content of the file.
+
+    Args:
+        addresses: the members in the arguments; empty if there was no file.
+        moved: addresses that have changed in the arguments, but not yet in the group's log.
+        joining: the members that were found for ``join``, until this one is promoted.
+        forced: ``force_new_cluster`` was set.
+        recovered: it has acted at some start, so the founders may be missing from the arguments.
+    """
+
+    addresses: dict[str, str] = attrs.field(factory=dict, converter=dict[str, str])
+    moved: dict[str, str] = attrs.field(factory=dict, converter=dict[str, str])
+    joining: dict[str, str] = attrs.field(factory=dict, converter=dict[str, str])
+    forced: bool = False
+    recovered: bool = False
+
+    @classmethod
+    def read(cls, directory: Path) -> HostRecord:
+        """Return the record of a directory. Fields of later releases are ignored."""
+        path = directory / FILE_NAME
+        try:
+            found = dict(json.loads(path.read_text()))
+            return cls(**{name: found[name] for name in attrs.fields_dict(cls) if name in found})
+        except (FileNotFoundError, NotADirectoryError):
+            return cls()
+        except (OSError, ValueError, TypeError) as error:
+            raise StorageError(
+                f"{path} cannot be read: {error}. It only records the arguments of the last "
+                "start: remove it, and start the member without force_new_cluster"
+            ) from None
+
+    def write(self, directory: Path) -> None:
+        """Store the record durably. The member's engine must hold the directory's lock."""
+        try:
+            if self != self.read(directory):
+                replace_text(directory / FILE_NAME, json.dumps(attrs.asdict(self), indent=1))
+        except OSError as error:
+            raise StorageError(f"data directory {directory} cannot be used: {error}") from None

@@ -1,0 +1,133 @@
+"""Creates the data directory of a member of a new group from a backup."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+from typing import Final
+
+from consensus.engines.native.membership.limits import check_founders
+from consensus.engines.native.startup.bootstrap import (
+    DIGEST_DIGITS,
+    BootstrapState,
+    write_data_directory,
+)
+from consensus.errors import StorageError
+from consensus.hosting.backup import BackupInfo, BackupReader, open_backup, storage_errors
+from consensus.hosting.record import HostRecord
+from consensus.hosting.settings import Members, MemberSettings, data_directory, named_members
+from consensus.machines.machine_record import FILE_NAME
+from consensus.raft.configuration import Configuration
+from consensus.raft.messages import SnapshotMeta
+from consensus.runtime.logs import get_logger
+from consensus.storage.directory import IDENTITY, RESTORING, StoredGroup, stored_group
+from consensus.storage.durable import lock_file, replace_text, sync_directory, unlock_file
+from consensus.storage.snapshots import StoredMeta
+
+log = get_logger(__name__)
+
+ORIGIN_PREFIX: Final = "backup "
+_PARTS: Final = ("snap", "wal", FILE_NAME, "host.json", IDENTITY)
+"""What a restore moves into the directory. The identity comes last and completes it."""
+
+
+def is_restored(stored: StoredGroup) -> bool:
+    """Return whether a group began with a backup."""
+    return stored.origin.startswith(ORIGIN_PREFIX)
+
+
+def restore_once(settings: MemberSettings) -> None:
+    """Restore ``settings.restore``, unless the directory was restored at an earlier start."""
+    if settings.restore is None:
+        return
+    stored = stored_group(settings.directory)
+    if stored and is_restored(stored):
+        log.warning(
+            "restore is ignored: the directory was restored before, and keeps its data",
+            directory=str(settings.directory),
+        )
+    else:
+        info = _restore(settings.restore, settings)
+        log.info("restored a backup", path=str(settings.restore), created=info.created)
+
+
+def restore_backup(
+    path: Path | str,
+    name: str,
+    members: Members = (),
+    directory: Path | str | None = None,
+    *,
+    cluster: str | None = None,
+) -> BackupInfo:
+    """Create the data directory of one member of a new group; repeat it after an interruption.
+
+    Args:
+        path: the backup. All members need the same one.
+        name, members, directory: as for the ``Replica`` that will use the directory.
+        cluster: the name of the new group; by default that of the saved one.
+
+    Raises:
+        StorageError: the backup is damaged, or the directory has data. Nothing was changed.
+    """
+    name, members = named_members(name, members)
+    directory = data_directory(name, directory)
+    options = {"cluster": cluster}
+    return _restore(
+        Path(path), MemberSettings(name=name, members=members, directory=directory, options=options)
+    )
+
+
+def _restore(path: Path, settings: MemberSettings) -> BackupInfo:
+    directory = settings.directory
+    with open_backup(path) as backup, storage_errors(f"cannot restore into {directory}"):
+        cluster = settings.options.get("cluster") or backup.info.cluster or "raftyard"
+        check_founders(cluster, settings.members, {})
+        directory.mkdir(0o700, parents=True, exist_ok=True)
+        lock = lock_file(directory / "lock", subject=str(directory), advice="stop it first")
+        try:
+            # Inside the directory, which may be a mount point that cannot be renamed.
+            staging = directory / RESTORING
+            _clear(directory, staging)
+            _write(backup, staging, cluster, settings)
+            for name in _PARTS:
+                if (staging / name).exists():
+                    (staging / name).replace(directory / name)
+                    sync_directory(directory)
+            shutil.rmtree(staging)
+            sync_directory(directory.parent)
+        finally:
+            unlock_file(lock)
+        return backup.info
+
+
+def _clear(directory: Path, staging: Path) -> None:
+    """Refuse a directory with data, and remove what an interrupted restore has left."""
+    found = [directory / name for name in _PARTS if (directory / name).exists()]
+    if directory / IDENTITY in found or (found and not staging.exists()):
+        raise StorageError(
+            f"{directory} has the data of a member, which a restore does not replace: move the "
+            "directory away, or use another one"
+        )
+    for path in (*found, staging):
+        if path.is_dir():
+            shutil.rmtree(path)
+        else:
+            path.unlink(missing_ok=True)
+
+
+def _write(backup: BackupReader, directory: Path, cluster: str, settings: MemberSettings) -> None:
+    info = backup.info
+    # Indexes, terms and the clock continue: fencing tokens and positions of events depend on them.
+    term = max(1, info.term)
+    configuration = Configuration.initial(settings.members, settings.options.get("contexts"))
+    meta = StoredMeta(SnapshotMeta(1, term, configuration), max(1, info.index), info.clock_ms)
+    # Members with another backup or other founders refuse each other.
+    founders = ", ".join(sorted(settings.members))
+    digest = backup.checksum.hex()[:DIGEST_DIGITS]
+    origin = f"{ORIGIN_PREFIX}{digest} for {founders}"
+    state = BootstrapState((meta, backup.chunks()), term=term, new_group=True, origin=origin)
+    write_data_directory(directory, cluster, settings.name, state)
+    if info.machine is not None:
+        replace_text(directory / FILE_NAME, json.dumps(info.machine, indent=1))
+    HostRecord(dict(settings.members)).write(directory)

@@ -1,0 +1,326 @@
+"""Runs one member on an event loop, for ``Replica``, ``SyncNode`` and ``raftyard serve``."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Final, Protocol
+
+import attrs
+
+from consensus.calls.links import NodeLink
+from consensus.engine import Engine
+from consensus.errors import ConsensusError, Halted, ReadFailed, SnapshotFailed, Stopped
+from consensus.hosting.health import HEALTH_TIMEOUT_S, Health
+from consensus.hosting.leader import POLL_S, LeaderService, prepare_rebuild
+from consensus.machines.machine_set import MachineSet
+from consensus.methods import MethodMachine
+from consensus.node.node import Node
+from consensus.node.timers import propose_due_commands
+from consensus.runtime.clock import Clock
+from consensus.runtime.logs import get_logger
+from consensus.runtime.supervisor import TaskSupervisor, Work
+from consensus.statemachine import StateMachine
+from consensus.types import NodeStatus, Role
+
+log = get_logger(__name__)
+
+REBUILDS_MAX: Final = 3
+REBUILD_PERIOD_S: Final = 600.0
+"""A member whose data are damaged more than ``REBUILDS_MAX`` times in this period stays halted."""
+
+
+class Launcher:
+    """Provides the engine of a member. This base class has one engine, for one start."""
+
+    can_restart = False
+
+    def __init__(self, engine: Engine) -> None:
+        self.engine = engine
+        self.problems: dict[str, str] = {}
+
+    @property
+    def is_joining(self) -> bool:
+        """Whether the member still waits for its promotion."""
+        return False
+
+    async def prepare(self) -> Engine:
+        """Return the engine for the next start."""
+        return self.engine
+
+    async def started(self, node: Node, tasks: TaskSupervisor) -> None:
+        """Finish the start. ``tasks`` end with the node."""
+
+
+class Port(Protocol):
+    """A server that runs as long as the member."""
+
+    def bind(self) -> None:
+        """Reserve the addresses; raise ``ConfigError`` if that fails."""
+
+    async def start(self) -> None:
+        """Accept connections."""
+
+    async def stop(self) -> None:
+        """Close everything, also after a failed start."""
+
+
+class Runner:
+    """Starts a node with its timers and ports, replaces it for a rebuild, and stops it.
+
+    A node that halts is stopped, so that another member can lead. The ports stay open and report
+    the reason.
+
+    Args:
+        machine, skip_calls, checking, clock: see ``Node``.
+        launcher: provides the engine.
+        node: the first node, if the host has created it.
+
+    Attributes:
+        link: leads callers to the current node.
+        ports, background: servers and tasks, which the host adds before the start.
+    """
+
+    def __init__(
+        self,
+        machine: StateMachine,
+        launcher: Launcher,
+        *,
+        skip_calls: Sequence[str] = (),
+        checking: bool = False,
+        clock: Clock | None = None,
+        node: Node | None = None,
+    ) -> None:
+        self._machine = machine
+        self._launcher = launcher
+        self._new_node: Callable[[Engine], Node] = partial(
+            Node,
+            machine,
+            answer=LeaderService(lambda: self.node).answer,
+            skip_calls=skip_calls,
+            checking=checking,
+            clock=clock,
+        )
+        self.link = NodeLink(node or self._new_node(launcher.engine))
+        self.background: dict[str, Work] = {}
+        self.ports: list[Port] = []
+        self.tasks = TaskSupervisor(self._task_failed)
+        self.rebuilds = 0
+        self._node_tasks = TaskSupervisor(self._task_failed)
+        self._starting: asyncio.Task[None] | None = None
+        self._supervising: asyncio.Task[None] | None = None
+        self._closing: asyncio.Task[None] | None = None
+        self._stopping = asyncio.Event()
+        self._ended = asyncio.Event()
+        self._failure = ""
+        self._last_status: NodeStatus | None = None
+        self._rebuilt_s: list[float] = []
+
+    @classmethod
+    def of(cls, node: Node) -> Runner:
+        """Return the runner of an existing node."""
+        return cls(node.machine, Launcher(node.engine), node=node)
+
+    @property
+    def node(self) -> Node:
+        """The current node."""
+        return self.link.node
+
+    async def start(self) -> None:
+        """Start the member without waiting for the others.
+
+        Raises:
+            ConfigError, StorageError: it cannot start.
+            Stopped: ``stop`` was called.
+        """
+        if not self._stopping.is_set():
+            self._starting = self._starting or asyncio.create_task(self._start())
+            await asyncio.wait([self._starting])
+        if self._starting is None or self._starting.cancelled():
+            raise Stopped("the member was stopped during its start")
+        if (error := self._starting.exception()) is not None:
+            await self.stop()
+            raise error
+
+    async def stop(self) -> None:
+        """Stop the member. It may be called at any time, and more than once."""
+        await asyncio.shield(self.begin_stop())
+
+    def begin_stop(self) -> asyncio.Task[None]:
+        """Return the task that stops the member."""
+        self._stopping.set()
+        self._closing = self._closing or asyncio.create_task(self._close())
+        return self._closing
+
+    async def wait_ended(self) -> str:
+        """Wait until the member has halted for good or was stopped; return why it halted."""
+        await self._ended.wait()
+        return self._failure
+
+    async def wait_ready(self, timeout_s: float) -> None:
+        """Wait until this member has joined and caught up; raise ``ReadFailed`` otherwise."""
+        ends_s = time.monotonic() + timeout_s
+        while self.is_live and (self._launcher.is_joining or self.node.wants_restart):
+            if time.monotonic() >= ends_s:
+                reason = "; ".join(self._launcher.problems.values()) or "it is catching up"
+                raise ReadFailed(f"not ready after {timeout_s:g} s: {reason}")
+            await asyncio.sleep(POLL_S)
+        if self._failure and self.node.wants_restart:
+            raise Halted(self._failure)
+        await self.node.read_index(max(POLL_S, round(ends_s - time.monotonic(), 2)))
+
+    @property
+    def is_live(self) -> bool:
+        """Whether the member runs, or is about to be restarted."""
+        halted = self.node.is_halted() and not self.node.wants_restart
+        return not (halted or self._ended.is_set())
+
+    def status(self) -> NodeStatus:
+        """Return the node's status with the problems of the host."""
+        status = self._last_status or self.node.status()
+        failing = (*self.tasks.failing, *self._node_tasks.failing)
+        problems = (
+            *status.problems,
+            *self._launcher.problems.values(),
+            *(f"background task failing: {name}" for name in failing),
+        )
+        return attrs.evolve(status, problems=problems, halted=self._failure or status.halted)
+
+    async def health(self, timeout_s: float = HEALTH_TIMEOUT_S) -> Health:
+        """Check whether this member can answer calls now."""
+        try:
+            await self.wait_ready(timeout_s)
+        except ConsensusError as error:
+            return Health(self.is_live, False, (str(error), *self.status().problems))
+        return Health(True, True, self.status().problems)
+
+    async def rebuild(self, timeout_s: float) -> None:
+        """Replace this member's state with that of the leader; see ``Replica.rebuild``."""
+        ends_s = time.monotonic() + timeout_s
+        await prepare_rebuild(self.node, timeout_s)
+        self._rebuilt_s.clear()
+        self.node.rebuild("A rebuild of this member was requested.")
+        self.link.restarting = self._may_restart()
+        try:
+            await self.wait_ready(max(POLL_S, ends_s - time.monotonic()))
+        except ReadFailed:
+            raise ReadFailed(
+                f"the rebuild has not ended after {timeout_s:g} s. It continues: wait until the "
+                "member is ready"
+            ) from None
+
+    async def save_snapshot(self, timeout_s: float) -> int:
+        """Write a snapshot and compact the log; return an index that the snapshot includes."""
+        if self.node.is_halted():
+            raise Halted(self.status().halted)
+        index = self.node.status().applied_index
+        try:
+            await asyncio.wait_for(self.node.engine.save_snapshot(), timeout_s)
+        except TimeoutError:
+            raise SnapshotFailed(f"the snapshot is not complete after {timeout_s:g} s") from None
+        return index
+
+    def _task_failed(self, error: Exception) -> None:
+        self.node.halt(str(error))
+
+    async def _start(self) -> None:
+        for port in self.ports:
+            port.bind()
+        for name, work in self.background.items():
+            self.tasks.start(name, work)
+        await self._start_node()
+        for port in self.ports:
+            await port.start()
+        self._supervising = asyncio.create_task(self._supervise())
+
+    async def _start_node(self) -> None:
+        engine = await self._launcher.prepare()
+        node = self.node if engine is self.node.engine else self._new_node(engine)
+        if not self.rebuilds:  # otherwise callers see the halted node until this one runs
+            self.link.node = node
+        try:
+            await node.start()
+            if not node.is_halted():
+                await self._launcher.started(node, self._node_tasks)
+                self._node_tasks.start("timers", partial(propose_due_commands, node))
+        except BaseException:
+            await self._node_tasks.stop()
+            await node.stop()
+            raise
+        self.link.node, self.link.restarting, self._last_status = node, False, None
+
+    async def _stop_node(self) -> None:
+        if self._last_status is None:
+            with contextlib.suppress(ConsensusError):  # it has not started
+                status = self.node.status()
+                left = attrs.evolve(
+                    status.engine, role=Role.FOLLOWER, leader=None, has_quorum=False
+                )
+                self._last_status = attrs.evolve(status, engine=left)
+        await self._node_tasks.stop()
+        await self.node.stop()
+
+    async def _supervise(self) -> None:
+        try:
+            while reason := await self._wait_halted():
+                self.link.restarting = self._may_restart()
+                await self._stop_node()
+                if not self.link.restarting:
+                    self._failure = reason
+                    return
+                log.warning("rebuilding this member from the others")
+                self.rebuilds += 1
+                self._rebuilt_s.append(time.monotonic())
+                await self._start_node()
+        except Exception as error:
+            self._failure = f"the member halted and could not be restarted: {error}"
+            log.error("the member could not be restarted", error=type(error).__name__)
+        finally:
+            self.link.restarting = False
+            self._ended.set()
+
+    async def _wait_halted(self) -> str:
+        """Return why the node has halted, or an empty string when the member is stopped."""
+        halted = asyncio.create_task(self.node.wait_halted())
+        stopping = asyncio.create_task(self._stopping.wait())
+        try:
+            await asyncio.wait([halted, stopping], return_when=asyncio.FIRST_COMPLETED)
+            return halted.result() if halted.done() else ""
+        finally:
+            halted.cancel()
+            stopping.cancel()
+
+    def _may_restart(self) -> bool:
+        recent = [at_s for at_s in self._rebuilt_s if time.monotonic() - at_s < REBUILD_PERIOD_S]
+        self._rebuilt_s = recent
+        return (
+            self.node.wants_restart
+            and not self._stopping.is_set()
+            and len(recent) < REBUILDS_MAX
+            and self._launcher.can_restart
+            and _can_reopen(self._machine)
+        )
+
+    async def _close(self) -> None:
+        if self._starting is not None:
+            self._starting.cancel()
+            await asyncio.wait([self._starting])
+        try:
+            if self._supervising is not None:
+                await self._supervising
+            await asyncio.gather(*(port.stop() for port in self.ports))
+            await self.tasks.stop()
+        finally:
+            await self._stop_node()
+            self._ended.set()
+
+
+def _can_reopen(machine: StateMachine) -> bool:
+    """Return whether a new node can use a machine that another node has closed."""
+    if isinstance(machine, MachineSet):
+        return all(map(_can_reopen, machine.machines.values()))
+    opens_storage = type(machine).open_storage is not StateMachine.open_storage
+    return isinstance(machine, MethodMachine) or opens_storage

@@ -1,0 +1,78 @@
+"""The settings of a member, as a ``Replica`` or ``raftyard serve`` receives them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Any, Literal
+
+import attrs
+
+from consensus.errors import ConfigError
+from consensus.runtime.addresses import split_address
+
+EngineName = Literal["native", "pysyncobj", "local"]
+Members = Iterable[str] | Mapping[str, str]
+
+
+@attrs.frozen(kw_only=True)
+class MemberSettings:
+    """See ``Replica`` for the fields.
+
+    Args:
+        default_cluster: the name of a new group if ``options`` has no ``cluster``.
+        options: keyword arguments of the engine.
+    """
+
+    name: str
+    members: Mapping[str, str]
+    directory: Path
+    engine: EngineName = "native"
+    join: bool | str = False
+    restore: Path | None = None
+    secret: str | bytes | None = attrs.field(default=None, repr=False)
+    default_cluster: str = "raftyard"
+    options: Mapping[str, Any] = attrs.field(factory=dict, repr=False)
+
+    @property
+    def address(self) -> str:
+        """Where the other members reach this one."""
+        return self.members[self.name]
+
+    @property
+    def listen(self) -> str:
+        """Where this member listens for the others."""
+        return self.options.get("listen") or self.address
+
+
+def check_address(argument: str, address: object) -> None:
+    """Raise ``ConfigError`` unless ``address`` is "host:port"."""
+    try:
+        if isinstance(address, str) and "://" not in address:
+            split_address(address)
+            return
+    except ConfigError:
+        pass
+    raise ConfigError(f'{argument}: {address!r} is not an address such as "10.0.0.1:7001"')
+
+
+def named_members(name: str, members: Members) -> tuple[str, dict[str, str]]:
+    """Return this member's name and all addresses by name. In a list, addresses are the names."""
+    if not isinstance(members, Mapping):
+        check_address("name", name)
+        addresses = members.split(",") if isinstance(members, str) else members
+        name = name.strip()
+        members = {text: text for each in (name, *addresses) if (text := str(each).strip())}
+    for address in members.values():
+        check_address("members", address)
+    if name not in members:
+        raise ConfigError(f"{name!r} is not among the members: {', '.join(members)}")
+    return name, dict(sorted(members.items()))
+
+
+def data_directory(name: str, directory: Path | str | None) -> Path:
+    """Return the absolute path of a member's directory; by default ``NAME.raftyard``."""
+    if directory is None:
+        directory = re.sub(r"[^\w.-]", "_", name) + ".raftyard"
+    return Path(directory).absolute()
