@@ -7,72 +7,23 @@ program slows down the node: servers should use ``Node``.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine, Sequence
-from typing import Any, Self, TypeVar
+from collections.abc import Sequence
+from typing import Self
 
+from consensus.calls.callers import AwaitableCaller as AwaitableCaller
+from consensus.calls.callers import BlockingCaller as BlockingCaller
 from consensus.engine import Engine
 from consensus.errors import Stopped
-from consensus.node.node import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S, Node
+from consensus.hosting.health import HEALTH_TIMEOUT_S, Health
+from consensus.hosting.runner import Launcher, Runner
+from consensus.hosting.threaded import RunnerThread
+from consensus.node.node import READ_TIMEOUT_S
 from consensus.runtime.loopthread import JOIN_TIMEOUT_S as JOIN_TIMEOUT_S
-from consensus.runtime.loopthread import LoopThread
+from consensus.runtime.starvation import check_switch_interval
 from consensus.statemachine import StateMachine
-from consensus.types import Applied, Caller, Consistency, NodeStatus
+from consensus.types import NodeStatus
 
-Result = TypeVar("Result")
-
-
-class BlockingCaller:
-    """Blocking calls to an object whose methods are coroutines.
-
-    Args:
-        caller: the object.
-        name: name of the thread that runs the event loop.
-    """
-
-    def __init__(self, caller: Caller, name: str) -> None:
-        self._caller = caller
-        self._loop_thread = LoopThread(name)
-
-    @property
-    def _thread(self) -> LoopThread:
-        return self._loop_thread
-
-    def propose(self, command: bytes, timeout_s: float = PROPOSE_TIMEOUT_S) -> Applied:
-        """Replicate a command and return its result; see ``Node.propose``."""
-        return self._run(self._caller.propose(command, timeout_s))
-
-    def query(
-        self,
-        request: Any,
-        consistency: Consistency = Consistency.LINEARIZABLE,
-        timeout_s: float = READ_TIMEOUT_S,
-    ) -> Any:
-        """Return the answer to a read-only request; see ``Node.query``."""
-        return self._run(self._caller.query(request, consistency, timeout_s))
-
-    def _run(self, call: Coroutine[Any, Any, Result]) -> Result:
-        return self._thread.run(call)
-
-
-class AwaitableCaller:
-    """The methods of a ``BlockingCaller`` as coroutines, for any event loop."""
-
-    def __init__(self, blocking: BlockingCaller) -> None:
-        self._blocking = blocking
-
-    async def propose(self, command: bytes, timeout_s: float = PROPOSE_TIMEOUT_S) -> Applied:
-        return await self._run(self._blocking._caller.propose(command, timeout_s))
-
-    async def query(
-        self,
-        request: Any,
-        consistency: Consistency = Consistency.LINEARIZABLE,
-        timeout_s: float = READ_TIMEOUT_S,
-    ) -> Any:
-        return await self._run(self._blocking._caller.query(request, consistency, timeout_s))
-
-    def _run(self, call: Coroutine[Any, Any, Result]) -> asyncio.Future[Result]:
-        return asyncio.wrap_future(self._blocking._thread.submit(call))
+__all__ = ["AwaitableCaller", "BlockingCaller", "SyncNode"]
 
 
 class SyncNode(BlockingCaller):
@@ -83,28 +34,32 @@ class SyncNode(BlockingCaller):
             print(node.query(Counter.encode("read")))
 
     Args:
-        machine, engine, skip_calls: see ``Node``.
+        machine, engine, skip_calls, checking: see ``Node``.
+        switch_interval_s: see ``Replica``.
     """
 
     def __init__(
-        self, machine: StateMachine, engine: Engine, *, skip_calls: Sequence[str] = ()
+        self,
+        machine: StateMachine,
+        engine: Engine,
+        *,
+        skip_calls: Sequence[str] = (),
+        checking: bool = False,
+        switch_interval_s: float | None = None,
     ) -> None:
-        self._node = Node(machine, engine, skip_calls=skip_calls)
-        super().__init__(self._node, f"node {engine.node_id}")
+        check_switch_interval(switch_interval_s)
+        runner = Runner(machine, Launcher(engine), skip_calls=skip_calls, checking=checking)
+        self._host = RunnerThread(runner, f"node {engine.node_id}", switch_interval_s)
+        self._caller = runner.node
+        self._thread, self._dispatcher = self._host.thread, self._host.dispatcher
 
     def start(self) -> None:
         """Start the node; see ``Node.start``."""
-        try:
-            self._run(self._node.start())
-        except BaseException:
-            self._thread.close()
-            raise
+        self._host.start()
 
     def stop(self) -> None:
-        """Stop the node and its thread. Safe to call twice."""
-        if not self._thread.closed:
-            self._run(self._node.stop())
-            self._thread.close()
+        """Stop the node and its thread. Safe to call twice, and in a signal handler."""
+        self._host.stop()
 
     def __enter__(self) -> Self:
         self.start()
@@ -115,11 +70,11 @@ class SyncNode(BlockingCaller):
 
     def status(self) -> NodeStatus:
         """Return the status of the node and its group."""
+        return self._host.read(Runner.status)
 
-        async def status() -> NodeStatus:
-            return self._node.status()
-
-        return self._run(status())
+    def health(self, timeout_s: float = HEALTH_TIMEOUT_S) -> Health:
+        """Check whether the node runs and can answer calls."""
+        return self._run(self._host.runner.health(timeout_s))
 
     def wait_leader(self, timeout_s: float = READ_TIMEOUT_S) -> str:
         """Return the leader's name as soon as one is known.
@@ -130,7 +85,7 @@ class SyncNode(BlockingCaller):
 
         async def wait() -> str:
             async with asyncio.timeout(timeout_s):
-                async for status in self._node.watch_status():
+                async for status in self._host.runner.node.watch_status():
                     if status.leader is not None:
                         return status.leader
             raise Stopped("the node was stopped")

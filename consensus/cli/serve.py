@@ -70,7 +70,7 @@ DEFAULT_PEER_URL: Final = "http://localhost:2380"
     "--secret-file",
     metavar="PATH",
     envvar="RAFTYARD_SECRET_FILE",
-    help="Protect the peer and client ports with this secret.  [default: the value of RAFTYARD_SECRET]",
+    help="Protects the peer and client ports.  [default: the value of RAFTYARD_SECRET]",
 )
 @click.option("--checking", is_flag=True, help="Report calls that break the rules. For tests.")
 @click.option(

@@ -55,7 +55,7 @@ async def log_moves(
     save: Callable[[], None],
     report: Callable[[str], None],
 ) -> None:
-    """Log this member's address, and remove committed addresses from ``moved`` until it is empty."""
+    """Log this member's address; remove committed addresses from ``moved`` until it is empty."""
     while moved:
         logged = logged_addresses(node)
         pending = {name: new for name, new in moved.items() if logged.get(name, new) != new}

@@ -72,7 +72,7 @@ def _voters(node: Node) -> set[str]:
 
 
 async def _current_voters(node: Node) -> set[str]:
-    """Return the connected voters that have all committed entries; all if the engine cannot tell."""
+    """Return the connected voters that have all committed entries; all if that is unknown."""
     voters = _voters(node)
     match_indexes = getattr(node.engine, "match_indexes", None)
     if match_indexes is None:

@@ -15,6 +15,7 @@ import httpx
 from consensus import errors
 from consensus.calls.wire import decode_error
 from consensus.hosting.backup import BackupInfo, BackupWriter
+from consensus.hosting.blocking import with_aio
 from consensus.hosting.health import Health
 from consensus.runtime.threads import in_thread
 from consensus.types import Consistency
@@ -38,8 +39,11 @@ _REFUSALS: Final = {
 class Operations:
     """The part of ``Client`` that operates a group."""
 
-    _http: httpx.AsyncClient
     _endpoints: list[str]
+
+    @property
+    def _http(self) -> httpx.AsyncClient:
+        raise NotImplementedError
 
     async def backup(
         self,
@@ -128,7 +132,7 @@ class Operations:
     async def _on_any_member(
         self, call: Callable[[str, float], Coroutine[Any, Any, T]], timeout_s: float, *, ready: bool
     ) -> T:
-        """Call the members that are ready, or only live, until one succeeds. Prefer healthy ones."""
+        """Call ready members, or all live ones, until one succeeds; healthy ones first."""
         ends_s = time.monotonic() + timeout_s
         while True:
             reasons: list[str] = []
@@ -174,10 +178,12 @@ class Operations:
 class BlockingOperations:
     """The part of ``SyncClient`` that operates a group."""
 
-    def _operate(self, call: Callable[[Operations], Coroutine[Any, Any, T]]) -> T:
-        """Run a coroutine of the ``Client`` in its thread."""
+    _client: Operations
+
+    def _run(self, call: Coroutine[Any, Any, T]) -> T:
         raise NotImplementedError
 
+    @with_aio
     def backup(
         self,
         path: Path | str,
@@ -186,25 +192,27 @@ class BlockingOperations:
         timeout_s: float = TIMEOUT_S,
     ) -> BackupInfo:
         """See ``Client.backup``."""
-        return self._operate(
-            lambda client: client.backup(path, consistency=consistency, timeout_s=timeout_s)
-        )
+        return self._run(self._client.backup(path, consistency=consistency, timeout_s=timeout_s))
 
+    @with_aio
     def save_snapshot(self, member: str | None = None, timeout_s: float = TIMEOUT_S) -> int:
         """See ``Client.save_snapshot``."""
-        return self._operate(lambda client: client.save_snapshot(member, timeout_s))
+        return self._run(self._client.save_snapshot(member, timeout_s))
 
+    @with_aio
     def transfer_leadership(self, target: str | None = None, timeout_s: float = TIMEOUT_S) -> str:
         """See ``Client.transfer_leadership``."""
-        return self._operate(lambda client: client.transfer_leadership(target, timeout_s))
+        return self._run(self._client.transfer_leadership(target, timeout_s))
 
+    @with_aio
     def rebuild(self, member: str | None = None, timeout_s: float = TIMEOUT_S) -> None:
         """See ``Client.rebuild``."""
-        self._operate(lambda client: client.rebuild(member, timeout_s))
+        self._run(self._client.rebuild(member, timeout_s))
 
+    @with_aio
     def health(self, timeout_s: float = CHECK_TIMEOUT_S) -> dict[str, Health]:
         """See ``Client.health``."""
-        return self._operate(lambda client: client.health(timeout_s))
+        return self._run(self._client.health(timeout_s))
 
 
 @contextlib.contextmanager

@@ -421,7 +421,7 @@ def _require(module: str, feature: str) -> None:
         importlib.import_module(module)
     except ModuleNotFoundError as error:
         raise ConfigError(
-            f"{feature}: {error.name} is missing; install raftyard-consensus with its extra [server]"
+            f"{feature}: {error.name} is missing; install the extra [server]"
         ) from None
 
 

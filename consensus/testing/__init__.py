@@ -1,4 +1,4 @@
-"""Contract test suites for engines and state machines.
+"""A group in one process for tests, and contract test suites for engines and state machines.
 
 Subclass a suite in a test module and implement its abstract methods. The suites require only
 pytest::
@@ -25,7 +25,9 @@ else:  # a failed assertion shows what it compared, as in a test module
         *(f"{__name__}.{suite}" for suite in ("engines", "membership", "statemachines"))
     )
 
+from consensus.testing.clock import ManualClock
 from consensus.testing.engines import EngineContract, EngineGroup
+from consensus.testing.group import ReplicaGroup
 from consensus.testing.machines import BreakableMachine, RecordingMachine
 from consensus.testing.membership import MembershipContract
 from consensus.testing.statemachines import StateMachineContract
@@ -34,7 +36,9 @@ __all__ = [
     "BreakableMachine",
     "EngineContract",
     "EngineGroup",
+    "ManualClock",
     "MembershipContract",
     "RecordingMachine",
+    "ReplicaGroup",
     "StateMachineContract",
 ]

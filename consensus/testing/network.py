@@ -1,0 +1,99 @@
+"""Connects members of one process through socket pairs, which a test can cut. It uses no ports."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import threading
+from collections.abc import Callable, Collection
+
+Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+Accepted = Callable[[asyncio.StreamReader, asyncio.StreamWriter], None]
+
+
+class LocalNetwork:
+    """The connections between members, which run in different threads."""
+
+    def __init__(self) -> None:
+        self.separated: frozenset[str] = frozenset()
+        """The members on one side of the partition."""
+        self._lock = threading.Lock()
+        self._ports: dict[str, LocalPort] = {}
+        self._links: dict[socket.socket, set[str]] = {}
+        """A duplicate of one end of each connection, with the members that it connects."""
+
+    @staticmethod
+    def address(name: str) -> str:
+        """Return the address of a member."""
+        return f"{name}.invalid:1"
+
+    def separate(self, names: Collection[str]) -> None:
+        """Allow no connections between these members and the others."""
+        with self._lock:
+            self.separated = frozenset(names)
+            self._cut(self._is_separated)
+
+    def attach(self, port: LocalPort) -> None:
+        with self._lock:
+            self._ports[self.address(port.name)] = port
+            self._cut(lambda ends: port.name in ends)
+
+    def detach(self, name: str) -> None:
+        """End the connections of a member, and refuse new ones."""
+        with self._lock:
+            self._ports.pop(self.address(name), None)
+            self._cut(lambda ends: name in ends)
+
+    def connect(self, source: str, address: str) -> socket.socket:
+        with self._lock:
+            port = self._ports.get(address)
+            is_attached = self.address(source) in self._ports
+            if port is None or not is_attached or self._is_separated({source, port.name}):
+                raise ConnectionRefusedError
+            near, far = socket.socketpair()
+            self._links[near.dup()] = {source, port.name}
+            port.receive(far)
+            return near
+
+    def _is_separated(self, ends: set[str]) -> bool:
+        return len(ends & self.separated) == 1
+
+    def _cut(self, condition: Callable[[set[str]], bool]) -> None:
+        for link in [link for link, ends in self._links.items() if condition(ends)]:
+            del self._links[link]
+            with link, contextlib.suppress(OSError):
+                link.shutdown(socket.SHUT_RDWR)
+
+
+class LocalPort:
+    """The ``SharedPort`` of one member."""
+
+    def __init__(self, network: LocalNetwork, name: str) -> None:
+        self.name = name
+        self._network = network
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def accept_peers(self, accepted: Accepted) -> None:
+        self._accepted = accepted
+        self._loop = asyncio.get_running_loop()
+        self._network.attach(self)
+
+    async def connect_peer(self, address: str) -> Streams:
+        return await asyncio.open_connection(sock=self._network.connect(self.name, address))
+
+    def receive(self, connection: socket.socket) -> None:
+        """Accept a connection; called in another member's thread."""
+
+        async def accept() -> None:
+            self._accepted(*await asyncio.open_connection(sock=connection))
+
+        def start() -> None:
+            task = asyncio.create_task(accept())
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
+
+        try:
+            self._loop.call_soon_threadsafe(start)
+        except RuntimeError:  # the member was stopped
+            connection.close()

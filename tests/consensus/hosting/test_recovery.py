@@ -1,0 +1,154 @@
+"""Members join, move, are rebuilt, and continue after the loss of the majority."""
+
+import pytest
+
+from consensus import BadTransferTarget, ConfigError, GroupUnhealthy, ProposalDropped, ReadFailed
+from consensus.client import SyncClient
+from consensus.hosting import joining
+from consensus.hosting.record import HostRecord
+from tests.consensus.hosting.hosts import SECRET, addresses
+from tests.waiting import wait_until_sync
+
+pytestmark = pytest.mark.slow
+
+
+def voters(replica):
+    replica.wait_ready()
+    return {member.id for member in replica.status().engine.members if not member.learner}
+
+
+def wait_for_addresses(hosts, members):
+    def are_stored():
+        return all(each.members() == members and each.health() for each in hosts.values())
+
+    wait_until_sync(are_stored, 60)
+    wait_until_sync(lambda: not any(HostRecord.read(r.directory).moved for r in hosts.values()), 60)
+
+
+def test_members_join_at_the_same_time_with_one_address(hosts):
+    first, others = addresses("a"), addresses("bc")
+    hosts.start("a", first, secret=SECRET, cluster="shop").add("one")
+    for _ in range(2):  # the second time without the member in the argument
+        for name, address in others.items():
+            hosts.start(name, {name: address}, join=first["a"], secret=SECRET)
+        for name in others:
+            hosts[name].wait_ready()
+        assert voters(hosts["b"]) == {"a", "b", "c"}
+        assert hosts.notes["c"].all() == ["one"]
+        hosts.stop()
+
+
+def test_mistakes_in_joining_are_named(hosts, monkeypatch):
+    first, second = addresses("a"), addresses("b")
+    hosts.start("a", first, secret=SECRET).add("one")
+    hosts.start("b", second).add("alone")
+    hosts.stop("b")
+    with pytest.raises(ConfigError, match="founded alone"):
+        hosts.start("b", second, join=first["a"], secret=SECRET)
+    with pytest.raises(ConfigError, match="has a member 'a'"):
+        hosts.directory /= "other"
+        hosts.start("a", second | addresses("a"), join=first["a"], secret=SECRET)
+    monkeypatch.setattr(joining, "FIND_TIMEOUT_S", 0)
+    with pytest.raises(ConfigError, match="secret"):
+        hosts.start("c", addresses("c"), join=first["a"], secret=SECRET + "!")
+
+
+@pytest.mark.parametrize("how", ["new", "exchanged", "without a record"])
+def test_all_members_move(hosts, how):
+    old = addresses("abc")
+    hosts.start_all(old).add("before")
+    hosts.stop()
+    new = dict(zip("bca", old.values(), strict=True)) if how == "exchanged" else addresses("abc")
+    if how == "without a record":
+        for name in old:
+            (hosts.directory / name / "host.json").unlink()
+    assert hosts.start_all(new).add("after") == 2
+    wait_for_addresses(hosts, new)
+
+
+def test_one_member_moves_and_the_others_keep_their_arguments(hosts):
+    old = addresses("abc")
+    hosts.start_all(old).add("before")
+    hosts.stop("c")
+    new = old | addresses("c")
+    assert hosts.start("c", new).add("after") == 2
+    wait_for_addresses(hosts, new)
+    hosts.stop("a", "b")
+    assert hosts.start("a", old).add("later") == 3
+    assert hosts["a"].members() == new
+
+
+def test_force_new_cluster_acts_once_and_can_stay_in_the_program(hosts):
+    hosts.start_all(addresses("abc")).add("before")
+    hosts.stop()
+    first, added = addresses("a"), addresses("de")
+
+    def start(name):
+        own = {name: (first | added)[name]}
+        return hosts.start(name, own, join=name != "a" and first["a"], force_new_cluster=True)
+
+    assert start("a").all() == ["before"]
+    assert hosts["a"].members() == first
+    for name in added:
+        start(name)
+        hosts[name].wait_ready()
+    hosts.stop("a")
+    hosts.notes["d"].add("acknowledged")
+    hosts.stop()
+    for name in "ade":
+        start(name)
+    assert hosts.notes["a"].all() == ["before", "acknowledged"]
+    assert voters(hosts["a"]) == {"a", "d", "e"}
+
+
+def test_force_new_cluster_does_not_split_a_group(hosts):
+    members = addresses("abc")
+    hosts.start_all(members)
+    hosts.stop("a")
+    hosts.start("a", members, force_new_cluster=True)
+    assert voters(hosts["a"]) == {"a", "b", "c"}
+    hosts.stop()
+    hosts.start("b", members, force_new_cluster=True).add("recovered")
+    hosts.start("c", members, force_new_cluster=True)
+    wait_until_sync(lambda: hosts["c"].status().removed, 30)
+
+
+@pytest.mark.parametrize("engine", ["native", "pysyncobj"])
+def test_any_member_transfers_the_leadership_and_saves_a_snapshot(hosts, engine):
+    clients = addresses("abc")
+    hosts.start_all(addresses("abc"), clients, engine=engine).add("one")
+    with SyncClient(list(clients.values())) as client:
+        for caller in hosts["b"], client:
+            assert [caller.transfer_leadership(name) for name in "ca"] == ["c", "a"]
+            with pytest.raises(BadTransferTarget, match="a, b, c"):
+                caller.transfer_leadership("z")
+        before = set(hosts["b"].directory.rglob("*snap*"))
+        assert client.save_snapshot("b") >= 1
+        assert set(hosts["b"].directory.rglob("*snap*")) - before
+    hosts.stop("c")
+    with pytest.raises((ProposalDropped, ReadFailed)):
+        hosts["a"].transfer_leadership("c", timeout_s=0.3)
+
+
+def test_a_rebuild_replaces_a_wrong_state(hosts):
+    clients = addresses("abc")
+    hosts.start_all(addresses("abc"), clients).add("one")
+    hosts["a"].transfer_leadership("a")
+    with SyncClient(list(clients.values())) as client:
+        for name, rebuild in ("a", hosts["a"].rebuild), ("b", lambda: client.rebuild("b")):
+            hosts[name].wait_ready()
+            hosts.machines[name].notes.append("wrong")
+            rebuild()
+            assert hosts.notes[name].all() == ["one"]
+        hosts.stop("c")
+        hosts["a"].wait_ready()
+        with pytest.raises(GroupUnhealthy, match="not rebuilt"):
+            client.rebuild("a", timeout_s=0.3)
+    assert hosts.notes["a"].add("two") == 2
+
+
+def test_a_member_with_damaged_data_rebuilds_itself(hosts):
+    hosts.start_all(addresses("abc")).add("one")
+    hosts["b"]._started().read(lambda runner: runner.node.rebuild("A page is damaged."))
+    assert hosts.notes["b"].add("two") == 2
+    assert "raftyard_rebuilds_total 1.0" in hosts["b"].metrics()

@@ -1,0 +1,69 @@
+"""The group for users' tests."""
+
+import uuid
+from datetime import datetime, timedelta
+
+import pytest
+
+from consensus import ConsensusError, MethodMachine, ReadFailed, command, context, with_options
+from consensus.pytest_plugin import replica_group as replica_group
+from consensus.testing import ReplicaGroup
+from statemachines import Counter, Locks
+
+
+class Sample(MethodMachine):
+    def __init__(self):
+        self.ids = []
+
+    @command
+    def time(self) -> datetime:
+        return context.now()
+
+    @command
+    def draw(self) -> None:
+        self.ids.append(uuid.uuid4())
+
+
+def test_only_the_test_advances_the_clock(replica_group):
+    group = replica_group(Locks, Sample)
+    locks, start = group.proxy(Locks), group.clock.now()
+    locks.acquire("disk", "me", ttl_ms=3_600_000)
+    group.advance(3599)
+    assert locks.holder("disk")
+    group.advance(timedelta(seconds=2))
+    assert locks.holder("disk") is None
+    assert group.proxy(Sample).time() == start + timedelta(seconds=3601)
+
+
+@pytest.mark.parametrize("crash", [False, True])
+def test_a_restart_restores_a_snapshot_and_a_crash_replays_the_log(replica_group, crash):
+    group = replica_group({"visits": Counter})
+    counter = group.proxy(Counter, "visits")
+    counter.add(5)
+    group.restart(crash=crash)
+    assert counter.add(1) == 6
+    assert any((group.replicas["a"].directory / "snap").iterdir()) != crash
+
+
+def test_the_majority_continues_during_a_partition(replica_group):
+    group = replica_group(Counter)
+    old = group.leader()
+    group.partition(old)
+    assert group.proxy(Counter).add(1) == 1
+    assert group.leader() != old
+    separated = group.proxy(Counter, member=old)
+    with pytest.raises(ReadFailed):
+        with_options(separated, timeout_s=0.05).read()
+    group.heal()
+    assert with_options(separated, consistency="serializable").read() == 1
+
+
+def test_a_broken_rule_fails_the_test_even_if_the_caller_ignores_it():
+    with pytest.raises(AssertionError, match="draw"), ReplicaGroup(Sample) as group:
+        with pytest.raises(ConsensusError, match="draw"):
+            group.proxy(Sample).draw()
+
+
+def test_an_instance_is_refused():
+    with pytest.raises(TypeError, match="pass a class"):
+        ReplicaGroup(Counter())
