@@ -60,8 +60,9 @@ def test_the_majority_continues_during_a_partition(replica_group):
 
 def test_a_broken_rule_fails_the_test_even_if_the_caller_ignores_it():
     with pytest.raises(AssertionError, match="draw"), ReplicaGroup(Sample) as group:
+        sample = group.proxy(Sample)
         with pytest.raises(ConsensusError, match="draw"):
-            group.proxy(Sample).draw()
+            sample.draw()
 
 
 def test_an_instance_is_refused():
