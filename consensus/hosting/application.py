@@ -19,7 +19,8 @@ from consensus.calls.wire import (
     decode_command,
     encode_result,
 )
-from consensus.errors import QueueFull, Removed, Stopped
+from consensus.errors import FeatureUnavailable, QueueFull, Removed, Stopped
+from consensus.group import headers
 from consensus.hosting.export import backup_blocks
 from consensus.hosting.leader import transfer_leadership
 from consensus.hosting.monitoring import MonitoringApplication
@@ -113,9 +114,10 @@ class ClientApplication(MonitoringApplication):
         return {"applied_index": position.index, "snapshot": base64.b64encode(data).decode()}
 
     async def _propose(self, request: Any) -> dict[str, Any]:
-        applied = await self._node.propose(
-            decode_command(request), _timeout_s(request), leader_timeout_s=LEADER_TIMEOUT_S
-        )
+        command, timeout_s = decode_command(request), _timeout_s(request)
+        if (key := request.get("idempotency_key")) is not None:
+            command = await self._with_key(key, command)
+        applied = await self._node.propose(command, timeout_s, leader_timeout_s=LEADER_TIMEOUT_S)
         result = encode_result(applied.result)
         return {
             "outcome": APPLIED,
@@ -123,6 +125,13 @@ class ClientApplication(MonitoringApplication):
             "index": applied.index,
             "result": result,
         }
+
+    async def _with_key(self, key: object, command: bytes) -> bytes:
+        if not isinstance(key, str) or not key or self._node.group is None:
+            raise BadRequest("'idempotency_key' must be a text, and needs a MethodMachine")
+        if await self._runner.link.deduplication_clock_ms(LEADER_TIMEOUT_S) is None:
+            raise FeatureUnavailable("'idempotency_key' needs a leader, and 0.2.0 on all members")
+        return headers.keyed(key, command)
 
     async def _query(self, request: Any) -> dict[str, Any]:
         query = decode_command(request)

@@ -73,6 +73,13 @@ def test_metrics_count_each_command_in_the_programs_registry(hosts):
     assert registry.get_sample_value("raftyard_up") == 0
 
 
+def test_a_request_with_an_idempotency_key_is_applied_once(hosts, http):
+    hosts.start("a", addresses("a"), client_address=http.address).add("one")
+    call = {"method": "add", "args": {"text": "more"}}
+    answers = [http.post("/propose", json=call | {"idempotency_key": key}) for key in "xyx"]
+    assert [each.json()["result"] for each in answers] == [2, 3, 2]
+
+
 def test_wrong_requests_are_refused(hosts, http):
     hosts.start("a", addresses("a"), client_address=http.address).add("one")
     for path, body, reason in (

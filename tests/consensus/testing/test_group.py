@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 
 import pytest
 
-from consensus import ConsensusError, MethodMachine, ReadFailed, command, context, with_options
+from consensus import MethodMachine, ReadFailed, command, context, with_options
 from consensus.pytest_plugin import replica_group as replica_group
 from consensus.testing import ReplicaGroup
 from statemachines import Counter, Locks
@@ -61,7 +61,7 @@ def test_the_majority_continues_during_a_partition(replica_group):
 def test_a_broken_rule_fails_the_test_even_if_the_caller_ignores_it():
     with pytest.raises(AssertionError, match="draw"), ReplicaGroup(Sample) as group:
         sample = group.proxy(Sample)
-        with pytest.raises(ConsensusError, match="draw"):
+        with pytest.raises(AssertionError, match="draw"):
             sample.draw()
 
 
