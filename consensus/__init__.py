@@ -47,6 +47,11 @@ if TYPE_CHECKING:
         Unsupported,
     )
     from consensus.handle import Handle
+    from consensus.hosting.backup import BackupInfo
+    from consensus.hosting.backup_json import write_backup_json
+    from consensus.hosting.health import Health
+    from consensus.hosting.machine_caller import MachineCaller
+    from consensus.hosting.restore import restore_backup
     from consensus.machines.codec import register_type
     from consensus.machines.durable import DurableMethodMachine
     from consensus.machines.machine_set import MachineSet
@@ -80,6 +85,7 @@ __all__ = [
     "AddMember",
     "AddressTaken",
     "Applied",
+    "BackupInfo",
     "BadTransferTarget",
     "BytesSnapshot",
     "Capabilities",
@@ -105,8 +111,10 @@ __all__ = [
     "GroupUnhealthy",
     "Halted",
     "Handle",
+    "Health",
     "InvalidCommand",
     "LearnerNotReady",
+    "MachineCaller",
     "MachineSet",
     "Member",
     "MemberChange",
@@ -149,7 +157,9 @@ __all__ = [
     "proxy",
     "query",
     "register_type",
+    "restore_backup",
     "with_options",
+    "write_backup_json",
 ]
 
 export_lazily(
@@ -166,6 +176,8 @@ export_lazily(
     ".calls.proxies",
     ".calls.subscriptions",
     ".handle",
-    ".replica",
     ".client",
+    ".hosting.replica",
+    ".hosting.restore",
+    ".hosting.backup_json",
 )

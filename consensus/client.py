@@ -14,6 +14,7 @@ from consensus.calls.endpoints import ClientConfig, Endpoints, endpoint_url
 from consensus.calls.http import CONNECT_TIMEOUT_S, HttpCaller
 from consensus.calls.wire import encode_changes
 from consensus.errors import ConfigError
+from consensus.hosting.remote import BlockingOperations, Operations
 from consensus.machines.results import raise_failure
 from consensus.node.node import CHANGE_TIMEOUT_S, PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.runtime.loopthread import LoopThread, ProcessLoopThread
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
     import httpx
 
 
-class Client:
+class Client(Operations):
     """A client of one group.
 
     It uses one member at a time, and the next one if that member cannot answer. Concurrent calls
@@ -164,7 +165,7 @@ def _configure(endpoints: list[str], files: TlsFiles, secret: str | bytes | None
     return ClientConfig(endpoints, tls, hint)
 
 
-class SyncClient(BlockingCaller):
+class SyncClient(BlockingCaller, BlockingOperations):
     """A ``Client`` with blocking calls. It can be shared by threads, and works after ``fork``.
 
     Args:
@@ -180,7 +181,7 @@ class SyncClient(BlockingCaller):
         key: Path | str | None = None,
         secret: str | bytes | None = None,
     ) -> None:
-        self._client = Client(endpoints, cacert=cacert, cert=cert, key=key, secret=secret)
+        self._client: Client = Client(endpoints, cacert=cacert, cert=cert, key=key, secret=secret)
         self._caller = self._client
         self._threads = ProcessLoopThread("raftyard client")
         self._dispatcher = self._client._dispatcher.bind(self._threads.get())

@@ -1,10 +1,11 @@
 """The ``raftyard`` command."""
 
+from consensus.runtime.extras import MissingExtra, needs_extra
+
 try:
-    from consensus.cli.app import main
-except ModuleNotFoundError as error:
-    raise SystemExit(
-        f"raftyard: {error.name} is missing: install raftyard-consensus with its extra [cli]"
-    ) from None
+    with needs_extra("cli"):
+        from consensus.cli.app import main
+except MissingExtra as error:
+    raise SystemExit(f"raftyard: {error}") from None
 
 __all__ = ["main"]

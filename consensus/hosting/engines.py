@@ -63,10 +63,8 @@ def peer_tls(settings: MemberSettings) -> dict[str, Any]:
 
 
 def _pysyncobj_engine(settings: MemberSettings) -> Engine:
-    try:
-        from consensus.engines.pysyncobj import PySyncObjEngine
-    except ModuleNotFoundError:
-        raise ConfigError("the engine pysyncobj needs the extra [pysyncobj]: install it") from None
+    from consensus.engines.pysyncobj import PySyncObjEngine
+
     _check_names(settings, inspect.signature(PySyncObjEngine).parameters)
     options = dict(settings.options)
     if settings.secret is not None and not options.get("password"):

@@ -16,7 +16,7 @@ from consensus.hosting.engines import create_engine, native_engine, peer_tls
 from consensus.hosting.exposure import warn_if_unprotected
 from consensus.hosting.record import HostRecord
 from consensus.hosting.recovery import should_force
-from consensus.hosting.restore import is_restored, restore_once
+from consensus.hosting.restore import restore_once
 from consensus.hosting.runner import Launcher
 from consensus.hosting.settings import MemberSettings
 from consensus.node.node import Node
@@ -72,7 +72,7 @@ class _NativeLauncher(Launcher):
         record.forced = asked
         record.recovered |= self._forces
         origin = options.get("origin")
-        if stored and (record.recovered or is_restored(stored)):
+        if stored and record.recovered:
             origin = stored.origin  # the arguments need not name the founders
         self.engine = native_engine(
             settings,

@@ -84,6 +84,6 @@ def cluster_token(name: str, machine: StateMachine) -> str:
     """
     path = name.partition(":")[2]
     identity = adapter_of(machine).identity()
-    if identity is None or identity.name != path:
+    if adapter_of(machine).is_durable or identity.name != path:
         return path
     return next(iter(identity.former_names), path)

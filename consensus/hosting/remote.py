@@ -7,18 +7,21 @@ import contextlib
 import ssl
 import time
 from collections.abc import Callable, Coroutine, Iterator
+from http import HTTPStatus
 from pathlib import Path
-from typing import Any, Final, TypeVar
-
-import httpx
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from consensus import errors
 from consensus.calls.wire import decode_error
 from consensus.hosting.backup import BackupInfo, BackupWriter
 from consensus.hosting.blocking import with_aio
 from consensus.hosting.health import Health
+from consensus.runtime.extras import needs_extra
 from consensus.runtime.threads import in_thread
 from consensus.types import Consistency
+
+if TYPE_CHECKING:
+    import httpx
 
 T = TypeVar("T")
 
@@ -55,7 +58,7 @@ class Operations:
         """Write a backup to a file on this host; see ``Replica.backup``."""
         consistency = Consistency(consistency)
         # A member may need minutes to copy a large state, and reports its own timeouts.
-        timeout = httpx.Timeout(max(timeout_s, 600), connect=CHECK_TIMEOUT_S)
+        timeout = _timeouts(max(timeout_s, 600))
 
         async def download(endpoint: str, left_s: float) -> BackupInfo:
             body = {"consistency": consistency.value, "timeout_s": left_s}
@@ -166,7 +169,7 @@ class Operations:
     async def _operate(
         self, endpoint: str, path: str, body: dict[str, Any], timeout_s: float
     ) -> dict[str, Any]:
-        timeout = httpx.Timeout(timeout_s + 2 * CHECK_TIMEOUT_S, connect=CHECK_TIMEOUT_S)
+        timeout = _timeouts(timeout_s + 2 * CHECK_TIMEOUT_S)
         with _unreachable(endpoint):
             body = {**body, "timeout_s": timeout_s}
             response = await self._http.post(endpoint + path, json=body, timeout=timeout)
@@ -215,8 +218,16 @@ class BlockingOperations:
         return self._run(self._client.health(timeout_s))
 
 
+def _timeouts(response_s: float) -> tuple[float, float, float, float]:
+    """Return httpx's timeouts to connect, read, write, and get a pooled connection."""
+    return CHECK_TIMEOUT_S, response_s, response_s, response_s
+
+
 @contextlib.contextmanager
 def _unreachable(endpoint: str) -> Iterator[None]:
+    with needs_extra("client"):
+        import httpx
+
     try:
         yield
     except (httpx.HTTPError, ssl.SSLError) as error:
@@ -236,7 +247,7 @@ def _json_of(response: httpx.Response) -> dict[str, Any]:
 
 def _error_of(endpoint: str, response: httpx.Response) -> errors.ConsensusError:
     answer = _json_of(response)
-    if response.status_code == httpx.codes.NOT_FOUND or "outcome" not in answer:
+    if response.status_code == HTTPStatus.NOT_FOUND or "outcome" not in answer:
         return errors.Unsupported(
             f"{endpoint} has no route {response.url.path}: it is not a client port, or runs an "
             "older release"

@@ -35,8 +35,9 @@ from consensus.hosting.settings import (
 from consensus.hosting.threaded import RunnerThread
 from consensus.machines.adapter import adapter_of
 from consensus.machines.machine_set import MachineSet, prefix_of
-from consensus.methods import MethodMachine
+from consensus.machines.method_machine import MethodMachine
 from consensus.runtime.clock import Clock
+from consensus.runtime.extras import needs_extra
 from consensus.runtime.secret import secret_contexts
 from consensus.runtime.starvation import check_switch_interval
 from consensus.runtime.threads import in_thread
@@ -128,7 +129,8 @@ class Replica:
         ):
             if address is not None:
                 check_address(argument, address)
-                _require("consensus.hosting.port", argument)
+                with needs_extra("server"):
+                    importlib.import_module("consensus.hosting.port")
         check_switch_interval(switch_interval_s)
         settings = MemberSettings(
             name=self.name,
@@ -271,8 +273,8 @@ class Replica:
 
     def collector(self) -> MemberCollector:
         """Return the same metrics for ``prometheus_client.REGISTRY.register``."""
-        _require("consensus.hosting.metrics", "metrics")
-        from consensus.hosting.metrics import MemberCollector, read_metrics
+        with needs_extra("server"):
+            from consensus.hosting.metrics import MemberCollector, read_metrics
 
         def read() -> list[Metric]:
             try:
@@ -414,15 +416,6 @@ class Replica:
     def _run(self, function: Callable[..., Coroutine[Any, Any, T]], *arguments: Any) -> T:
         """Run ``function(node, *arguments)`` in the member's thread."""
         return self._operate(lambda runner: function(runner.node, *arguments))
-
-
-def _require(module: str, feature: str) -> None:
-    try:
-        importlib.import_module(module)
-    except ModuleNotFoundError as error:
-        raise ConfigError(
-            f"{feature}: {error.name} is missing; install the extra [server]"
-        ) from None
 
 
 async def _next_block(blocks: AsyncGenerator[bytes, None]) -> bytes | None:

@@ -21,20 +21,14 @@ from consensus.machines.machine_record import FILE_NAME
 from consensus.raft.configuration import Configuration
 from consensus.raft.messages import SnapshotMeta
 from consensus.runtime.logs import get_logger
-from consensus.storage.directory import IDENTITY, RESTORING, StoredGroup, stored_group
+from consensus.storage.directory import IDENTITY, RESTORED_ORIGIN, RESTORING, stored_group
 from consensus.storage.durable import lock_file, replace_text, sync_directory, unlock_file
 from consensus.storage.snapshots import StoredMeta
 
 log = get_logger(__name__)
 
-ORIGIN_PREFIX: Final = "backup "
 _PARTS: Final = ("snap", "wal", FILE_NAME, "host.json", IDENTITY)
 """What a restore moves into the directory. The identity comes last and completes it."""
-
-
-def is_restored(stored: StoredGroup) -> bool:
-    """Return whether a group began with a backup."""
-    return stored.origin.startswith(ORIGIN_PREFIX)
 
 
 def restore_once(settings: MemberSettings) -> None:
@@ -42,7 +36,7 @@ def restore_once(settings: MemberSettings) -> None:
     if settings.restore is None:
         return
     stored = stored_group(settings.directory)
-    if stored and is_restored(stored):
+    if stored and stored.is_restored:
         log.warning(
             "restore is ignored: the directory was restored before, and keeps its data",
             directory=str(settings.directory),
@@ -125,7 +119,7 @@ def _write(backup: BackupReader, directory: Path, cluster: str, settings: Member
     # Members with another backup or other founders refuse each other.
     founders = ", ".join(sorted(settings.members))
     digest = backup.checksum.hex()[:DIGEST_DIGITS]
-    origin = f"{ORIGIN_PREFIX}{digest} for {founders}"
+    origin = f"{RESTORED_ORIGIN}{digest} for {founders}"
     state = BootstrapState((meta, backup.chunks()), term=term, new_group=True, origin=origin)
     write_data_directory(directory, cluster, settings.name, state)
     if info.machine is not None:

@@ -17,7 +17,7 @@ from consensus.errors import ConsensusError, Halted, ReadFailed, SnapshotFailed,
 from consensus.hosting.health import HEALTH_TIMEOUT_S, Health
 from consensus.hosting.leader import POLL_S, LeaderService, prepare_rebuild
 from consensus.machines.machine_set import MachineSet
-from consensus.methods import MethodMachine
+from consensus.machines.method_machine import MethodMachine
 from consensus.node.node import Node
 from consensus.node.timers import propose_due_commands
 from consensus.runtime.clock import Clock

@@ -21,6 +21,7 @@ from consensus.storage.durable import lock_file, replace_text, unlock_file
 IDENTITY: Final = "identity.json"
 RESTORING: Final = "restoring"
 """The subdirectory in which a backup is unpacked."""
+RESTORED_ORIGIN: Final = "backup "
 _INCARNATION: Final = "incarnation"
 _REBUILD_REASON: Final = "distrust"
 _ORIGIN: Final = "origin"
@@ -33,6 +34,11 @@ class StoredGroup(NamedTuple):
 
     cluster: str
     origin: str
+
+    @property
+    def is_restored(self) -> bool:
+        """Whether the group began with a backup."""
+        return self.origin.startswith(RESTORED_ORIGIN)
 
 
 def stored_group(path: Path) -> StoredGroup | None:

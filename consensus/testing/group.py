@@ -72,7 +72,7 @@ class ReplicaGroup:
     def __enter__(self) -> Self:
         with contextlib.ExitStack() as cleanup:
             self._directory = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="raftyard-"))
-            cleanup.callback(self.stop, crash=True)
+            cleanup.callback(self.stop)
             self.start()
             self._cleanup = cleanup.pop_all()
         return self
@@ -229,7 +229,7 @@ def _named(
 
 
 async def _crash(node: Node) -> None:
-    await node.engine.stop()
+    node.halt("the test has crashed this member")
 
 
 async def _apply_due_commands(node: Node) -> None:

@@ -15,6 +15,7 @@ from consensus.engines.native.policy import MemberPolicy
 from consensus.errors import ConfigError
 from consensus.raft.config import CoreConfig
 from consensus.raft.configuration import Configuration
+from consensus.storage.directory import stored_group
 from consensus.transport.dialling import check_address
 from consensus.transport.handshake import TransportConfig
 from consensus.transport.network import PeerNetwork, SharedPort
@@ -28,7 +29,8 @@ class MemberOptions(TypedDict, total=False):
     """The optional settings of a member.
 
     Args:
-        cluster: the cluster's name; members and data of other clusters are refused.
+        cluster: the cluster's name; members and data of other clusters are refused. By default
+            the name in the directory, or "raftyard".
         origin: tells new groups of one cluster name apart: members of different origins refuse each
             other. None: the founding members' ids, and data of other founders are refused.
         election_timeout_ms: a follower campaigns after one to two times this without a leader.
@@ -128,6 +130,10 @@ def engine_config(
             f"its options are {', '.join(sorted(DEFAULTS))}"
         )
     options = DEFAULTS | given
+    if stored := stored_group(directory):  # another host may have written the directory
+        options["cluster"] = given.get("cluster", stored.cluster)
+        if options["origin"] is None and stored.is_restored:
+            options["origin"] = stored.origin
     if node_id not in members:
         raise ConfigError(f"{node_id!r} is not among the members: {', '.join(members)}")
     listen = options["listen"] or members[node_id]

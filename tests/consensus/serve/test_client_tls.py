@@ -5,8 +5,8 @@ from click.testing import CliRunner
 
 from consensus import ConfigError, ConsensusError, ProposalDropped, proxy
 from consensus.cli import main
-from consensus.client import Client, SyncClient
 from consensus.cli.flags import _client_files
+from consensus.client import Client, SyncClient
 from tests.certificates import Authority
 from tests.consensus.served import Served
 from tests.consensus.shop import ORDER, Shop
