@@ -198,7 +198,9 @@ class MethodAdapter(StateAdapter):
             if call.encode_result:
                 return encoded_result(result, self.table.codec)
             return copy_result(result)
-        except (Exception, SystemExit) as error:
+        except KeyboardInterrupt:
+            raise
+        except BaseException as error:
             del running.events[events:]
             if not isinstance(error, Refused):
                 if self.machine._raftyard_options.halt_on_error or self.halts_member(error):

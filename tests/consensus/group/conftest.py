@@ -1,0 +1,28 @@
+import contextlib
+
+import pytest
+
+from consensus import Node
+from consensus.engines.local import LocalEngine, LocalLog
+from consensus.group import exchange, group, hashing
+
+
+@pytest.fixture
+async def start(monkeypatch):
+    """Starts a further member of one group in memory, whose checks run often."""
+    monkeypatch.setattr(group, "TICK_S", 0.01)
+    monkeypatch.setattr(group, "IDLE_HASH_DELAY_MS", 10)
+    monkeypatch.setattr(hashing, "INTERVAL_MS_MIN", 32)
+    monkeypatch.setattr(hashing, "INTERVAL_MS_MAX", 32)
+    monkeypatch.setattr(exchange, "INTERVAL_S", 0.05)
+    monkeypatch.setattr(exchange, "START_S", 0)
+    log = LocalLog()
+    async with contextlib.AsyncExitStack() as stack:
+
+        async def start(name, machine, **options):
+            node = Node(machine, LocalEngine(name, log), **options)
+            await stack.enter_async_context(node)
+            await node.group.wait_known(10)
+            return node
+
+        yield start

@@ -1,0 +1,120 @@
+"""Members report states that differ or cannot be stored."""
+
+import asyncio
+import collections
+import threading
+import uuid
+
+import pytest
+from structlog.testing import capture_logs
+
+from consensus import CommandFailed, MachineSet, MethodMachine, command, proxy, query
+from consensus.group.hashing import interval_ms
+from statemachines import Counter
+from tests.waiting import wait_until
+
+
+class Orders(MethodMachine):
+    def __init__(self):
+        self.orders = collections.defaultdict(list)
+        self.count = 0
+
+    @command
+    def add(self):
+        self.count += 1
+
+    @command
+    def create(self):
+        self.orders[uuid.uuid4()].append("secret")
+
+    @command
+    def fill(self, before: int, lock: bool):
+        self.items = [*range(before), threading.Lock() if lock else 0, *range(before)]
+
+    @query
+    def look(self):
+        return self.orders["secret"]
+
+
+def has_problem(text, *nodes):
+    return lambda: all(text in " ".join(node.status().problems) for node in nodes)
+
+
+async def test_the_member_machine_and_attribute_are_named_until_the_member_is_rebuilt(start):
+    a, b, c = [await start(name, MachineSet(shop=Orders())) for name in "abc"]
+    with capture_logs() as logs:
+        await proxy(a, Orders, "shop").add.aio()
+        await proxy(c, Orders, "shop").look.aio()
+        await wait_until(has_problem("shop.orders on c is not as on a, b.", a, b, c))
+    assert (
+        "shop.orders" in str(logs) and "secret" not in str(logs) and "shop.count" not in str(logs)
+    )
+    await c.stop()
+    c = await start("c", MachineSet(shop=Orders()))
+    await wait_until(lambda: c.group.monitor.differences.compared_index == 1)
+    await wait_until(lambda: not any(node.status().problems for node in (a, b, c)))
+
+
+async def test_members_are_compared_while_commands_keep_coming(start):
+    a, b = [await start(name, MachineSet(shop=Orders(), rows=Counter())) for name in "ab"]
+    shop, rows = proxy(a, Orders, "shop"), proxy(a, Counter, "rows")
+
+    async def load_until(condition):
+        async with asyncio.timeout(30):
+            while not condition():
+                await asyncio.gather(shop.add.aio(), rows.add.aio())
+
+    await load_until(lambda: b.group.monitor.differences.compared_index > 200)
+    assert not a.status().problems + b.status().problems
+    await shop.create.aio()
+    await load_until(has_problem("shop.orders", a, b))
+    b.machine.machines["rows"].reset()
+    await load_until(has_problem(": rows on a is not as on b", a, b))
+
+
+async def test_an_attribute_of_a_new_release_is_no_difference(start):
+    class Newer(Orders):
+        def __init__(self):
+            super().__init__()
+            self.notes = []
+
+    a, b = await start("a", MachineSet(shop=Orders())), await start("b", MachineSet(shop=Newer()))
+    await proxy(a, Orders, "shop").add.aio()
+    await wait_until(lambda: a.group.monitor.differences.compared_index == 1)
+    assert not a.status().problems + b.status().problems
+
+
+async def test_checking_mode_names_a_call_that_differs_only_between_members(start):
+    def release(environment):
+        class Local(Orders):
+            @command
+            def locate(self):
+                self.count = environment
+
+        return Local
+
+    a, b = [await start(name, release(ord(name))(), checking=True) for name in "ab"]
+    for method in "add", "locate", "add":
+        await a.propose(release(0).encode(method))
+    await wait_until(has_problem("Local.locate at index 2 is not deterministic", a, b))
+    assert not has_problem("Local.add", a)()
+
+
+@pytest.mark.parametrize("before", [0, 1000], ids=["in the sample", "beyond the sample"])
+async def test_an_unstorable_state_is_reported_to_a_caller_and_in_the_status(start, before):
+    node = await start("a", MachineSet(shop=Orders()))
+    shop = proxy(node, Orders, "shop")
+    with pytest.raises(CommandFailed, match=r"was applied, but the state cannot be stored.*items"):
+        await shop.fill.aio(before, lock=True)
+        await wait_until(has_problem("cannot be stored", node))
+        await shop.add.aio()
+    assert has_problem("'items'", node)()
+    await shop.fill.aio(before, lock=False)
+    await wait_until(lambda: not node.status().problems)
+
+
+@pytest.mark.parametrize("cost_s", [0.0001, 0.02, 3])
+@pytest.mark.parametrize("load", [0.05, 0.5, 1])
+def test_the_interval_keeps_the_share_of_cpu_time(cost_s, load):
+    interval = interval_ms(cost_s, load)
+    assert cost_s / (load * interval / 1000) < 0.03 and interval.bit_count() == 1

@@ -1,0 +1,120 @@
+"""A call with a header applies once, and events are kept, also across a snapshot."""
+
+import asyncio
+import random
+
+import pytest
+
+from consensus import InvalidCommand, MethodMachine, OutcomeUnknown, Refused, command, context
+from consensus.errors import EventsCompacted, Stopped
+from consensus.group import events, records
+from consensus.group.headers import MAGIC, keyed, numbered, repeated
+from consensus.machines.results import decode_result
+
+
+class Full(Refused):
+    pass
+
+
+class Items(MethodMachine):
+    def __init__(self):
+        self.items = []
+
+    @command
+    def add(self, item):
+        context.emit(item)
+        if item == "too much":
+            raise Full(len(self.items))
+        self.items.append(item)
+        return {"items": (len(self.items), item)}
+
+
+def add(item):
+    return Items.encode("add", item=item)
+
+
+async def call(node, command):
+    return decode_result((await node.propose(command)).result, Items._methods)
+
+
+@pytest.mark.parametrize("once", [lambda c: numbered(b"x", 1, 1, c), lambda c: keyed("k", c)])
+async def test_a_repetition_returns_the_original_result_on_any_member(start, once):
+    a = await start("a", Items())
+    results = await asyncio.gather(call(a, once(add("x"))), call(a, once(add("x"))))
+    results.pop(0).clear()
+    a.engine.compact()
+    b = await start("b", Items())
+    results.append(await call(b, repeated(once(add("x")), 0)))
+    assert results == [{"items": (1, "x")}] * 2 and b.machine.items == ["x"]
+    assert b.group.events("", 0, 10) == a.group.events("", 0, 10) == [(10_000, '"x"')]
+
+
+async def test_a_repetition_raises_the_original_exception(start):
+    a = await start("a", Items())
+    for _ in range(2):
+        with pytest.raises(Full, match="0"):
+            await call(a, keyed("k", add("too much")))
+        await call(a, add("x"))
+    with pytest.raises(Refused, match="used for another call"):
+        await call(a, keyed("k", add("y")))
+    assert [text for _, text in a.group.events("", 0, 10)] == ['"x"'] * 2
+
+
+@pytest.mark.parametrize("command", [MAGIC, MAGIC + b"n123", repeated(add(1), 0)])
+async def test_an_invalid_header_is_not_logged(start, command):
+    with pytest.raises(InvalidCommand, match="header"):
+        await (await start("a", Items())).propose(command)
+
+
+async def test_a_dropped_result_is_unknown_and_the_call_is_not_applied_again(start, monkeypatch):
+    monkeypatch.setattr(records, "RESULT_BYTES_MAX", 100)
+    a = await start("a", Items())
+    await call(a, keyed("k", add("x" * 200)))
+    with pytest.raises(OutcomeUnknown, match="was applied before"):
+        await call(a, keyed("k", add("x" * 200)))
+    assert len(a.machine.items) == 1
+
+
+@pytest.mark.parametrize("seed", range(5))
+async def test_no_call_applies_twice_while_records_are_evicted(start, monkeypatch, seed):
+    for name, limit in {"CALLERS_MAX": 3, "NUMBERED_MAX": 8, "KEYS_MAX": 4}.items():
+        monkeypatch.setattr(records, name, limit)
+    prng, nodes, sent = random.Random(seed), [await start("a", Items())], []
+    for name in "bcde":
+        batch = []
+        for _ in range(40):
+            item = len(sent) + 1
+            caller, finished = bytes([prng.randrange(5)]), max(0, item - prng.randrange(30))
+            kinds = keyed(str(item), add(item)), numbered(caller, item, finished, add(item))
+            sent.append((prng.choice(kinds), nodes[0].clock_ms()))
+            batch += [sent[-1][0], repeated(*prng.choice(sent[-20:]))]
+        await nodes[0].propose_batch(batch)
+        for node in nodes:
+            await node.read_index()
+        nodes[0].engine.compact()
+        nodes.append(await start(name, Items()))
+    assert all(node.machine.items == list(range(1, 161)) for node in nodes)
+    (stored,) = {b"".join(node.group.machine.records.snapshot().chunks()) for node in nodes}
+    assert len(stored) < 2000
+
+
+async def test_the_end_of_the_history_is_an_error(start, monkeypatch):
+    monkeypatch.setattr(events, "EVENTS_MAX", 3)
+    a, positions = await start("a", Items()), []
+    for item in range(5):
+        positions.append(a.group.event_position())
+        await call(a, add(item))
+    a.engine.compact()
+    for node in a, await start("b", Items()):
+        assert [text for _, text in node.group.events("", positions[2], 2)] == ["2", "3"]
+        with pytest.raises(EventsCompacted):
+            node.group.events("", positions[1], 10)
+
+
+async def test_waiting_for_a_change_ends_with_a_command_or_the_node(start):
+    a = await start("a", Items())
+    assert (await asyncio.gather(a.group.wait_changed("", 0), call(a, add(1))))[0] == 1
+    waiting = asyncio.create_task(a.group.wait_changed("", 1))
+    await a.stop()
+    with pytest.raises(Stopped):
+        await waiting

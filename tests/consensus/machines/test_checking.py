@@ -1,0 +1,101 @@
+"""The checking mode names the call that breaks a rule."""
+
+import collections
+import datetime
+import itertools
+import logging
+import random
+import time
+import uuid
+
+import pytest
+
+from consensus import MethodMachine, Node, Refused, command, context, proxy, query
+from consensus.engines.local import LocalEngine
+from statemachines import Locks
+
+NUMBERS = itertools.count()
+SOURCES = {
+    "time": lambda: int(time.time() / 1e6),
+    "now": lambda: datetime.datetime.now().year,
+    "today": lambda: datetime.date.today().year,
+    "uuid4": lambda: uuid.uuid4().version,
+    "choice": lambda: random.choice([1]),
+    "global": lambda: next(NUMBERS),
+    "context": lambda: (context.uuid4(), context.now(), context.random().choice(range(99))),
+    "logging": lambda: logging.getLogger("shop").error("it reads the clock"),
+    "seeded": lambda: random.Random(1).choice(range(99)),
+}
+
+
+class Orders(MethodMachine):
+    def __init__(self):
+        self.orders = collections.defaultdict(list)
+
+    @command
+    def add(self, source):
+        self.orders["a"].append(SOURCES[source]())
+        context.emit(source)
+        return len(self.orders["a"])
+
+    @command
+    def number(self):
+        return next(NUMBERS)
+
+    @command
+    def refuse(self, change):
+        self.orders.update(change)
+        raise Refused("no")
+
+    @command(atomic=True)
+    def attempt(self):
+        self.refuse({"b": []})
+
+    @query
+    def look(self, name):
+        return self.orders[name]
+
+
+@pytest.fixture
+async def node():
+    async with Node(Orders(), LocalEngine(), checking=True) as node:
+        yield node
+
+
+@pytest.mark.parametrize("source", ["time", "now", "today", "uuid4", "choice"])
+async def test_a_clock_or_random_number_is_named_with_its_line(node, source):
+    expected = rf"Orders.add\(source='{source}'\) at index 1 .* {source}\(\) at .*test_checking.py:"
+    with pytest.raises(AssertionError, match=expected):
+        await proxy(node, Orders).add.aio(source)
+    assert node.status().problems[0].startswith("Orders.add at index 1 is not deterministic")
+
+
+@pytest.mark.parametrize(
+    ("method", "arguments", "message"),
+    [
+        ("add", ["global"], "different values in orders"),
+        ("number", [], "different results"),
+        ("refuse", [{"b": []}], "raised after it had changed orders"),
+        ("look", ["unknown"], "is a query, but changed orders"),
+    ],
+)
+async def test_other_mistakes_name_the_call_and_the_attribute(node, method, arguments, message):
+    with pytest.raises(AssertionError, match=f"Orders.{method}.*{message}"):
+        await getattr(proxy(node, Orders), method).aio(*arguments)
+
+
+async def test_correct_calls_pass_and_apply_once(node):
+    orders = proxy(node, Orders)
+    assert [await orders.add.aio(each) for each in ("context", "logging", "seeded")] == [1, 2, 3]
+    for refused in orders.refuse.aio({}), orders.attempt.aio():
+        with pytest.raises(Refused):
+            await refused
+    assert len(await orders.look.aio("a")) == len(node.group.events("", 0, 10)) == 3
+    assert not node.status().problems
+
+
+async def test_a_machine_with_its_own_apply_and_snapshot_passes():
+    async with Node(Locks(), LocalEngine(), checking=True) as node:
+        for owner in "ab":
+            await proxy(node, Locks).acquire.aio("disk", owner, ttl_ms=10_000)
+        assert not node.status().problems
