@@ -307,7 +307,7 @@ class Http2Connection(asyncio.Protocol):
         if len(payload) != 8:
             raise frame_size_error("PING must have 8 bytes")
         if not flags & frames.ACK:
-            self._writer.write(frames.frame(frames.PING, frames.ACK, 0, payload))
+            self._writer.pings.answer(payload)
 
     def _on_goaway(self, _: int, stream_id: int, __: bytes) -> None:
         """Ignore a valid GOAWAY: the client closes the connection after its last response."""

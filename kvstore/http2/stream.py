@@ -233,6 +233,7 @@ class Stream:
         if self._body_lock is None:
             self._body_lock = asyncio.Lock()
         writer, rest, started = self._writer, memoryview(body), False
+        writer.pings.need_window()
         async with self._body_lock:
             try:
                 while True:

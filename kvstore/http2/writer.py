@@ -14,6 +14,7 @@ from kvstore.http2.frames import (
     ErrorCode,
     Http2ConnectionError,
 )
+from kvstore.http2.pings import PingAnswers
 
 WRITE_BUFFER_MAX: Final = 256 * 1024
 """Bytes in the transport's write buffer above which streams wait."""
@@ -37,6 +38,7 @@ class FrameWriter:
         """Whether the transport's write buffer is full."""
         self.flush_due = False
         """Whether ``flush`` is scheduled, or the connection will call it."""
+        self.pings = PingAnswers(self.write)
         self._transport = transport
         self._loop = asyncio.get_running_loop()
         self._closed = False

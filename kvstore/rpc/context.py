@@ -131,7 +131,8 @@ class ServerContext:
             except ConsensusError:
                 self.proposals_failed += 1
                 raise
-            self.advance_term(applied.term)
+            if applied.term > self.term:
+                self.term = applied.term
             response = applied.result
             if not isinstance(response, Status):
                 break

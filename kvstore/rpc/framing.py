@@ -121,18 +121,16 @@ def timeout_s(value: bytes) -> float:
     return int(digits) * unit
 
 
-def time_left_s(timeout: bytes, received_s: float | None) -> float:
-    """Return the rest of a ``grpc-timeout`` that began at ``received_s`` (None: now).
+def deadline_s(timeout: bytes, received_s: float) -> float:
+    """Return the end of a ``grpc-timeout`` that began at ``received_s`` (``time.monotonic``).
 
     Raises:
         EtcdError: the timeout is malformed or has expired.
     """
-    left_s = timeout_s(timeout)
-    if received_s is not None:
-        left_s -= time.monotonic() - received_s
-    if left_s <= 0:
+    ends_s = received_s + timeout_s(timeout)
+    if ends_s <= time.monotonic():
         raise EtcdError(DEADLINE_EXCEEDED)
-    return left_s
+    return ends_s
 
 
 def status_headers(status: Status) -> HeaderList:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
@@ -28,11 +29,11 @@ from kvstore.rpc.framing import (
     MessageReader,
     Traffic,
     check_encoding,
+    deadline_s,
     frame,
     internal_error,
     is_plain_call,
     status_headers,
-    time_left_s,
     too_large,
 )
 from kvstore.rpc.http import Receive, Send, client_host, respond
@@ -100,7 +101,8 @@ class GrpcCall:
         timeout = self.metadata.get(b"grpc-timeout")
         if timeout is not None:
             expire = partial(self.abort, DEADLINE_EXCEEDED)
-            left_s = time_left_s(timeout, self._scope.get("received_s"))
+            now_s = time.monotonic()
+            left_s = deadline_s(timeout, self._scope.get("received_s", now_s)) - now_s
             self._deadline = deadlines.add(left_s, expire)
 
     def abort(self, status: Status) -> None:

@@ -8,6 +8,8 @@ await anything after it was canceled.
 from __future__ import annotations
 
 import asyncio
+import math
+import time
 from collections.abc import Coroutine, Mapping
 from contextlib import suppress
 from functools import partial
@@ -15,7 +17,6 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
-from consensus.runtime.deadlines import Deadline, Deadlines
 from kvstore.errors import SERVER_STOPPED, Code, Status
 from kvstore.http2.headers import encode_fields, encode_response
 from kvstore.http2.unary import FirstMessageHandler, Responder, UnaryHandler
@@ -24,9 +25,9 @@ from kvstore.rpc.framing import (
     DEADLINE_EXCEEDED,
     PREFIX,
     Traffic,
+    deadline_s,
     only_message,
     status_headers,
-    time_left_s,
 )
 from kvstore.rpc.http import client_host
 from kvstore.rpc.registry import Metadata, Method
@@ -35,6 +36,8 @@ from kvstore.rpc.status import StatusOf, handler_status
 HEAD: Final = encode_response(200, (CONTENT_TYPE,))
 TRAILERS_OK: Final = encode_fields(((b"grpc-status", b"0"),))
 OK: Final = Code.OK
+DEADLINE_STEP_S: Final = 0.01
+"""Deadlines are rounded up to such steps, which limits how often all calls are checked."""
 
 
 class CallInfo(NamedTuple):
@@ -55,9 +58,11 @@ class UnaryCalls:
     def __init__(self, limit: int, status_of: StatusOf, traffic: Traffic) -> None:
         self.status_of = status_of
         self.traffic = traffic
-        self.waiting: dict[UnaryCall, Deadline | None] = {}
+        self.waiting: dict[UnaryCall, float] = {}
+        """Calls with their deadlines. Few reach them, so they are not kept in order."""
         self._limit = limit
-        self._deadlines = Deadlines()
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_s = math.inf
         self._closed = False
 
     def handler(self, method: Method, scope: Mapping[str, Any]) -> UnaryHandler:
@@ -92,7 +97,7 @@ class UnaryCalls:
             _refuse(method, responder, SERVER_STOPPED)
             return
         try:
-            delay_s = None if timeout is None else time_left_s(timeout, received_s)
+            ends_s = math.inf if timeout is None else deadline_s(timeout, received_s)
             payload = only_message(body, self._limit)
             stats.received += 1
             coroutine: Any = method.handler(method.decode(payload), info)
@@ -102,9 +107,23 @@ class UnaryCalls:
         call = UnaryCall(self, method, responder, coroutine)
         if call.resume():
             responder.on_abort = call.abort
-            self.waiting[call] = (
-                None if delay_s is None else self._deadlines.add(delay_s, call.expire)
-            )
+            self.waiting[call] = ends_s
+            if ends_s < self._timer_s:
+                self._set_timer(ends_s)
+
+    def _set_timer(self, ends_s: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer_s = ends_s - ends_s % DEADLINE_STEP_S
+        delay_s = self._timer_s + DEADLINE_STEP_S - time.monotonic()
+        self._timer = asyncio.get_running_loop().call_later(delay_s, self._expire_calls)
+
+    def _expire_calls(self) -> None:
+        self._timer, self._timer_s, now_s = None, math.inf, time.monotonic()
+        for call in [call for call, ends_s in self.waiting.items() if ends_s <= now_s]:
+            call.abort(DEADLINE_EXCEEDED)
+        if (next_s := min(self.waiting.values(), default=math.inf)) < math.inf:
+            self._set_timer(next_s)
 
 
 class UnaryCall:
@@ -142,10 +161,6 @@ class UnaryCall:
                 awaited.add_done_callback(self.resume)
             return True
         return False
-
-    def expire(self) -> None:
-        """End the call at its deadline."""
-        self.abort(DEADLINE_EXCEEDED)
 
     def abort(self, status: Status | None = None) -> None:
         """Stop the handler, and respond with ``status`` unless the client has canceled."""
@@ -186,9 +201,7 @@ class UnaryCall:
 
     def _end(self) -> None:
         self._coroutine = self._awaited = self._responder.on_abort = None
-        deadline = self._calls.waiting.pop(self, None)
-        if deadline is not None:
-            deadline.cancel()
+        self._calls.waiting.pop(self, None)
 
 
 async def _answer_first_message(method: Method, request: Any, call: CallInfo) -> Any:

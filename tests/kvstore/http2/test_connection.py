@@ -10,7 +10,7 @@ from typing import Any
 import hpack
 import pytest
 
-from kvstore.http2 import frames
+from kvstore.http2 import frames, pings
 from kvstore.http2.frames import ErrorCode
 from kvstore.http2.listener import ProtocolListener
 from kvstore.pb import etcdserverpb_pb2 as pb
@@ -153,6 +153,20 @@ async def test_the_deadline_begins_with_the_headers(monkeypatch, mode) -> None:
         client.send(message(3) + client.head(5, timeout="1H") + message(5))
         assert "grpc-status" not in await client.headers()
         assert method.stats.received == 1
+        client.close()
+
+
+async def test_window_probes_wait_until_a_response_needs_a_larger_window(monkeypatch) -> None:
+    monkeypatch.setattr(pings, "PROBE_DELAY_S", 3600)
+    probe = frames.frame(frames.PING, 0, 0, pings.WINDOW_PROBE)
+    async with serve(echo_method("Echo", Kind.UNARY, echo)) as served:
+        client = await Client.connect(served.address)
+        client.send(GREETING + frames.settings({frames.Setting.INITIAL_WINDOW_SIZE: 1}))
+        client.send(probe + PING)
+        assert (await client.next(frames.PING))[3] == bytes(8)
+        for sent in (client.head(1) + message(1), probe):
+            client.send(sent)
+            assert (await client.next(frames.PING))[3] == pings.WINDOW_PROBE
         client.close()
 
 
