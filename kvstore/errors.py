@@ -62,7 +62,6 @@ VALUE_PROVIDED: Final = _invalid("etcdserver: value is provided")
 LEASE_PROVIDED: Final = _invalid("etcdserver: lease is provided")
 TOO_MANY_OPS: Final = _invalid("etcdserver: too many operations in txn request")
 DUPLICATE_KEY: Final = _invalid("etcdserver: duplicate key given in txn request")
-INVALID_CLIENT_API_VERSION: Final = _invalid("etcdserver: invalid client api version")
 INVALID_SORT_OPTION: Final = _invalid("etcdserver: invalid sort option")
 COMPACTED: Final = Status(
     Code.OUT_OF_RANGE, "etcdserver: mvcc: required revision has been compacted"
@@ -87,7 +86,6 @@ LEARNER_NOT_READY: Final = _precondition(
     "etcdserver: can only promote a learner member which is in sync with leader"
 )
 TOO_MANY_LEARNERS: Final = _precondition("etcdserver: too many learner members in cluster")
-CLUSTER_ID_MISMATCH: Final = _precondition("etcdserver: cluster ID mismatch")
 REQUEST_TOO_LARGE: Final = _invalid("etcdserver: request is too large")
 TOO_MANY_REQUESTS: Final = _exhausted("etcdserver: too many requests")
 ROOT_USER_NOT_EXIST: Final = _precondition("etcdserver: root user does not exist")
@@ -115,15 +113,6 @@ LEADER_CHANGED: Final = _unavailable("etcdserver: leader changed")
 NOT_CAPABLE: Final = _precondition("etcdserver: not capable")
 SERVER_STOPPED: Final = _unavailable("etcdserver: server stopped")
 TIMEOUT: Final = _unavailable("etcdserver: request timed out")
-TIMEOUT_DUE_TO_LEADER_FAIL: Final = _unavailable(
-    "etcdserver: request timed out, possibly due to previous leader failure"
-)
-TIMEOUT_DUE_TO_CONNECTION_LOST: Final = _unavailable(
-    "etcdserver: request timed out, possibly due to connection lost"
-)
-TIMEOUT_WAIT_APPLIED_INDEX: Final = _unavailable(
-    "etcdserver: request timed out, waiting for the applied index took too long"
-)
 TIMEOUT_LEADER_TRANSFER: Final = Status(
     Code.UNKNOWN, "etcdserver: request timed out, leader transfer took too long"
 )
@@ -135,12 +124,4 @@ WRONG_DOWNGRADE_VERSION_FORMAT: Final = _invalid(
     "etcdserver: wrong downgrade target version format"
 )
 INVALID_DOWNGRADE_TARGET_VERSION: Final = _invalid("etcdserver: invalid downgrade target version")
-CLUSTER_VERSION_UNAVAILABLE: Final = _precondition(
-    "etcdserver: cluster version not found during downgrade"
-)
 DOWNGRADE_IN_PROCESS: Final = _precondition("etcdserver: cluster has a downgrade job in progress")
-NO_INFLIGHT_DOWNGRADE: Final = _precondition("etcdserver: no inflight downgrade job")
-REQUEST_CANCELED: Final = Status(Code.CANCELED, "etcdserver: request canceled")
-CONTEXT_DEADLINE_EXCEEDED: Final = Status(
-    Code.DEADLINE_EXCEEDED, "etcdserver: context deadline exceeded"
-)

@@ -5,11 +5,14 @@ Text from ``record_property("counted", "one or more lines")`` is printed at the 
 
 from __future__ import annotations
 
+import gc
 import signal
 from collections.abc import Iterator
+from functools import partialmethod
 
 import pytest
 import structlog
+from click.testing import CliRunner, Result
 
 from chaos import guardian
 
@@ -19,6 +22,9 @@ def pytest_configure() -> None:
     guardian.start()
     # A background job ignores SIGINT, and so would the programs that tests interrupt.
     signal.signal(signal.SIGINT, signal.default_int_handler)
+    if hasattr(CliRunner(), "mix_stderr"):  # click 8.1: capture output as later releases do
+        CliRunner.__init__ = partialmethod(CliRunner.__init__, mix_stderr=False)
+        Result.output = property(lambda result: result.stdout + result.stderr)
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -27,6 +33,12 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if item.get_closest_marker("interop"):
             item.add_marker(pytest.mark.slow)
+
+
+def pytest_collection_finish() -> None:
+    """Keep full garbage collections short: they pause all members that run in this process."""
+    gc.collect()
+    gc.freeze()
 
 
 @pytest.fixture(autouse=True)

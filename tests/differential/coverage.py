@@ -55,11 +55,8 @@ _NEWER: Final = "etcd 3.4 does not have it: tests of kvstore alone meet it"
 
 NOT_REACHED: Final[dict[str, str]] = {
     "etcdserver: invalid sort option": f"{_NEWER}; here as expected difference",
-    "etcdserver: invalid client api version": _NEWER,
     "etcdserver: watch canceled": "etcd sends it only when a server ends streams by itself",
     "etcdserver: too many requests": "needs 5,000 entries that are committed and not applied",
-    "etcdserver: request canceled": "the client that canceled does not see it",
-    "etcdserver: context deadline exceeded": "the client's own deadline ends the call first",
     "etcdserver: member ID already exist": _MEMBERS,
     "etcdserver: Peer URLs already exists": _MEMBERS,
     "etcdserver: re-configuration failed due to not enough started members": _MEMBERS,
@@ -69,7 +66,6 @@ NOT_REACHED: Final[dict[str, str]] = {
     "etcdserver: can only promote a learner member which is in sync with leader": _MEMBERS,
     "etcdserver: too many learner members in cluster": _MEMBERS,
     "etcdserver: rpc not supported for learner": _MEMBERS,
-    "etcdserver: cluster ID mismatch": _MEMBERS,
     "etcdserver: root user does not exist": _AUTH,
     "etcdserver: root user does not have root role": _AUTH,
     "etcdserver: user name already exists": _AUTH,
@@ -95,16 +91,11 @@ NOT_REACHED: Final[dict[str, str]] = {
     "etcdserver: leader changed": _FAULT,
     "etcdserver: server stopped": _FAULT,
     "etcdserver: request timed out": _FAULT,
-    "etcdserver: request timed out, possibly due to previous leader failure": _FAULT,
-    "etcdserver: request timed out, possibly due to connection lost": _FAULT,
-    "etcdserver: request timed out, waiting for the applied index took too long": _FAULT,
     "etcdserver: unhealthy cluster": _FAULT,
     "etcdserver: not capable": "only while members of several releases run together",
     "etcdserver: wrong downgrade target version format": _DOWNGRADE,
     "etcdserver: invalid downgrade target version": _DOWNGRADE,
-    "etcdserver: cluster version not found during downgrade": _DOWNGRADE,
     "etcdserver: cluster has a downgrade job in progress": _DOWNGRADE,
-    "etcdserver: no inflight downgrade job": _DOWNGRADE,
 }
 """Every other error of etcd, with the reason why no sequence here can meet it."""
 

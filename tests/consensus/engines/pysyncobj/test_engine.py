@@ -595,7 +595,8 @@ async def test_connections_of_other_programs_are_closed(tmp_path: Path) -> None:
 
 
 async def test_leadership_can_be_handed_over(tmp_path: Path) -> None:
-    async with trio(tmp_path) as group:
+    # A pause of this process beyond the election timeout would let any member win.
+    async with trio(tmp_path, election_timeout_ms=4000) as group:
         leader, target = await group.leader(), await group.follower()
         (third,) = set(NAMES) - {leader.engine.node_id, target.engine.node_id}
         await leader.propose(b"before")
