@@ -77,6 +77,21 @@ def code_differences(table: MemberTable) -> dict[str, str]:
     }
 
 
+def environment_differences(table: MemberTable) -> dict[str, str]:
+    """Return a problem for each machine that has another library or setting on some member."""
+    own = table.own["program"]
+    return {
+        name: (
+            f"{name} has {theirs} on member {member}, and {ours} on {table.node_id}. A command "
+            "that depends on the difference makes the states differ"
+        )
+        for member, report in table.others.items()
+        for name, machine in report["program"].items()
+        if name in own
+        and (theirs := machine.get("environment", "")) != (ours := own[name].get("environment", ""))
+    }
+
+
 def diverging_calls(table: MemberTable, calls: Mapping[int, str]) -> dict[str, str]:
     """Return a problem for each of the ``calls``, by index, that made equal states differ."""
     own = {index: (before, after) for index, before, after in table.own["trace"]}

@@ -57,7 +57,11 @@ class DurableGroupMachine(GroupMachine):
         for name in sorted(self._durable):
             own = self._router.former_name if name == self._router.unnamed else name
             own = name if (directory / MACHINES_DIRECTORY / name).is_dir() else own
-            self._router.adapters[name].open_storage(machine_directory(directory, own or name))
+            try:
+                self._router.adapters[name].open_storage(machine_directory(directory, own or name))
+            except DataDamaged as damage:  # the log or another member has the data
+                log.error("discarding the damaged state of a machine", reason=str(damage))
+                self._router.adapters[name].discard()
         stored = self._stored_positions()
         checkpoint = read_checkpoint(directory)
         if checkpoint is not None and self._is_complete(checkpoint):

@@ -23,6 +23,7 @@ from consensus.group.monitor import Monitor
 from consensus.group.opening import open_router, write_record
 from consensus.group.problems import Problems
 from consensus.group.programs import describe_program
+from consensus.group.setup import Setup
 from consensus.machines.adapter import adapter_of
 from consensus.machines.durable import DurableAdapter
 from consensus.machines.machine_record import MachineRecord
@@ -82,6 +83,7 @@ class Group:
         self._files = ThreadPool("files", 1)
         self.monitor = Monitor(router, self._table, previous, problems, context.clock_ms)
         self.exchange = Exchange(engine, router, self._table, self._table_changed)
+        self.setup = Setup(router, self.exchange, lambda: self.upgraded)
         kind = DurableGroupMachine if adapter_of(machine).is_durable else GroupMachine
         self.machine = kind(router, self.monitor.hasher, lambda: self.upgraded, self._applied)
         self._changed_at: dict[str, int] = {}
@@ -155,7 +157,12 @@ class Group:
         if isinstance(self.machine, DurableGroupMachine) and not self._record.machine:
             self._router.unnamed = self.machine.adopt() or self._router.unnamed
 
-    def start(self, between_batches: BetweenBatches, fail: Callable[[Exception], None]) -> None:
+    def start(
+        self,
+        between_batches: BetweenBatches,
+        fail: Callable[[Exception], None],
+        propose: Callable[[bytes], Awaitable[object]],
+    ) -> None:
         """Record the machines and start the background work, after the engine has started."""
 
         async def run(work: Callable[[], Awaitable[None]]) -> None:
@@ -178,12 +185,15 @@ class Group:
         ]
         if isinstance(self.machine, DurableGroupMachine):
             works.append(partial(self._write_checkpoints, between_batches))
+            works.append(partial(self.setup.run, propose))
+            self.setup.update()
         self._tasks = [asyncio.create_task(run(work)) for work in works]
 
     def fail(self, error: ConsensusError) -> None:
         """End the background work, and raise ``error`` in callers of ``wait_changed``."""
         self._failure = self._failure or error
         self.exchange.close()
+        self.setup.close()
         for task in self._tasks:
             task.cancel()
         for changed in self._changes.values():
@@ -219,6 +229,8 @@ class Group:
 
     def _applied(self, name: str, entries: Sequence[Entry]) -> None:
         self._changed_at[name] = self.machine.applied_index
+        if not entries:
+            self.setup.update()
         if name in self._changes:
             self._changes.pop(name).set()
         if self.monitor.changed_commands:
@@ -253,6 +265,7 @@ class Group:
         cost_s = 0.0
         while True:
             await asyncio.sleep(max(CHECKPOINT_INTERVAL_S, min(cost_s / CHECKPOINT_SHARE, 10)))
+            self.monitor.ask_machines()
             began_s = time.monotonic()
             with contextlib.suppress(SnapshotFailed, TypeError):  # the monitor reports the cause
                 await self.save_state(between_batches)

@@ -15,7 +15,7 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Final
 
-from consensus.errors import SnapshotFailed
+from consensus.errors import DataDamaged, SnapshotFailed
 from consensus.group.members import StateHashes
 from consensus.machines.adapter import Adapter
 from consensus.runtime.logs import get_logger
@@ -106,6 +106,8 @@ class Hasher:
                 parts = await self._resolve(results.pop(name))
                 hashes[name] = {part: digest[:12].hex() for part, digest in parts.items()}
                 self._storable(name, "")
+            except DataDamaged:
+                raise
             except Exception as error:
                 self._failed(name, error)
         self._begun = None

@@ -9,7 +9,12 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from consensus.errors import InvalidCommand
-from consensus.group.differences import StateDifferences, code_differences, diverging_calls
+from consensus.group.differences import (
+    StateDifferences,
+    code_differences,
+    diverging_calls,
+    environment_differences,
+)
 from consensus.group.hashing import Hasher
 from consensus.group.members import MemberTable, StateHashes
 from consensus.group.problems import Problems
@@ -97,6 +102,7 @@ class Monitor:
         table, problems = self._table, self._problems
         problems.replace("state", self.differences.update(table))
         problems.replace("code", code_differences(table))
+        problems.replace("environment", environment_differences(table))
         calls = {index: call for index, call, _, _ in self._traced}
         for topic, problem in diverging_calls(table, calls).items():
             problems.report(topic, problem)
@@ -106,6 +112,13 @@ class Monitor:
             for member in (outdated if table.upgraded else ())
         }
         problems.replace("release", too_old)
+
+    def ask_machines(self) -> None:
+        """Update the problems that the machines report themselves."""
+        adapters = self._router.adapters.values()
+        self._problems.replace(
+            "machine", {text: text for each in adapters for text in each.problems()}
+        )
 
     def _set_storable(self, machine: str, reason: str) -> None:
         adapter = self._router.adapters[machine]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from consensus.machines.adapter import Adapter
 from consensus.machines.calls import Call
@@ -29,6 +29,7 @@ class Machine(TypedDict):
     commands: dict[str, Command] | None
     classes: dict[str, Shape]
     code: str
+    environment: NotRequired[str]
 
 
 Program = dict[str, Machine]
@@ -50,7 +51,12 @@ def _describe_machine(adapter: Adapter) -> Machine:
         for name in (method.name, *method.mark.former_names)
     }
     classes = shapes_of(adapter.table.codec.classes)
-    return {"commands": commands, "classes": classes, "code": fingerprint(kind, "__init__")}
+    return {
+        "commands": commands,
+        "classes": classes,
+        "code": fingerprint(kind, "__init__"),
+        "environment": adapter.environment(),
+    }
 
 
 def _describe_command(machine: type, method: Method) -> Command:

@@ -82,6 +82,18 @@ class Adapter(StateMachine):
         """Return the commands that the leader proposes because their time has come."""
         return []
 
+    def setup_commands(self) -> list[bytes]:
+        """See ``DurableMethodMachine.setup_commands``."""
+        return []
+
+    def environment(self) -> str:
+        """See ``DurableMethodMachine.environment``."""
+        return ""
+
+    def problems(self) -> list[str]:
+        """See ``DurableMethodMachine.problems``."""
+        return []
+
     def check_state(self) -> None:
         """Raise ``TypeError`` if the beginning of a snapshot cannot be written."""
         if self.is_durable:

@@ -9,6 +9,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import wait
 from typing import Any, ClassVar
 
+from consensus.machines.calls import decode_call
+from consensus.machines.codec import dumps_json
 from consensus.machines.exceptions import depends_on_member
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.method_machine import MethodMachine
@@ -16,6 +18,19 @@ from consensus.machines.results import dump_result, load_result
 from consensus.runtime.threadpool import ThreadPool
 from consensus.statemachine import NodeContext, Step, Steps
 from consensus.types import Entry, Position
+
+
+class RolledBack(Exception):
+    """The last command of a batch has caused the rollback of the whole transaction.
+
+    That command fails, and those before it run again.
+
+    Args:
+        reason: the error for its caller; None if the command has raised it already.
+    """
+
+    def __init__(self, reason: Exception | None = None) -> None:
+        self.reason = reason
 
 
 class DurableAdapter(MethodAdapter):
@@ -28,6 +43,8 @@ class DurableAdapter(MethodAdapter):
         self._events: dict[int, Sequence[str]] = {}
         self._stored: dict[int, tuple[str | None, Sequence[str]]] | None = None
         self._checkpoint_index = 0
+        self._command_scope = self.hook("command_scope")
+        self._query_scope = self.hook("query_scope")
 
     @property
     def is_durable(self) -> bool:
@@ -48,24 +65,53 @@ class DurableAdapter(MethodAdapter):
         return results
 
     def apply_all(self, entries: Sequence[Entry]) -> list[Any]:
-        if not entries:
-            return []
         self._events = {}
+        results: list[Any] = []
+        while len(results) < len(entries):
+            results += self._apply_transaction(entries[len(results) :])
+        return results
+
+    def _apply_transaction(self, entries: Sequence[Entry], failure: Any = None) -> list[Any]:
+        """Apply and commit the first entries; ``failure`` is the known result of the last one."""
+        results, ends_batch = [], self.hook("ends_batch")
         self.hook("begin_batch")()
         try:
-            results = super().apply_all(entries)
-            outcomes = [
-                (entry.index, dump_result(each, self.table.codec), self._events.get(entry.index))
-                for entry, each in zip(entries, results, strict=True)
-            ]
-            term, index, clock_ms, _ = entries[-1]
-            encoded = json.dumps(outcomes, separators=(",", ":")).encode()
-            position = Position(index, term, clock_ms)
-            self.hook("commit_batch")(position, encoded, self._checkpoint_index)
-        except BaseException:
+            for entry in entries:
+                is_known = failure is not None and entry is entries[-1]
+                results.append(failure if is_known else self.apply_one(entry))
+                if ends_batch():
+                    break
+            self._commit(entries[: len(results)], results)
+        except BaseException as error:
             self.hook("abort_batch")()
-            raise
-        return results
+            if not isinstance(error, RolledBack) or is_known:
+                raise
+            failure = results[-1]
+            if error.reason is not None:
+                failure = self._exception_result(error.reason, decode_call(entry.command))
+        else:
+            return results
+        self._events.pop(entry.index, None)
+        return self._apply_transaction(entries[: len(results)], failure)
+
+    def _commit(self, entries: Sequence[Entry], results: list[Any]) -> None:
+        codec = self.table.codec
+        outcomes = [
+            (entry.index, dump_result(each, codec), self._events.get(entry.index))
+            for entry, each in zip(entries, results, strict=True)
+        ]
+        term, index, clock_ms, _ = entries[-1]
+        position = Position(index, term, clock_ms)
+        self.hook("commit_batch")(position, dumps_json(outcomes).encode(), self._checkpoint_index)
+
+    def setup_commands(self) -> list[bytes]:
+        return list(self.hook("setup_commands")())
+
+    def environment(self) -> str:
+        return str(self.hook("environment")())
+
+    def problems(self) -> list[str]:
+        return list(self.hook("problems")())
 
     def _in_writer(self, function: Callable[..., Any], *args: Any) -> Steps[Any]:
         done = self._writer.submit(function, *args)
@@ -80,11 +126,11 @@ class DurableAdapter(MethodAdapter):
     def invoke(
         self, machine: Any, function: Callable[..., Any], arguments: dict[str, Any], atomic: bool
     ) -> Any:
-        with self.hook("command_scope")():
+        with self._command_scope():
             return function(machine, **arguments)
 
     def halts_member(self, error: BaseException) -> bool:
-        return bool(self.hook("halts_member")(error))
+        return depends_on_member(error, type(self.machine), self.machine.ordinary_errors)
 
     def publish(self, index: int, events: Sequence[str]) -> None:
         self._events[index] = events
@@ -114,7 +160,7 @@ class DurableAdapter(MethodAdapter):
 
     def run_query(self, run: Callable[[], Any]) -> Any:
         def scoped() -> Any:
-            with self.hook("query_scope")():
+            with self._query_scope():
                 return run()
 
         return super().run_query(scoped)
@@ -135,6 +181,9 @@ class DurableMethodMachine(MethodMachine, adapter=DurableAdapter):
     """
 
     query_threads: ClassVar[int] = 4
+    ordinary_errors: ClassVar[tuple[type[Exception], ...]] = ()
+    """Errors of the store that all members have alike, and that therefore reach the caller. A
+    ``StorageError`` halts the member, and after ``DataDamaged`` it is rebuilt from the others."""
 
     @abc.abstractmethod
     def begin_batch(self) -> None:
@@ -147,6 +196,10 @@ class DurableMethodMachine(MethodMachine, adapter=DurableAdapter):
         A command that a unit test calls directly has this context, but no batch.
         """
 
+    def ends_batch(self) -> bool:
+        """Return whether the batch must be committed after the command that has just run."""
+        return False
+
     @abc.abstractmethod
     def commit_batch(self, position: Position, outcomes: bytes, obsolete_index: int) -> None:
         """Commit the batch together with its position and its outcomes. It need not be synced.
@@ -155,11 +208,14 @@ class DurableMethodMachine(MethodMachine, adapter=DurableAdapter):
             position: that of the batch's last command.
             outcomes: results and events, for ``stored_outcomes``. They differ between members.
             obsolete_index: the outcomes of batches up to this index can be deleted.
+
+        Raises:
+            RolledBack: because of the last command, for which ``ends_batch`` was true.
         """
 
     @abc.abstractmethod
     def abort_batch(self) -> None:
-        """Roll the batch back, after an error that halts the member."""
+        """Roll the batch back, after an error."""
 
     def interrupt_batch(self) -> None:
         """Let the running batch fail soon, from another thread. It must not commit a part."""
@@ -176,9 +232,17 @@ class DurableMethodMachine(MethodMachine, adapter=DurableAdapter):
     def query_scope(self) -> contextlib.AbstractContextManager[Any]:
         """Return the context of one query, which sees all committed batches and cannot write."""
 
-    def halts_member(self, error: BaseException) -> bool:
-        """Return whether a command's exception may have occurred on this member only.
+    def setup_commands(self) -> list[bytes]:
+        """Return the commands that the machine still needs, such as schema migrations.
 
-        After ``DataDamaged`` the member is rebuilt from the others.
+        Each is proposed once all members can apply it, before other calls, and perhaps repeatedly.
         """
-        return depends_on_member(error, type(self))
+        return []
+
+    def environment(self) -> str:
+        """Return what must be equal on all members, such as the version of a library."""
+        return ""
+
+    def problems(self) -> list[str]:
+        """Return texts for ``NodeStatus.problems``."""
+        return []

@@ -34,14 +34,15 @@ _NOT_CREATED: Final = (ConsensusError, StopIteration, StopAsyncIteration, BaseEx
 _BUILT_IN_ATTRIBUTES: Final = ("errno", "strerror", "filename", "sqlite_errorcode")
 
 
-def depends_on_member(error: BaseException, machine: type) -> bool:
+def depends_on_member(error: BaseException, machine: type, ordinary: tuple[type, ...] = ()) -> bool:
     """Return whether an error, or one of its causes, may occur on one member only."""
     cause: BaseException | None = error
     seen = set()
     while cause is not None and id(cause) not in seen:
         seen.add(id(cause))
         modules = {kind.__module__.partition(".")[0] for kind in type(cause).__mro__}
-        if isinstance(cause, _ALWAYS_OF_ONE_MEMBER) or modules & _STORAGE_MODULES:
+        of_storage = modules & _STORAGE_MODULES and not isinstance(cause, ordinary)
+        if isinstance(cause, _ALWAYS_OF_ONE_MEMBER) or of_storage:
             return True
         if is_system_error(cause, machine):
             return True

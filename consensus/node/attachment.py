@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import tempfile
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Final
 
@@ -91,11 +91,13 @@ class Attachment:
                 self._group.storage_opened()
         self._applier.start(self.machine)
 
-    async def engine_started(self, fail: Callable[[Exception], None]) -> None:
+    async def engine_started(
+        self, fail: Callable[[Exception], None], propose: Callable[[bytes], Awaitable[object]]
+    ) -> None:
         """Record the machine, and wait for the commands that the engine has delivered at once."""
         self.open_storage()
         if self._group is not None:
-            self._group.start(self._applier.run_between_batches, fail)
+            self._group.start(self._applier.run_between_batches, fail, propose)
         elif not self.adapter.is_durable:
             self._record.write(self.adapter.identity())
         self._is_started = True

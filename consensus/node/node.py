@@ -170,7 +170,7 @@ class Node:
         if self.group is not None or attachment.adapter.overrides("prepare_command"):
             self._prepare_command = attachment.machine.prepare_command
         await self.engine.start(self)
-        await attachment.engine_started(self._task_failed)
+        await attachment.engine_started(self._task_failed, self._propose_setup)
 
     async def stop(self) -> None:
         """Stop the engine, fail all pending calls and close the machine. Safe to call twice.
@@ -256,6 +256,8 @@ class Node:
             if isinstance(admitted, InvalidCommand):
                 raise admitted
             checked = admitted
+        if self.group is not None and self.group.setup.pending:
+            timeout_s = await self.group.setup.wait(timeout_s, ProposalDropped)
         if len(checked) > self._command_bytes_max:
             raise self._too_large(checked)
         if feature_level and self.engine.status().feature_level < feature_level:
@@ -293,6 +295,11 @@ class Node:
         admitted: Sequence[bytes | InvalidCommand] = commands
         if self.group is not None and not self.group.exchange.uniform:
             admitted, timeout_s = await self.group.exchange.admit(commands, timeout_s)
+        if self.group is not None and self.group.setup.pending:
+            try:
+                timeout_s = await self.group.setup.wait(timeout_s, ProposalDropped)
+            except ProposalDropped as error:
+                return [error for _ in commands]
         proposals = self._proposals
         room = PROPOSALS_PENDING_MAX - len(proposals.pending) - len(self._leader_retry.waiting)
         futures: list[asyncio.Future[Applied]] = [asyncio.Future(loop=self._loop) for _ in commands]
@@ -318,6 +325,17 @@ class Node:
                 proposals.remove(sequence, timeout)
         return outcomes
 
+    async def _propose_setup(self, command: bytes) -> None:
+        """Propose a command for which other calls wait."""
+        if len(command) > self._command_bytes_max:
+            raise ValueError(f"a migration is too large: {self._too_large(command)}")
+        applied: asyncio.Future[Applied] = self._loop.create_future()
+        added = self._proposals.add(command, PROPOSE_TIMEOUT_S, applied)
+        try:
+            await applied
+        finally:
+            self._proposals.remove(*added)
+
     async def query(
         self,
         request: Any,
@@ -341,6 +359,8 @@ class Node:
             consistency = Consistency(consistency)
         if consistency is Consistency.LINEARIZABLE:
             await self._reads.wait(timeout_s)
+            if self.group is not None and self.group.setup.pending:
+                await self.group.setup.wait(timeout_s, ReadFailed)
         answer = self._attachment.machine.query(request)
         return await self._finish_query(answer, timeout_s) if type(answer) is Future else answer
 
@@ -370,6 +390,8 @@ class Node:
         if not self._running:
             raise self._not_running()
         await self._reads.wait(timeout_s)
+        if self.group is not None and self.group.setup.pending:
+            await self.group.setup.wait(timeout_s, ReadFailed)
         return self._applier.applied.index
 
     async def wait_applied(self, index: int) -> None:

@@ -1,0 +1,13 @@
+"""State machines whose state is an SQLite database. See docs/SQLITE.md."""
+
+from statemachines.sqlite.connection import Connection, Cursor
+from statemachines.sqlite.database import Database, Result
+from statemachines.sqlite.machine import SqliteMachine
+
+__all__ = [
+    "Connection",
+    "Cursor",
+    "Database",
+    "Result",
+    "SqliteMachine",
+]

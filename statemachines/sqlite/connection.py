@@ -1,0 +1,168 @@
+"""``self.db``: the part of ``sqlite3.Connection`` and ``sqlite3.Cursor`` that can be replicated."""
+
+from __future__ import annotations
+
+import sqlite3
+import weakref
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import islice
+from typing import Any, Final, NoReturn, Self
+
+from statemachines.sqlite import tables
+from statemachines.sqlite.session import Session
+from statemachines.sqlite.syntax import statements_of
+
+Parameters = Sequence[Any] | Mapping[str, Any]
+
+_VALUE_BYTES: Final = 48
+"""What each value counts towards ``result_bytes_max``, in addition to its length."""
+
+
+class Connection:
+    """The database during one command or query.
+
+    Attributes:
+        row_factory: as in ``sqlite3``, for the rest of this call.
+    """
+
+    def __init__(self, session: Session) -> None:
+        self.row_factory: Callable[[Any, Any], Any] | None = None
+        self._session: Session | None = session
+        self._unfinished: list[weakref.ref[sqlite3.Cursor]] = []
+
+    def execute(self, sql: str, parameters: Parameters = ()) -> Cursor:
+        """Run one statement."""
+        return Cursor(self)._run(sql, parameters, many=False)
+
+    def executemany(self, sql: str, parameters: Iterable[Parameters]) -> Cursor:
+        """Run one statement once for each item of ``parameters``."""
+        return Cursor(self)._run(sql, parameters, many=True)
+
+    def executescript(self, script: str) -> None:
+        """Run statements that are separated by semicolons, within the call's transaction."""
+        for statement in statements_of(script):
+            self.execute(statement).fetchall()
+
+    def cursor(self) -> Cursor:
+        """Return a new cursor."""
+        return Cursor(self)
+
+    @property
+    def schema_version(self) -> int:
+        """The number of migrations that have been applied."""
+        session = self._usable_session()
+        try:
+            return len(tables.read_migrations(session.run))
+        except sqlite3.Error as error:
+            raise session.explain(error) from None
+
+    def commit(self) -> NoReturn:
+        """Refuse to end the transaction."""
+        raise sqlite3.NotSupportedError(
+            "commit() and rollback() are not allowed: a command is committed when it returns, "
+            "and rolled back when it raises"
+        )
+
+    rollback = commit
+
+    def __enter__(self) -> Self:
+        """Begin a block whose changes are undone if it raises."""
+        self.execute("SAVEPOINT with_block")
+        return self
+
+    def __exit__(self, kind: type | None, *_: object) -> None:
+        if kind is not None:
+            self.execute("ROLLBACK TO with_block")
+        self.execute("RELEASE with_block")
+
+    def close(self) -> None:
+        """End the use of the database. This happens at the end of each call."""
+        self._session = None
+        for reference in self._unfinished:
+            if cursor := reference():
+                cursor.close()
+
+    def _usable_session(self) -> Session:
+        session = self._session
+        if session is None:
+            raise sqlite3.ProgrammingError(
+                "the call of this connection has ended; return rows with fetchall(), not a cursor"
+            )
+        if session.failure is not None:
+            raise session.failure
+        return session
+
+
+class Cursor:
+    """The rows of a statement. Attributes and methods are those of ``sqlite3.Cursor``."""
+
+    description: Any = None
+    rowcount = -1
+    lastrowid: int | None = None
+    _rows: Iterator[Any] = iter(())
+
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+
+    def execute(self, sql: str, parameters: Parameters = ()) -> Self:
+        return self._run(sql, parameters, many=False)
+
+    def executemany(self, sql: str, parameters: Iterable[Parameters]) -> Self:
+        return self._run(sql, parameters, many=True)
+
+    def fetchone(self) -> Any:
+        return next(self._rows, None)
+
+    def fetchmany(self, size: int = 1) -> list[Any]:
+        return list(islice(self._rows, size))
+
+    def fetchall(self) -> list[Any]:
+        return list(self._rows)
+
+    def close(self) -> None:
+        self._rows = Cursor._rows
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Any:
+        return next(self._rows)
+
+    def _run(self, sql: str, parameters: Any, *, many: bool) -> Self:
+        connection = self.connection
+        session = connection._usable_session()
+        self._rows = Cursor._rows
+        try:
+            raw = session.execute(sql, parameters, many)
+        except (sqlite3.Error, MemoryError) as error:
+            raise session.explain(error) from None
+        self.description = raw.description
+        if self.description is not None:
+            unfinished = connection._unfinished
+            unfinished[-2:] = [*(each for each in unfinished[-2:] if each()), weakref.ref(raw)]
+            self._rows = _read_rows(raw, connection)
+            if session.writes and "returning" in sql.lower():
+                # Constraints are checked, and savepoints possible, only after the last row.
+                self._rows = iter(self.fetchall())
+        self.rowcount, self.lastrowid = raw.rowcount, raw.lastrowid
+        return self
+
+
+def _read_rows(raw: sqlite3.Cursor, connection: Connection) -> Iterator[Any]:
+    session, factory = connection._usable_session(), connection.row_factory
+    remaining = session.settings.result_bytes_max
+    try:
+        for row in raw:
+            for value in row:
+                remaining -= _VALUE_BYTES + (len(value) if type(value) in (str, bytes) else 0)
+            if remaining < 0:
+                raise sqlite3.DataError(
+                    f"the result is larger than {session.settings.result_bytes_max} bytes "
+                    "(result_bytes_max): read it in parts, with LIMIT"
+                )
+            yield row if factory is None else factory(raw, row)
+    except (sqlite3.Error, MemoryError) as error:
+        if connection._session is None:
+            raise
+        raw.close()
+        raise session.explain(error) from None

@@ -1,0 +1,283 @@
+"""The base class for machines whose commands and queries use SQL."""
+
+from __future__ import annotations
+
+import shutil
+import sqlite3
+import tempfile
+import weakref
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager
+from contextvars import Context
+from pathlib import Path
+from typing import Any, ClassVar, Final, Self, cast
+
+from consensus import Position, StateSnapshot, command
+from consensus.errors import StorageError
+from consensus.machines.durable import DurableMethodMachine, RolledBack
+from consensus.statemachine import Hashes, Step, Steps, run_steps
+from statemachines.sqlite.connection import Connection
+from statemachines.sqlite.directory import Directory
+from statemachines.sqlite.errors import storage_errors
+from statemachines.sqlite.hashing import combined
+from statemachines.sqlite.migrations import Migrations, command_name
+from statemachines.sqlite.scopes import CURRENT, CommandScope, QueryScope
+from statemachines.sqlite.session import Settings
+from statemachines.sqlite.store import Store
+
+SQLITE_VERSION_MIN: Final = (3, 37)
+
+
+class _Parts:
+    """The attributes of a machine, in one place so that they reserve no names."""
+
+    def __init__(self, kind: type) -> None:
+        self.directory: Directory | None = None
+        self.migrations = Migrations(kind)
+        self.sizes: dict[str, int] = {}
+
+
+class SqliteMachine(DurableMethodMachine):
+    """A state machine whose state is an SQLite database. Each command is a transaction.
+
+    ::
+
+        class Notes(SqliteMachine):
+            migrations = ("CREATE TABLE notes (text TEXT, at DEFAULT CURRENT_TIMESTAMP)",)
+
+            @command
+            def add(self, text: str) -> None:
+                self.db.execute("INSERT INTO notes (text) VALUES (?)", (text,))
+
+            @query
+            def count(self) -> int:
+                return self.db.execute("SELECT count(*) FROM notes").fetchone()[0]
+
+    An object that belongs to no member, as in a unit test, has a temporary database.
+    """
+
+    __slots__ = ("_raftyard_sqlite",)
+    _raftyard_sqlite: _Parts
+
+    migrations: ClassVar[Sequence[str]] = ()
+    """SQL scripts that are applied once, in order. A new release only appends to them."""
+    foreign_keys: ClassVar[bool] = True
+    """Whether foreign keys are enforced."""
+    query_timeout_s: ClassVar[float] = 5.0
+    result_bytes_max: ClassVar[int] = 16 * 1024 * 1024
+    """Limit for the rows that are read from one statement."""
+    statement_steps_max: ClassVar[int] = 2_000_000_000
+    """Limit for one statement of a command, in instructions of SQLite's virtual machine."""
+    sqlite_version_min: ClassVar[tuple[int, ...]] = SQLITE_VERSION_MIN
+    """A member with an older library does not start."""
+
+    ordinary_errors = (sqlite3.Error,)  # those of one member are raised as StorageError
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        scripts = cls.migrations
+        if not isinstance(scripts, list | tuple) or not all(
+            isinstance(each, str) for each in scripts
+        ):
+            raise TypeError(f"{cls.__name__}.migrations must be a list or tuple of SQL scripts")
+        for number in range(1, len(scripts) + 1):
+            setattr(cls, command_name(number), _migration_command(number))
+        super().__init_subclass__(**options)
+
+    def __new__(cls, /, *args: Any, **options: Any) -> Self:
+        machine = super().__new__(cls, *args, **options)
+        object.__setattr__(machine, "_raftyard_sqlite", _Parts(cls))
+        return machine
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        scope = CURRENT.get()
+        if isinstance(scope, CommandScope) and scope.machine is self:
+            raise TypeError(_not_stored(self, name))
+        if name == "migrations":
+            raise TypeError("migrations must be set in the class body")
+        super().__setattr__(name, value)
+
+    @property
+    def db(self) -> Connection:
+        """The database, while a command or query runs."""
+        scope = CURRENT.get()
+        if scope is None or scope.machine is not self:
+            raise AttributeError(
+                "self.db exists only in methods with @command or @query; create tables in the "
+                "class attribute `migrations`"
+            )
+        return scope.connection
+
+    # -- DurableMethodMachine ------------------------------------------------------------------
+
+    def begin_batch(self) -> None:
+        store = _store(self)
+        if store.failure:
+            raise store.failure
+        self._raftyard_sqlite.migrations.running = None
+        with storage_errors(store.path):
+            store.writer.begin()
+
+    def command_scope(self) -> AbstractContextManager[Any]:
+        store = _store(self)
+        scope = CommandScope(self, store, self._raftyard_sqlite.migrations)
+        return scope if store.writer.in_transaction else scope.without_batch()
+
+    def ends_batch(self) -> bool:
+        return _store(self).writer.must_commit or bool(self._raftyard_sqlite.migrations.running)
+
+    def commit_batch(self, position: Position, outcomes: bytes, obsolete_index: int) -> None:
+        store, migrations = _store(self), self._raftyard_sqlite.migrations
+        if not store.writer.in_transaction:
+            raise RolledBack
+        with storage_errors(store.path):
+            store.writer.store_batch(position, outcomes, obsolete_index)
+            try:
+                store.writer.run("COMMIT")
+            except sqlite3.IntegrityError as error:  # of a deferred foreign key
+                migrations.failed(error)
+                raise RolledBack(error) from None
+            store.committed(position, migrated=bool(migrations.running))
+
+    def abort_batch(self) -> None:
+        store = _store(self)
+        with storage_errors(store.path):
+            store.writer.rollback()
+
+    def interrupt_batch(self) -> None:
+        _store(self).writer.is_interrupted = True
+
+    def stored_outcomes(self) -> Iterable[bytes]:
+        return _store(self).outcomes()
+
+    def sync_storage(self) -> None:
+        _store(self).sync()
+
+    def query_scope(self) -> AbstractContextManager[Any]:
+        return QueryScope(self, _store(self), self._raftyard_sqlite.migrations)
+
+    def setup_commands(self) -> list[bytes]:
+        store = _opened_store(self)
+        return self._raftyard_sqlite.migrations.pending_commands(store.migrations) if store else []
+
+    def environment(self) -> str:
+        release = ".".join(map(str, sqlite3.sqlite_version_info[:2]))
+        names = ("foreign_keys", "result_bytes_max", "statement_steps_max")
+        return ", ".join(
+            [f"SQLite {release}", *(f"{name}={getattr(self, name)}" for name in names)]
+        )
+
+    def problems(self) -> list[str]:
+        parts, store = self._raftyard_sqlite, _opened_store(self)
+        if store is None:
+            return []
+        changed = [
+            name for name, size in _sizes(self).items() if size != parts.sizes.get(name, size)
+        ]
+        return [
+            *parts.migrations.problems(store.migrations),
+            *(_not_stored(self, name) for name in changed),
+        ]
+
+    # -- StateMachine --------------------------------------------------------------------------
+
+    def open_storage(self, directory: Path) -> None:
+        _open(self, directory, temporary=False)
+
+    def position(self) -> Position:
+        store = _opened_store(self)
+        return store.position if store else Position()
+
+    def snapshot(self) -> StateSnapshot:
+        """Return the database as an SQLite file. Its bytes differ between members."""
+        return _store(self).snapshot()
+
+    def restore(self, data: bytes) -> None:
+        run_steps(_directory(self).restore_steps([data], Position()))
+
+    def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
+        return _directory(self).restore_steps(chunks, position)
+
+    def discard(self) -> None:
+        _directory(self).discard()
+
+    def hash_steps(self) -> Steps[Hashes]:
+        """Return the future hashes of the schema and of each table."""
+        yield from ()
+        return cast(Hashes, _store(self).hashes())
+
+    def state_hash(self) -> bytes:
+        """Return a hash of the content. It blocks while the whole database is read."""
+        return combined(_store(self).hashes().result())
+
+    def close(self) -> None:
+        if directory := self._raftyard_sqlite.directory:
+            directory.close()
+
+
+def _migration_command(number: int) -> Any:
+    def migrate(self: SqliteMachine, script: str) -> None:
+        """Apply a migration. Members call this themselves."""
+        self._raftyard_sqlite.migrations.apply(number, script, self.db, _store(self).writer)
+
+    migrate.__name__ = command_name(number)
+    return command(migrate)
+
+
+def _open(machine: SqliteMachine, path: Path, *, temporary: bool) -> Directory:
+    needed = max(machine.sqlite_version_min, SQLITE_VERSION_MIN)
+    if sqlite3.sqlite_version_info < needed:
+        raise StorageError(
+            f"{type(machine).__name__} needs SQLite {'.'.join(map(str, needed))} or later, "
+            f"and this Python has {sqlite3.sqlite_version}"
+        )
+    SqliteMachine.close(machine)
+    parts = machine._raftyard_sqlite
+    settings = Settings(*(getattr(machine, name) for name in Settings._fields))
+    parts.migrations, parts.sizes = Migrations(type(machine)), _sizes(machine)
+    parts.directory = Directory(path, settings, context_time=temporary)
+    parts.directory.open()
+    return parts.directory
+
+
+def _directory(machine: SqliteMachine) -> Directory:
+    """Return the machine's directory, or create a temporary one with all migrations applied."""
+    directory = machine._raftyard_sqlite.directory
+    if directory is None:
+        path = Path(tempfile.mkdtemp(prefix="raftyard-sqlite-"))
+        directory = _open(machine, path, temporary=True)
+        weakref.finalize(machine, _remove_temporary, directory, path)
+        for number, script in enumerate(machine.migrations, 1):
+            Context().run(getattr(machine, command_name(number)), script)
+    return directory
+
+
+def _remove_temporary(directory: Directory, path: Path) -> None:
+    if directory.store:
+        directory.store.retire()
+    shutil.rmtree(path, ignore_errors=True)
+
+
+def _opened_store(machine: SqliteMachine) -> Store | None:
+    directory = machine._raftyard_sqlite.directory
+    return directory.store if directory else None
+
+
+def _store(machine: SqliteMachine) -> Store:
+    store = _directory(machine).store
+    if store is None:
+        raise StorageError(f"the database of {type(machine).__name__} could not be opened")
+    return store
+
+
+def _sizes(machine: SqliteMachine) -> dict[str, int]:
+    attributes = vars(machine).copy()
+    return {
+        name: len(each) for name, each in attributes.items() if isinstance(each, list | dict | set)
+    }
+
+
+def _not_stored(machine: SqliteMachine, name: str) -> str:
+    return (
+        f"{type(machine).__name__}.{name} must not change: only the database is stored, so "
+        f"keep the value in a table"
+    )

@@ -1,0 +1,226 @@
+"""One open database file: its connections, checkpoints, snapshots and hashes."""
+
+from __future__ import annotations
+
+import contextlib
+import sqlite3
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, InvalidStateError
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from consensus import Position, StateSnapshot
+from consensus.errors import DataDamaged, ReadFailed, StorageError
+from consensus.runtime.threads import Flag, start_thread, unpatched
+from consensus.storage.durable import sync_data, sync_directory
+from statemachines.sqlite import tables
+from statemachines.sqlite.errors import storage_errors
+from statemachines.sqlite.hashing import hash_tables
+from statemachines.sqlite.pages import Files, PageSnapshot
+from statemachines.sqlite.session import Reader, Settings, connect
+from statemachines.sqlite.writer import Writer
+
+T = TypeVar("T")
+
+CHECKPOINT_FRAMES: Final = 4_000
+"""Growth of the write-ahead log after which it is copied to the database file."""
+_READER_WAIT_MS_MAX: Final = 1_000
+_CLOSE_WAIT_S: Final = 10.0
+
+
+def in_thread(function: Callable[[], T], result: Future[T] | None = None) -> Future[T]:
+    """Run a function in a new thread. Cancelling the future does not stop it."""
+    future: Future[T] = Future() if result is None else result
+
+    def run() -> None:
+        with contextlib.suppress(InvalidStateError):
+            try:
+                future.set_result(function())
+            except Exception as error:
+                future.set_exception(error)
+
+    start_thread(run, "raftyard sqlite")
+    return future
+
+
+class Store:
+    """A database file. It stays open until ``close`` was called and its last user has ended.
+
+    Args:
+        context_time: see ``Reader``.
+    """
+
+    def __init__(self, path: Path, settings: Settings, *, context_time: bool = False) -> None:
+        self.path = path
+        self.failure: StorageError | None = None
+        """Found outside of a command; the next batch raises it."""
+        self._context_time = context_time
+        self._lock = unpatched("_thread", "RLock")()
+        self._users = 1
+        self._is_closing = False
+        self._closed = Flag()
+        self._readers: list[Reader] = []
+        self._idle_readers: list[Reader] = []
+        self._long_reads: set[sqlite3.Connection] = set()
+        self._snapshots: set[StateSnapshot] = set()
+        self._checkpoint: Future[None] | None = None
+        self._checkpoint_at = CHECKPOINT_FRAMES
+        with storage_errors(path), contextlib.ExitStack() as on_error:
+            if not path.exists():
+                path.touch(0o600)
+            self.writer = Writer(path, settings)
+            on_error.callback(self.writer.close)
+            self.position = tables.read_position(self.writer.run)
+            self.migrations = tables.read_migrations(self.writer.run)
+            self._files = Files(path)
+            on_error.pop_all()
+
+    def committed(self, position: Position, *, migrated: bool) -> None:
+        """Note a commit, and keep the write-ahead log short. Called by the writer's thread.
+
+        Another thread copies most of the log. This one copies the rest, because SQLite starts the
+        log anew only if all of it is copied and no query reads from it.
+        """
+        self.position = position
+        if migrated:
+            self.migrations = tables.read_migrations(self.writer.run)
+        frames = self._files.frames().stop
+        self._checkpoint_at = min(self._checkpoint_at, frames + CHECKPOINT_FRAMES)
+        if self._checkpoint is None:
+            if frames >= self._checkpoint_at:
+                self._add_user()
+                self._checkpoint = in_thread(self._copy_log)
+        elif self._checkpoint.done():
+            self._checkpoint.result()
+            self._checkpoint, self._checkpoint_at = None, frames + CHECKPOINT_FRAMES
+            if not self._long_reads:
+                wait_ms = min(10 * frames // CHECKPOINT_FRAMES, _READER_WAIT_MS_MAX)
+                self.writer.run(f"PRAGMA busy_timeout = {wait_ms}")
+                self.writer.run("PRAGMA main.wal_checkpoint(RESTART)")
+                self.writer.run("PRAGMA busy_timeout = 5000")
+
+    def _copy_log(self) -> None:
+        try:
+            with contextlib.closing(connect(self.path)) as connection:
+                connection.execute("PRAGMA checkpoint_fullfsync = ON")
+                connection.execute("PRAGMA wal_checkpoint(PASSIVE)")
+            sync_data(self._files.database)  # otherwise the writer would wait for these pages
+        finally:
+            self._remove_user()
+
+    def sync(self) -> None:
+        """Make all commits durable. SQLite syncs the database file before it reuses the log."""
+        with storage_errors(self.path):
+            sync_data(self._files.wal)
+            sync_directory(self.path.parent)
+
+    def outcomes(self) -> Iterator[bytes]:
+        """Yield the outcomes of the stored batches."""
+        with storage_errors(self.path), contextlib.closing(connect(self.path)) as connection:
+            for (data,) in connection.execute(
+                f"SELECT outcomes FROM {tables.BATCHES} WHERE outcomes NOT NULL"
+            ):
+                yield data
+
+    def take_reader(self) -> Reader:
+        """Return a connection for one query; pass it to ``return_reader`` afterwards."""
+        with self._lock:
+            self._add_user()
+            if self._idle_readers:
+                return self._idle_readers.pop()
+        try:
+            with storage_errors(self.path):
+                reader = Reader(self.path, self.writer.settings, context_time=self._context_time)
+        except BaseException:
+            self._remove_user()
+            raise
+        self._readers.append(reader)
+        return reader
+
+    def return_reader(self, reader: Reader) -> None:
+        if isinstance(reader.failure, DataDamaged):
+            self.failure = reader.failure
+        self._idle_readers.append(reader)
+        self._remove_user()
+
+    def snapshot(self) -> StateSnapshot:
+        """Return the committed state as an SQLite file. No batch may be running."""
+        connection, sizes = self._begin_long_read()
+
+        def end() -> None:
+            self._snapshots.discard(snapshot)
+            self._end_long_read(connection)
+
+        snapshot = PageSnapshot(self._files, sizes[0], sizes[1], end)
+        self._snapshots.add(snapshot)
+        return snapshot
+
+    def hashes(self) -> Future[dict[str, bytes]]:
+        """Hash the committed state in another thread, while commands continue."""
+        connection, _ = self._begin_long_read()
+        result: Future[dict[str, bytes]] = Future()
+        connection.set_progress_handler(lambda: self._is_closing or result.cancelled(), 20_000)
+
+        def compute() -> dict[str, bytes]:
+            try:
+                with storage_errors(self.path):
+                    return hash_tables(connection)
+            except DataDamaged as error:
+                self.failure = error
+                raise
+            finally:
+                self._end_long_read(connection)
+
+        return in_thread(compute, result)
+
+    def _begin_long_read(self) -> tuple[sqlite3.Connection, Any]:
+        """Return a connection in a read transaction, and the size and number of pages."""
+        if self.failure:
+            raise self.failure
+        with storage_errors(self.path), contextlib.ExitStack() as on_error:
+            connection = on_error.enter_context(contextlib.closing(connect(self.path)))
+            connection.execute("BEGIN")
+            sizes = connection.execute(
+                "SELECT * FROM pragma_page_size, pragma_page_count"
+            ).fetchone()
+            self._add_user()
+            on_error.pop_all()
+        self._long_reads.add(connection)
+        return connection, sizes
+
+    def _end_long_read(self, connection: sqlite3.Connection) -> None:
+        connection.close()
+        self._long_reads.discard(connection)
+        self._remove_user()
+
+    def retire(self) -> None:
+        """Close the file when the running queries and snapshots have ended."""
+        with self._lock:
+            was_closing, self._is_closing = self._is_closing, True
+        if not was_closing:
+            self._remove_user()
+
+    def close(self) -> None:
+        """End queries and snapshots, and close the file."""
+        for reader in self._readers:
+            reader.is_interrupted = True
+        for snapshot in list(self._snapshots):
+            snapshot.release()
+        self.retire()
+        self._closed.wait(_CLOSE_WAIT_S)
+
+    def _add_user(self) -> None:
+        with self._lock:
+            if self._is_closing:
+                raise ReadFailed("the database was closed or replaced")
+            self._users += 1
+
+    def _remove_user(self) -> None:
+        with self._lock:
+            self._users -= 1
+            if self._users:
+                return
+        for session in [*self._readers, self.writer]:
+            session.close()
+        self._files.close()
+        self._closed.set()

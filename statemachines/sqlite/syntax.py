@@ -1,0 +1,56 @@
+"""The little that this package needs to know about the text of SQL statements."""
+
+from __future__ import annotations
+
+import re
+import sqlite3
+from collections.abc import Collection, Iterator
+from typing import Final
+
+_TOKEN: Final = re.compile(
+    r"""--[^\n]*|/\*.*?(?:\*/|\Z)
+    |(?P<token>(?:'[^']*')+|(?:"[^"]*")+|(?:`[^`]*`)+|\[[^\]]*\]|[\w$]+|\S)""",
+    re.DOTALL | re.VERBOSE,
+)
+
+
+def _tokens(sql: str) -> Iterator[re.Match[str]]:
+    return (match for match in _TOKEN.finditer(sql) if match["token"])
+
+
+def quoted(name: str) -> str:
+    """Return a name as an identifier."""
+    return '"' + name.replace('"', '""') + '"'
+
+
+def first_word(sql: str) -> str:
+    """Return the keyword with which a statement begins, in lower case."""
+    return next((token[0].lower() for token in _tokens(sql) if token[0].isalpha()), "")
+
+
+def statements_of(script: str) -> Iterator[str]:
+    """Yield the statements of a script."""
+    start = 0
+    for token in _tokens(script):
+        if token[0] == ";" and sqlite3.complete_statement(script[start : token.end()]):
+            yield script[start : token.end()]
+            start = token.end()
+    if script[start:].strip():
+        yield script[start:]
+
+
+def calls_in(definition: str, functions: Collection[str]) -> Iterator[tuple[str, str]]:
+    """Yield the name and the arguments of the calls in a table or index, except in defaults."""
+    opened: list[tuple[str, int]] = []
+    previous, in_condition = "", False
+    for token in _tokens(definition):
+        if token[0] == "(":
+            opened.append((previous, token.end()))
+        elif token[0] == ")" and opened:
+            name, start = opened.pop()
+            outer = [word for word, _ in opened]
+            if name in functions and (outer or in_condition) and "default" not in outer:
+                yield name, definition[start : token.start()]
+        word = token[0].lower()
+        in_condition |= word == "where"
+        previous = "" if previous == "references" else word.strip('"`[]')

@@ -1,0 +1,195 @@
+"""The connection of commands: one transaction for each batch, one savepoint for each command."""
+
+from __future__ import annotations
+
+import functools
+import sqlite3
+from pathlib import Path
+from typing import Any, Final
+
+from consensus import Position
+from consensus.errors import StorageError
+from statemachines.sqlite import guards, tables
+from statemachines.sqlite.errors import code_of, storage_error
+from statemachines.sqlite.functions import reads_clock, replicate_functions
+from statemachines.sqlite.session import ROW_BYTES_MAX, Session, Settings
+from statemachines.sqlite.syntax import first_word
+
+_PROGRESS_STEPS: Final = 200_000
+_CACHED_CHARACTERS_MAX: Final = 2_000
+_PRAGMAS: Final = (
+    "journal_mode = WAL",
+    "synchronous = NORMAL",  # the Raft log has the commands until the file is synced
+    "checkpoint_fullfsync = ON",
+    "wal_autocheckpoint = 0",
+    "journal_size_limit = 67108864",
+    "cache_size = -32768",
+    "secure_delete = FAST",
+    "recursive_triggers = OFF",
+    "temp_store = FILE",
+)
+
+
+def _is_ordinary(sql: str) -> bool:
+    """Return whether a statement certainly reads or changes only rows of the user's tables."""
+    words = (
+        "select",
+        "insert",
+        "update",
+        "delete",
+        "replace",
+        "with",
+        "values",
+        "savepoint",
+        "release",
+    )
+    return first_word(sql) in words and "sqlite_s" not in sql.lower()
+
+
+_is_known_ordinary: Final = functools.lru_cache(512)(_is_ordinary)
+
+
+class Writer(Session):
+    """The only connection that changes the database."""
+
+    writes = True
+
+    def __init__(self, path: Path, settings: Settings) -> None:
+        super().__init__(path, settings)
+        self._steps = 0
+        self._defers_constraints = False
+        self._schema_changed = True
+        self._statistics_changed = False
+        self._obsolete_index = 0
+        try:
+            self._times = replicate_functions(self._raw, self._refuse)
+            self._raw.create_function(guards.READS_CLOCK, -1, reads_clock)
+            self._raw.set_progress_handler(self._must_stop, _PROGRESS_STEPS)
+            for pragma in _PRAGMAS:
+                self.run(f"PRAGMA {pragma}")
+            tables.create_tables(self.run)
+            self.run("CREATE TEMP TABLE _raftyard_reset (id INTEGER PRIMARY KEY)")
+            guards.update_guards(self.run, None)
+        except BaseException:
+            self.close()
+            raise
+
+    @property
+    def in_transaction(self) -> bool:
+        return self._raw.in_transaction
+
+    @property
+    def must_commit(self) -> bool:
+        """Whether no other command can follow in this transaction.
+
+        SQLite has rolled it back, or checks deferred constraints only when it is committed.
+        """
+        return self._defers_constraints or not self._raw.in_transaction
+
+    def begin(self) -> None:
+        self.is_interrupted = False
+        self.run("BEGIN IMMEDIATE")
+        if self._schema_changed:
+            self._defers_constraints, self._schema_changed = (
+                self._finds_deferred_constraints(),
+                False,
+            )
+
+    def store_batch(self, position: Position, outcomes: bytes, obsolete_index: int) -> None:
+        """Write the position and outcomes into the transaction."""
+        self._raw.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, 2**31 - 1)
+        try:
+            if obsolete_index != self._obsolete_index:
+                tables.delete_batches(self.run, obsolete_index)
+                self._obsolete_index = obsolete_index
+            tables.add_batch(self.run, position, outcomes)
+        finally:
+            self._raw.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, ROW_BYTES_MAX)
+
+    def rollback(self) -> None:
+        if self._raw.in_transaction:
+            self.run("ROLLBACK")
+        if self._schema_changed:
+            self._reload_schema()
+
+    def begin_command(self) -> None:
+        self.failure = None
+        if self.is_interrupted:
+            raise StorageError("the batch was interrupted")
+        try:
+            # last_insert_rowid() and changes() must not depend on when this member started.
+            self.run("REPLACE INTO _raftyard_reset VALUES (0)")
+            self.run("SAVEPOINT _raftyard_command")
+        except sqlite3.Error as error:
+            raise storage_error(error, self.path) from error
+
+    def end_command(self, *, keep: bool) -> None:
+        if isinstance(self.failure, StorageError) or not self._raw.in_transaction:
+            return
+        try:
+            if not keep:
+                self.run("ROLLBACK TO _raftyard_command")
+            self.run("RELEASE _raftyard_command")
+            if self._statistics_changed:
+                self._reload_schema()
+        except sqlite3.Error as error:
+            raise storage_error(error, self.path) from error
+
+    def execute(self, sql: str, parameters: Any, many: bool) -> sqlite3.Cursor:
+        self._steps = 0
+        if (_is_known_ordinary if len(sql) < _CACHED_CHARACTERS_MAX else _is_ordinary)(sql):
+            return super().execute(sql, parameters, many)
+        word, text = first_word(sql), sql.lower()
+        self._schema_changed = True
+        self._statistics_changed |= word == "analyze" or "sqlite_stat" in text
+        checked = guards.installed_guards(self.run)
+        if word == "alter":
+            guards.remove_clock_guards(self.run)
+        try:
+            return super().execute(sql, parameters, many)
+        except (sqlite3.Error, MemoryError) as error:
+            raise self.explain(error) from None
+        finally:
+            if self.failure is None:
+                self._check_schema(checked if word in ("create", "alter", "drop") else None)
+
+    def explain(self, error: sqlite3.Error | MemoryError) -> Exception:
+        explained: Exception
+        if code_of(error) == sqlite3.SQLITE_INTERRUPT and not self.is_interrupted:
+            self.failure = explained = sqlite3.OperationalError(
+                f"a statement took more than {self.settings.statement_steps_max} steps "
+                f"(statement_steps_max)"
+            )
+        else:
+            explained = super().explain(error)
+        if not self._raw.in_transaction:  # as after INSERT OR ROLLBACK
+            self.failure = explained
+        return explained
+
+    def _check_schema(self, checked: set[str] | None) -> None:
+        """Follow a statement that was not ordinary. If that fails, so does the command."""
+        try:
+            if checked is not None:
+                guards.update_guards(self.run, checked)
+            self._defers_constraints |= self._finds_deferred_constraints()
+            guards.check_sequences(self.run)
+        except (sqlite3.Error, MemoryError) as error:
+            self.failure = self.explain(error)
+            raise self.failure from None
+
+    def _finds_deferred_constraints(self) -> bool:
+        return self.settings.foreign_keys and bool(
+            self.run("PRAGMA defer_foreign_keys")[0][0]
+            or self.run("SELECT 1 FROM sqlite_master WHERE sql LIKE '%initially%deferred%'")
+        )
+
+    def _reload_schema(self) -> None:
+        """Let the query planner use the stored statistics, as it would after a restart."""
+        self._statistics_changed = False
+        self.run("PRAGMA writable_schema = RESET")
+
+    def _must_stop(self) -> bool:
+        if self._is_own:
+            return False
+        self._steps += _PROGRESS_STEPS
+        return self.is_interrupted or self._steps > self.settings.statement_steps_max

@@ -1,0 +1,86 @@
+"""Machines that receive entries directly, and groups of replicas."""
+
+import json
+
+from consensus import Entry, Replica
+from consensus.machines.calls import Call
+from consensus.machines.results import decode_result
+from statemachines.sqlite import Database
+from tests.interop import free_ports
+from tests.waiting import wait_until_sync
+
+CLOCK_MS = 1_893_553_445_678  # 2030-01-02 03:04:05.678
+TIMEOUT_S = 60
+
+
+class Driver:
+    def __init__(self, directory, kind=Database):
+        directory.mkdir(exist_ok=True)
+        self.directory, self.machine = directory, kind()
+        self.restart()
+
+    def restart(self):
+        self.machine.open_storage(self.directory)
+
+    def apply(self, calls):
+        """Apply calls as one batch; return the result or exception of each."""
+        table, outcomes = self.machine._methods, []
+        entries = [
+            Entry(1, index, CLOCK_MS, Call(*call, checked=True).encode(table.codec))
+            for index, call in enumerate(calls, self.machine.position().index + 1)
+        ]
+        for result in self.machine.apply_batch(entries):
+            try:
+                outcomes.append(decode_result(result, table))
+            except Exception as error:
+                outcomes.append(error)
+        return outcomes
+
+    def batch(self, *statements):
+        return self.apply([("execute", {"sql": sql}) for sql in statements])
+
+    def execute(self, *statements):
+        """Return the rows of the last statement, or raise the first error."""
+        for outcome in (outcomes := self.batch(*statements)):
+            if isinstance(outcome, Exception):
+                raise outcome
+        return outcomes[-1]["rows"]
+
+
+class Members:
+    def __init__(self, directory):
+        self.directory = directory
+        self.addresses = {
+            name: f"127.0.0.1:{port}" for name, port in zip("abc", free_ports(3), strict=True)
+        }
+        self.replicas = {}
+
+    def start(self, name, *machines, directory=None, **options):
+        """Start or restart a member; return its proxy, or several."""
+        if name in self.replicas:
+            self.replicas[name].stop()
+        directory = directory or self.directory / name
+        replica = Replica(name, self.addresses, directory, timeout_s=TIMEOUT_S, **options)
+        self.replicas[name] = replica
+        proxies = [replica.replicate(machine) for machine in machines]
+        replica.start()
+        return proxies if len(proxies) > 1 else proxies[0]
+
+    def file(self, name):
+        (path,) = (self.directory / name).glob("machines/*/state-*.sqlite")
+        return path
+
+    def wait_for_problem(self, name, text):
+        status = self.replicas[name].status
+        wait_until_sync(lambda: text in " ".join(status().problems), TIMEOUT_S, text)
+
+    def wait_for_reports(self):
+        """Wait until every member has stored the programs of all."""
+
+        def has_all(name):
+            path = self.directory / name / "group.json"
+            return path.exists() and len(json.loads(path.read_text())["reports"]) == len(
+                self.addresses
+            )
+
+        wait_until_sync(lambda: all(map(has_all, self.addresses)), TIMEOUT_S)

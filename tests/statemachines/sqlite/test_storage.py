@@ -1,0 +1,63 @@
+"""Snapshots, hashes and the write-ahead log."""
+
+import random
+
+import pytest
+
+from consensus import Position
+from consensus.statemachine import run_steps
+from statemachines.sqlite import store
+
+TABLE = "CREATE TABLE t (a INTEGER PRIMARY KEY, b)"
+WRITE = "REPLACE INTO t VALUES (random() % 50, randomblob(abs(random()) % 20000))"
+
+
+@pytest.mark.slow
+def test_snapshots_and_hashes_stay_fixed_during_commands_and_checkpoints(drive, monkeypatch):
+    monkeypatch.setattr(store, "CHECKPOINT_FRAMES", 30)
+    source, target, rng, held = drive(), drive(), random.Random(1), []
+    source.execute(TABLE)
+    for _ in range(60):
+        for _ in range(rng.randrange(25)):
+            source.execute(WRITE)
+        if held and rng.random() < 0.7:
+            snapshot, data, hashes = held.pop(rng.randrange(len(held)))
+            assert b"".join(snapshot.chunks()) == data
+            snapshot.release()
+            target.machine.restore(data)
+            assert target.machine.query("PRAGMA integrity_check") == [("ok",)]
+            assert run_steps(target.machine.hash_steps()).result() == hashes.result()
+        else:
+            snapshot = source.machine.snapshot()
+            held.append(
+                (snapshot, b"".join(snapshot.chunks()), run_steps(source.machine.hash_steps()))
+            )
+
+
+def test_an_incomplete_restore_leaves_the_old_state(drive):
+    source, target = drive(), drive()
+    source.execute(TABLE, *[WRITE] * 50)
+    target.execute(TABLE)
+    chunks = list(source.machine.snapshot().chunks())
+    steps = target.machine.restore_steps(chunks, Position(51, 1))
+    next(steps)
+    steps.close()
+    with pytest.raises(ValueError, match="not an SQLite database"):
+        target.machine.restore(b"{}")
+    target.restart()
+    assert target.machine.position().index == 1
+    run_steps(target.machine.restore_steps(chunks, Position(51, 1)))
+    target.restart()
+    assert target.machine.position().index == 51
+    assert target.machine.state_hash() == source.machine.state_hash()
+    assert [path.stat().st_mode & 0o777 for path in target.directory.iterdir()] == [0o600] * 3
+
+
+def test_the_hash_sees_values_types_and_the_schema(drive):
+    driver, hashes = drive(), []
+    values = "1", "1.0", "'1'", "x'31'", "CAST(x'ff' AS TEXT)", "0.1 + 0.2", "0.3"
+    changes = [f"REPLACE INTO t VALUES (1, {value})" for value in values]
+    for sql in TABLE, *changes, "CREATE INDEX i ON t (b)", "PRAGMA user_version = 1":
+        driver.execute(sql)
+        hashes.append(driver.machine.state_hash())
+    assert len(set(hashes)) == len(hashes)
