@@ -16,6 +16,7 @@ from consensus.hosting.monitoring import MonitoringApplication
 from consensus.hosting.runner import Runner
 from consensus.runtime import forksafety
 from consensus.runtime.addresses import split_address
+from consensus.runtime.closing import close_servers
 from consensus.runtime.http1 import App, Http1
 from consensus.runtime.sockets import listen
 
@@ -56,8 +57,9 @@ class _HttpPort:
             self._servers.append(server)
 
     async def stop(self) -> None:
+        await close_servers(self._servers)
         self.close()
-        await self._http1.drain(STOP_TIMEOUT_S)
+        await self._drain()
 
     def close(self) -> None:
         """Accept no further connections."""
@@ -65,6 +67,9 @@ class _HttpPort:
             server.close()
         for bound in self._sockets:
             bound.close()
+
+    async def _drain(self) -> None:
+        await self._http1.drain(STOP_TIMEOUT_S)
 
     def _protocol(self) -> asyncio.Protocol:
         return self._http1.protocol()
@@ -91,9 +96,8 @@ class ClientPort(_HttpPort):
             warn_if_unprotected("client", address, self.tls)
         await super().start()
 
-    async def stop(self) -> None:
-        self.close()
-        await asyncio.gather(self._calls.close(), super().stop())
+    async def _drain(self) -> None:
+        await asyncio.gather(self._calls.close(), super()._drain())
 
     def _protocol(self) -> asyncio.Protocol:
         return self._calls.protocol(self._http1.protocol)

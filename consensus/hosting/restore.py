@@ -14,6 +14,7 @@ from consensus.engines.native.startup.bootstrap import (
     write_data_directory,
 )
 from consensus.errors import StorageError
+from consensus.group.durable import MACHINES_DIRECTORY
 from consensus.hosting.backup import BackupInfo, BackupReader, open_backup, storage_errors
 from consensus.hosting.record import HostRecord
 from consensus.hosting.settings import Members, MemberSettings, data_directory, named_members
@@ -98,7 +99,8 @@ def _restore(path: Path, settings: MemberSettings) -> BackupInfo:
 def _clear(directory: Path, staging: Path) -> None:
     """Refuse a directory with data, and remove what an interrupted restore has left."""
     found = [directory / name for name in _PARTS if (directory / name).exists()]
-    if directory / IDENTITY in found or (found and not staging.exists()):
+    has_state = (directory / MACHINES_DIRECTORY).exists()
+    if has_state or directory / IDENTITY in found or (found and not staging.exists()):
         raise StorageError(
             f"{directory} has the data of a member, which a restore does not replace: move the "
             "directory away, or use another one"

@@ -68,6 +68,22 @@ class Port(Protocol):
         """Close everything, also after a failed start."""
 
 
+class _RunnerLink(NodeLink):
+    """Lets calls wait for the next node from the moment in which the current one halts."""
+
+    def __init__(self, node: Node, will_restart: Callable[[], bool]) -> None:
+        super().__init__(node)
+        self._will_restart = will_restart
+
+    @property
+    def restarting(self) -> bool:
+        return self._restarting or (self.node.wants_restart and self._will_restart())
+
+    @restarting.setter
+    def restarting(self, value: bool) -> None:
+        self._restarting = value
+
+
 class Runner:
     """Starts a node with its timers and ports, replaces it for a rebuild, and stops it.
 
@@ -104,7 +120,7 @@ class Runner:
             checking=checking,
             clock=clock,
         )
-        self.link = NodeLink(node or self._new_node(launcher.engine))
+        self.link = _RunnerLink(node or self._new_node(launcher.engine), self._may_restart)
         self.background: dict[str, Work] = {}
         self.ports: list[Port] = []
         self.tasks = TaskSupervisor(self._task_failed)
@@ -203,7 +219,6 @@ class Runner:
         await prepare_rebuild(self.node, timeout_s)
         self._rebuilt_s.clear()
         self.node.rebuild("A rebuild of this member was requested.")
-        self.link.restarting = self._may_restart()
         try:
             await self.wait_ready(max(POLL_S, ends_s - time.monotonic()))
         except ReadFailed:
@@ -298,7 +313,7 @@ class Runner:
         self._rebuilt_s = recent
         return (
             self.node.wants_restart
-            and not self._stopping.is_set()
+            and not (self._stopping.is_set() or self._ended.is_set())
             and len(recent) < REBUILDS_MAX
             and self._launcher.can_restart
             and _can_reopen(self._machine)
