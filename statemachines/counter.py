@@ -17,14 +17,12 @@ class Counter(RowsMachine):
 
     ::
 
-        async with Node(Counter(), engine) as node:
-            counter = Handle(node, Counter)
-            ticket = await counter.add(amount=1)
-            await counter.read()  # 1
+        counter = replica.replicate(Counter())
+        with replica:
+            ticket = counter.add(amount=1)
+            counter.read()  # 1
 
-    Guarantees: linearizable; no addition is lost. Each ``add`` of 1 returns another value. An
-    ``add`` whose outcome is unknown may have counted: wrap the counter in ``SessionMachine`` to
-    repeat it safely.
+    Guarantees: linearizable; no addition is lost. Each ``add`` of 1 returns another value.
     """
 
     def reset(self) -> None:

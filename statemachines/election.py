@@ -23,13 +23,13 @@ class Elections(HolderMachine):
 
     ::
 
-        async with Node(Elections(), engine) as node:
-            elections = Handle(node, Elections)
-            mine = await elections.campaign(
+        elections = replica.replicate(Elections())
+        with replica:
+            mine = elections.campaign(
                 election="billing", candidate="host-1", ttl_ms=5_000, data="10.0.0.1:80"
             )
             if mine["leads"]:  # renew well within ttl_ms
-                await elections.heartbeat(election="billing", term=mine["term"])
+                elections.heartbeat(election="billing", term=mine["term"])
 
     Guarantees: an election has at most one leader; terms strictly increase; candidates become
     leader in order. Leaders must call ``heartbeat``, and candidates ``campaign``, within their

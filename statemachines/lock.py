@@ -20,12 +20,12 @@ class Locks(HolderMachine):
 
     ::
 
-        async with Node(Locks(), engine) as node:
-            locks = Handle(node, Locks)
-            lock = await locks.acquire(name="disk", owner="host-1", ttl_ms=10_000, wait_ms=60_000)
+        locks = replica.replicate(Locks())
+        with replica:
+            lock = locks.acquire(name="disk", owner="host-1", ttl_ms=10_000, wait_ms=60_000)
             if lock["held"]:
                 store.write(data, fence=lock["token"])  # the store refuses smaller tokens
-                await locks.release(name="disk", token=lock["token"])
+                locks.release(name="disk", token=lock["token"])
 
     Guarantees: a lock has at most one holder; tokens strictly increase over all locks; waiting
     owners get the lock in order. A holder must measure its time to live on its own monotonic clock,

@@ -45,12 +45,12 @@ class Map(RowsMachine):
 
     ::
 
-        async with Node(Map(), engine) as node:
-            config = Handle(node, Map)
-            await config.put(key="db/host", value="10.0.0.1")
-            found = await config.get(key="db/host")
-            await config.compare_and_set(key="db/host", version=found["version"], value="10.0.0.2")
-            await config.items(prefix="db/")
+        config = replica.replicate(Map())
+        with replica:
+            config.put(key="db/host", value="10.0.0.1")
+            found = config.get(key="db/host")
+            config.compare_and_set(key="db/host", version=found["version"], value="10.0.0.2")
+            config.items(prefix="db/")
 
     Guarantees: linearizable. Keys are sorted by code points. Versions belong to the whole map and
     are never used twice, also not for a key that was deleted and put again. So ``compare_and_set``

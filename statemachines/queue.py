@@ -45,12 +45,12 @@ class Queue(TimedMachine):
 
     ::
 
-        async with Node(Queue(), engine) as node:
-            queue = Handle(node, Queue)
-            await queue.push(item={"resize": "cat.png"})
-            claim = await queue.claim(worker="w1", visibility_ms=30_000)
+        queue = replica.replicate(Queue())
+        with replica:
+            queue.push(item={"resize": "cat.png"})
+            claim = queue.claim(worker="w1", visibility_ms=30_000)
             ...  # do the work, then:
-            await queue.ack(id=claim["id"], receipt=claim["receipt"])
+            queue.ack(id=claim["id"], receipt=claim["receipt"])
 
     Guarantees: linearizable; items are claimed in the order in which they were pushed.
     """

@@ -18,11 +18,11 @@ class Register(RowsMachine):
 
     ::
 
-        async with Node(Register(), engine) as node:
-            register = Handle(node, Register)
-            await register.write(value="blue")
-            await register.compare_and_set(expected="blue", value="green")
-            await register.read()  # {"value": "green", "version": 2}
+        register = replica.replicate(Register())
+        with replica:
+            register.write(value="blue")
+            register.compare_and_set(expected="blue", value="green")
+            register.read()  # {"value": "green", "version": 2}
 
     Guarantees: linearizable. ``version`` grows by one with each change. The first value is null,
     with version 0.

@@ -35,13 +35,13 @@ class ServiceRegistry(TimedMachine):
 
     ::
 
-        async with Node(ServiceRegistry(), engine) as node:
-            registry = Handle(node, ServiceRegistry)
-            await registry.register(
+        registry = replica.replicate(ServiceRegistry())
+        with replica:
+            registry.register(
                 service="web", instance="web-1", address="10.0.0.1:80", ttl_ms=10_000
             )
-            await registry.heartbeat(service="web", instance="web-1")  # well within ttl_ms
-            found = await registry.discover(service="web")
+            registry.heartbeat(service="web", instance="web-1")  # well within ttl_ms
+            found = registry.discover(service="web")
 
     Guarantees: linearizable. ``version`` grows with each change of any instance, but not with
     heartbeats. A crashed instance is listed for up to ``ttl_ms``: be ready to try the next one.

@@ -65,12 +65,12 @@ class Scheduler(TimedMachine):
 
     ::
 
-        async with Node(Scheduler(), engine) as node:
-            scheduler = Handle(node, Scheduler)
-            await scheduler.join(worker="w1", capacity=2, ttl_ms=10_000)
-            await scheduler.submit(task="thumbnails", payload={"album": 7})
-            for work in await scheduler.claim(worker="w1"):  # also a heartbeat
-                await scheduler.complete(
+        scheduler = replica.replicate(Scheduler())
+        with replica:
+            scheduler.join(worker="w1", capacity=2, ttl_ms=10_000)
+            scheduler.submit(task="thumbnails", payload={"album": 7})
+            for work in scheduler.claim(worker="w1"):  # also a heartbeat
+                scheduler.complete(
                     worker="w1", task=work["task"], attempt=work["attempt"], result="ok"
                 )
 

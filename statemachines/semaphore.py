@@ -39,12 +39,12 @@ class Semaphores(TimedMachine):
 
     ::
 
-        async with Node(Semaphores(), engine) as node:
-            semaphores = Handle(node, Semaphores)
-            await semaphores.configure(name="licences", permits=3)
-            grant = await semaphores.acquire(name="licences", owner="host-1", ttl_ms=10_000)
+        semaphores = replica.replicate(Semaphores())
+        with replica:
+            semaphores.configure(name="licences", permits=3)
+            grant = semaphores.acquire(name="licences", owner="host-1", ttl_ms=10_000)
             if grant["held"]:
-                await semaphores.release(name="licences", token=grant["token"])
+                semaphores.release(name="licences", token=grant["token"])
 
     Guarantees: no more permits are acquired than configured; tokens strictly increase (see
     ``Locks`` for their use). A lower configuration takes effect as permits are released. Requests

@@ -57,14 +57,15 @@ class LoopDispatcher:
     def get(self) -> Dispatcher:
         """Return the dispatcher; a new one after a fork or the end of the loop."""
         found = self._dispatcher
-        if found is None or found.portal.is_forked or found.portal.loop.is_closed():
-            if (loop := asyncio._get_running_loop()) is None:
-                raise TypeError(
-                    "create the proxy of a Client, Node or Session in a coroutine, "
-                    "or use SyncClient or SyncNode"
-                )
-            found = self._dispatcher = Dispatcher(self._new_route(), Portal(loop))
-        return found
+        if found is not None and not found.portal.is_forked and found.portal.loop.is_running():
+            return found
+        if (loop := asyncio._get_running_loop()) is None:
+            raise TypeError(
+                "a Client, Node or Session needs its running event loop: create the proxy in a "
+                "coroutine, or use SyncClient or SyncNode"
+            )
+        self._dispatcher = Dispatcher(self._new_route(), Portal(loop))
+        return self._dispatcher
 
 
 class BlockingCaller:

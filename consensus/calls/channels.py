@@ -70,7 +70,9 @@ class MachineChannel(Channel):
         dispatcher = self.dispatcher()
         request, checked = self.encode(method, arguments, options)
         if method.mark.kind == "query":
-            result = dispatcher.portal.run(dispatcher.read(self.target, request, options))
+            result = dispatcher.portal.run(
+                dispatcher.read(self.target, request, options), writes=False
+            )
         else:
             kind = self.target, options.timeout_s, options.idempotency_key
             dispatcher.portal.wait(command := Command(dispatcher, kind, request, checked))
@@ -82,7 +84,7 @@ class MachineChannel(Channel):
         request, checked = self.encode(method, arguments, options)
         if method.mark.kind == "query":
             result = await dispatcher.portal.run_async(
-                dispatcher.read(self.target, request, options)
+                dispatcher.read(self.target, request, options), writes=False
             )
         else:
             kind = self.target, options.timeout_s, options.idempotency_key

@@ -108,18 +108,20 @@ class Connection(FrameProtocol, Link):
             )
             return [*first, *second]
         try:
-            fields, data = ["propose", timeout_s, lengths], b"".join(commands)
+            attempt_s = self._attempt_s(timeout_s) if deduplicated else timeout_s
+            fields, data = ["propose", attempt_s, lengths], b"".join(commands)
             answers = await self._request(fields, data, timeout_s, repeatable=deduplicated)
         except ConsensusError as error:
             return [error] * len(commands)
         return [*map(_decode_outcome, answers)]
 
     async def query(self, request: Any, consistency: Consistency, timeout_s: float) -> Any:
-        fields = ["query", timeout_s, consistency.value]
+        fields = ["query", self._attempt_s(timeout_s), consistency.value]
         return wire.decode_result(await self._request(fields, request, timeout_s))
 
     async def poll(self, poll: Poll, timeout_s: float) -> PollResult:
-        fields, wait_s = ["poll", timeout_s, *poll[:-1]], math.inf if poll.waits else timeout_s
+        fields = ["poll", self._attempt_s(timeout_s), *poll[:-1]]
+        wait_s = math.inf if poll.waits else timeout_s
         items, cursor = await self._request(fields, poll.request, wait_s)
         return items, cursor
 
@@ -156,6 +158,10 @@ class Connection(FrameProtocol, Link):
             self._timer.cancel()
         for pending in self._pending.values():
             self._fail(pending, "did not answer: the connection was closed")
+
+    def _attempt_s(self, left_s: float) -> float:
+        """Return how long the member may wait for its group, so that time remains for another."""
+        return min(left_s, max(left_s / 2, 1.0)) if self._has_alternatives else left_s
 
     async def _request(
         self, fields: list[Any], data: bytes, timeout_s: float, *, repeatable: bool = True

@@ -145,7 +145,7 @@ class Dispatcher:
             except ProposalDropped as error:
                 raise ReadFailed(str(error)) from None
             try:
-                return await ask(link, self.route.attempt_s(left_s))
+                return await ask(link, left_s)
             except ReadFailed:
                 self.route.failed(link)
                 raise
@@ -175,9 +175,8 @@ class Dispatcher:
         prefix = b"" if target is None else target.prefix_at(link)
         if now_ms is not None:
             data = self._with_headers(batch, prefix, now_ms)
-            timeout_s = self.route.attempt_s(retry.left_s)
         elif key is None and batch.first_sent_ms is None:
-            data, timeout_s = [prefix + each.data for each in commands], retry.left_s
+            data = [prefix + each.data for each in commands]
         else:
             raise FeatureUnavailable(
                 "a repetition of this call would not be recognized: that needs a MethodMachine, "
@@ -185,7 +184,7 @@ class Dispatcher:
             )
         checked = all(map(_IS_CHECKED, commands))
         return await link.propose_batch(
-            data, timeout_s, checked=checked, deduplicated=now_ms is not None
+            data, retry.left_s, checked=checked, deduplicated=now_ms is not None
         )
 
     def _with_headers(self, batch: _Batch, prefix: bytes, now_ms: int) -> list[bytes]:

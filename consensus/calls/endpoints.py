@@ -85,11 +85,6 @@ class Endpoints(Route):
         if self._links.get(self._current) is link:
             self._leave(self._current)
 
-    def attempt_s(self, left_s: float) -> float:
-        if len(self._config.endpoints) == 1:
-            return left_s
-        return min(left_s, max(left_s / 2, CONNECT_TIMEOUT_S))
-
     async def post(
         self, path: str, body: dict[str, Any], timeout_s: float, *, write: bool
     ) -> dict[str, Any]:

@@ -29,10 +29,6 @@ class Route(abc.ABC):
     def failed(self, link: Link) -> None:
         """Prefer another member from now on."""
 
-    def attempt_s(self, left_s: float) -> float:
-        """Return how much of its remaining time a repeatable call waits for one member."""
-        return left_s
-
 
 class Link(Route):
     """The way to one member. As a route it always chooses itself."""

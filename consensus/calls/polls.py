@@ -112,10 +112,10 @@ async def _changed_status(node: Node, poll: Poll) -> PollResult:
 
     async def engine_changed() -> None:
         async for _ in node.watch_status():
-            if _describe(node) != poll.cursor:
+            if await _describe(node, poll.cursor) != poll.cursor:
                 return
 
-    if _describe(node) == poll.cursor:
+    if await _describe(node, poll.cursor) == poll.cursor:
         waits = [asyncio.create_task(engine_changed()), asyncio.create_task(node.wait_halted())]
         try:
             await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
@@ -123,20 +123,23 @@ async def _changed_status(node: Node, poll: Poll) -> PollResult:
             for task in waits:
                 task.cancel()
             await asyncio.gather(*waits, return_exceptions=True)
-    status = _describe(node)
+    status = await _describe(node, poll.cursor)
     if status == poll.cursor:
         raise Halted(status["halted"]) if status["halted"] else Stopped("the node was stopped")
     return [status], status
 
 
-def _describe(node: Node) -> dict[str, Any]:
-    status = node.status()
-    engine = status.engine
+async def _describe(node: Node, previous: dict[str, Any] | None) -> dict[str, Any]:
+    name = node.engine.node_id
+    if node.is_halted():  # its engine may be stopped
+        known = previous or {"term": 0, "members": {}, "learners": []}
+        return {**known, "member": name, "leader": None, "halted": await node.wait_halted()}
+    engine = node.status().engine
     return {
-        "member": engine.node_id,
-        "leader": None if status.halted else engine.leader,
+        "member": name,
+        "leader": engine.leader,
         "term": engine.term,
         "members": {each.id: each.address for each in engine.members},
         "learners": [each.id for each in engine.members if each.learner],
-        "halted": status.halted,
+        "halted": "",
     }

@@ -10,7 +10,7 @@ from typing import Any, Final, Generic, Self, TypeVar
 
 from consensus.calls.dispatcher import Dispatcher, Target
 from consensus.calls.polls import Poll
-from consensus.errors import OutcomeUnknown, Stopped
+from consensus.errors import Stopped
 
 T_co = TypeVar("T_co", covariant=True)
 
@@ -118,17 +118,12 @@ class Stream(Generic[T_co]):
 
     def _receive(self, ends_s: float | None) -> None:
         dispatcher = self._dispatcher()
-        try:
-            dispatcher.portal.run(self._subscription.receive(dispatcher, ends_s))
-        except OutcomeUnknown:
-            raise dispatcher.portal.closed_error() from None
+        dispatcher.portal.run(self._subscription.receive(dispatcher, ends_s), writes=False)
 
     async def _receive_async(self, ends_s: float | None) -> None:
         dispatcher = self._dispatcher()
-        try:
-            await dispatcher.portal.run_async(self._subscription.receive(dispatcher, ends_s))
-        except OutcomeUnknown:
-            raise dispatcher.portal.closed_error() from None
+        receiving = self._subscription.receive(dispatcher, ends_s)
+        await dispatcher.portal.run_async(receiving, writes=False)
 
 
 class _Subscription:

@@ -100,9 +100,12 @@ class Portal:
             loop.call_soon(self._wake_from, loop)
         return future
 
-    def run(self, call: Coroutine[Any, Any, T]) -> T:
-        """Run a coroutine and block until its result is known. An interrupt cancels it."""
-        job = _CoroutineJob(self, call)
+    def run(self, call: Coroutine[Any, Any, T], *, writes: bool = True) -> T:
+        """Run a coroutine and block until its result is known. An interrupt cancels it.
+
+        If the loop ends first, it raises ``OutcomeUnknown``, or ``Stopped`` unless it ``writes``.
+        """
+        job = _CoroutineJob(self, call, writes)
         try:
             self.wait(job)
         except BaseException:
@@ -110,11 +113,11 @@ class Portal:
             raise
         return cast(T, job.outcome())
 
-    async def run_async(self, call: Coroutine[Any, Any, T]) -> T:
+    async def run_async(self, call: Coroutine[Any, Any, T], *, writes: bool = True) -> T:
         """Run a coroutine from any event loop."""
         if asyncio.get_running_loop() is self.loop and not self.closed:
             return await call
-        job = _CoroutineJob(self, call)
+        job = _CoroutineJob(self, call, writes)
         try:
             await self.wait_async(job)
         except asyncio.CancelledError:
@@ -222,7 +225,8 @@ _inherited: list[Portal] = []
 
 
 class _CoroutineJob(Job):
-    def __init__(self, portal: Portal, call: Coroutine[Any, Any, Any]) -> None:
+    def __init__(self, portal: Portal, call: Coroutine[Any, Any, Any], writes: bool) -> None:
+        self._writes = writes
         self._portal = portal
         self._call = call
         self._task: asyncio.Task[Any] | None = None
@@ -244,7 +248,7 @@ class _CoroutineJob(Job):
 
     def _done(self, task: asyncio.Task[Any]) -> None:
         if task.cancelled():
-            closed = OutcomeUnknown("it was closed during the call")
+            closed = (OutcomeUnknown if self._writes else Stopped)("it was closed during the call")
             self.error = closed if self._portal.closed else CancelledError()
         elif (error := task.exception()) is not None:
             self.error = error

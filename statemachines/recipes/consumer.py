@@ -135,7 +135,7 @@ class Consumer:
     def __iter__(self) -> Iterator[Job]:
         while not self._closed:
             with self._next_job() as job:
-                if not job._portal.run(self._claim(job)):
+                if not job._portal.run(self._claim(job), writes=False):
                     return
                 try:
                     yield job
@@ -150,7 +150,7 @@ class Consumer:
     async def __aiter__(self) -> AsyncIterator[Job]:
         while not self._closed:
             with self._next_job() as job:
-                if not await job._portal.run_async(self._claim(job)):
+                if not await job._portal.run_async(self._claim(job), writes=False):
                     return
                 yield job
                 with _logging_redelivery(job):

@@ -79,11 +79,11 @@ class Hold:
 
     def __enter__(self) -> Lease:
         with self._entering() as request:
-            return request.portal.run(request.acquire(self._timeout_s))
+            return request.portal.run(request.acquire(self._timeout_s), writes=False)
 
     async def __aenter__(self) -> Lease:
         with self._entering() as request:
-            return await request.portal.run_async(request.acquire(self._timeout_s))
+            return await request.portal.run_async(request.acquire(self._timeout_s), writes=False)
 
     def __exit__(self, kind: object, *_: object) -> None:
         with self._leaving(kind is None) as request:

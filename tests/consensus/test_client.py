@@ -120,7 +120,8 @@ async def test_timeout_error_reports_the_known_outcome() -> None:
         with pytest.raises(ReadFailed, match="cannot be reached"):
             await client.query(b"x", timeout_s=0.2)
     refusals = [{"outcome": "queue_full", "message": "full"}] * 50
-    async with scripted(*refusals) as one, Client([one.address]) as client:
+    async with scripted(APPLIED, *refusals) as one, Client([one.address]) as client:
+        await client.propose(b"connects")
         with pytest.raises(QueueFull, match="full"):
             await client.propose(b"x", timeout_s=0.2)
 
