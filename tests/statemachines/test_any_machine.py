@@ -116,7 +116,7 @@ def test_its_docstring_shows_an_example_and_says_what_is_guaranteed(
     machine: type[MethodMachine],
 ) -> None:
     text = inspect.getdoc(machine) or ""
-    assert f"async with Node({machine.__name__}(), engine) as node:" in text
+    assert f"replica.replicate({machine.__name__}())" in text
     assert "Guarantees:" in text
 
 

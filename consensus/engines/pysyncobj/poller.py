@@ -13,6 +13,7 @@ from collections.abc import Callable
 from pysyncobj.poller import POLL_EVENT_TYPE
 
 from consensus.runtime import forksafety
+from consensus.runtime.threads import unpatched
 
 Callback = Callable[[int, int], None]
 
@@ -21,7 +22,7 @@ class EpollPoller:
     """PySyncObj's poller interface over ``select.epoll``."""
 
     def __init__(self) -> None:
-        self._epoll = select.epoll()
+        self._epoll = unpatched("select", "epoll")()  # gevent removes it
         forksafety.close_in_children(self._epoll.fileno())
         self._callbacks: dict[int, tuple[Callback, int]] = {}
         self.dispatched = 0  # number of events in the last `poll`

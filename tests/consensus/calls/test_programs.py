@@ -29,7 +29,13 @@ GEVENT = "from gevent import monkey; monkey.patch_all()\nimport gevent\n"
 @pytest.fixture
 def run(tmp_path):
     def run(program, options=""):
-        command = [sys.executable, "-W", "ignore", "-c", program.replace("OPTIONS", options)]
+        command = [
+            sys.executable,
+            "-Xfaulthandler",
+            "-Wignore",
+            "-c",
+            program.replace("OPTIONS", options),
+        ]
         done = subprocess.run(
             [*command, *free_addresses(2)],
             cwd=tmp_path,
