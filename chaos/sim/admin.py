@@ -89,8 +89,14 @@ class Admin(Actor):
         self._request(leader, kind, voters, learners)
 
     def _new_member(self) -> set[NodeId]:
-        """Return the name of a member that was never in the group; at most one."""
+        """Return the name of a member that can be added; at most one."""
         cluster = self._cluster
+        leader = cluster.leader()
+        if cluster.options.reusable_ids and leader is not None:
+            removed = cluster.invariants.ever_members - set(leader.core.configuration.members)
+            if removed:
+                cluster.count("ids reused")
+                return {min(removed)}
         in_logs = set(cluster.invariants.ever_members)
         for member in cluster.running_members:
             for _, configuration in member.core.log.configurations:
@@ -124,7 +130,7 @@ class Admin(Actor):
         """End the processes of removed members, some time after the change is committed."""
         cluster = self._cluster
         index, configuration = cluster.invariants.configuration
-        if not index or configuration.joint:
+        if not index or configuration.joint or cluster.options.reusable_ids:
             return
         for name in sorted(cluster.invariants.ever_members - set(configuration.members)):
             member = cluster.members[name]

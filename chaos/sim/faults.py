@@ -8,6 +8,7 @@ from chaos.sim.cluster import Actor, SimulatedCluster
 from chaos.sim.disk import CrashMode
 from chaos.sim.member import Member
 from chaos.sim.network import Link
+from consensus.syncobj.cluster.joining import LogState
 
 CLOCK_JUMP_MS_MAX: Final = 60_000
 OPERATIONS_MAX: Final = 25
@@ -34,6 +35,7 @@ class Faults(Actor):
         self._repeat(options.disk_full_every_s, self._disk_full)
         self._repeat(options.clock_jump_every_s, self._clock_jump)
         self._repeat(options.bit_flip_every_s, self._bit_flip)
+        self._repeat(options.data_loss_every_s, self._data_loss)
 
     def _until(self, mean_s: float) -> int:
         return self._cluster.now + self._cluster.draw_delay(mean_s)
@@ -117,6 +119,28 @@ class Faults(Actor):
         if not down:
             member.restart_later()
 
+    def _data_loss(self) -> None:
+        """Stop a member. If all others can tell it about their logs, it returns without data."""
+        cluster, member = self._cluster, self._any_member()
+        others = [each for each in cluster.active_members if each is not member]
+        if not member.available or not others:
+            return
+        member.crash(CrashMode.LOSE_ALL)
+
+        def restart(incarnation: int) -> None:
+            answer = all(each.available and not each.guard.joining for each in others)
+            if answer and member.incarnation == incarnation:
+                cluster.note("data loss", member.name)
+                cluster.count("returns without data")
+                member.lose_data([_log_state(each) for each in others])
+                for each in others:
+                    each.core.reset_progress(member.name)
+            member.start()
+
+        cluster.call_at(
+            cluster.now + cluster.options.election_timeout_us, restart, member.incarnation
+        )
+
     def _cut(self) -> None:
         cluster = self._cluster
         links = self._links_to_cut()
@@ -191,3 +215,9 @@ class Faults(Actor):
             for link in links:  # connections also end while the leader lives
                 cluster.network.close(link)
         cluster.network.stall(links, until)
+
+
+def _log_state(member: Member) -> LogState:
+    core = member.core
+    end = (core.log.last_term, core.log.last_index)
+    return LogState(core.term, end, joining=False, lists_asker=True, knew_other_data=True)

@@ -222,6 +222,11 @@ class InvariantChecker:
         if known != candidate:
             raise Violation(f"{voter} voted in term {term} for {known} and for {candidate}")
 
+    def forget_campaigns(self, node: NodeId, term: int) -> None:
+        """Forget a member's votes after ``term``: it lost its data, and no other has seen them."""
+        for key in [key for key in self._votes if key[0] == node and key[1] > term]:
+            del self._votes[key]
+
     def check_restart(self, node: NodeId, core: Core, before: Vote) -> None:
         """Check that a member's term and vote survived its crash.
 
@@ -246,6 +251,10 @@ class LivenessChecker:
     _applied_before: float = math.inf
     _proposed_at: int | None = None
     _committed_at: int | None = None
+
+    @property
+    def has_committed(self) -> bool:
+        return self._committed_at is not None
 
     def healed(self, applied: int) -> None:
         """Begin to measure; ``applied`` commands do not count as new."""

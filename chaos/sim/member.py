@@ -20,10 +20,13 @@ from consensus.raft.config import CoreConfig
 from consensus.raft.configuration import Configuration
 from consensus.raft.core import Core
 from consensus.raft.messages import AnyMessage, InstallSnapshot
+from consensus.raft.ready import HardState
 from consensus.runtime.steps import is_waiting
 from consensus.statemachine import Step, Steps
 from consensus.storage.jobs import Job
 from consensus.storage.records import crc32c
+from consensus.storage.wal import WriteAheadLog
+from consensus.syncobj.cluster.joining import JoinGuard, LogState
 from consensus.types import Committed, NodeId, Position, Proposal, ProposalId, Role
 
 SEGMENT_BYTES: Final = 64 * 1024
@@ -71,6 +74,7 @@ class Member:
         self.bits_flipped = False
         self.repairing = False
         self.retired = False
+        self.guard = JoinGuard(joining=False, durable=True)
         self.clock_offset_ms = 0
         self.base_index = 0
         self.pending: dict[int, bytes] = {}
@@ -155,6 +159,8 @@ class Member:
             inflight_messages_max=8,
             inflight_bytes_max=options.inflight_bytes_max,
             uncommitted_bytes_max=options.uncommitted_bytes_max,
+            reusable_ids=options.reusable_ids,
+            quorum_timeout_ticks=options.quorum_timeout_ticks,
         )
         config = DriverConfig(
             core=core,
@@ -162,6 +168,8 @@ class Member:
             snapshot_entries=options.snapshot_entries,
             catch_up_entries=min(50, options.snapshot_entries),
             segment_bytes=SEGMENT_BYTES,
+            log_bytes_max=options.log_bytes_max,
+            fixed_members=options.fixed_members,
         )
         storage = Storage(
             log_files=self.log_files,
@@ -211,6 +219,23 @@ class Member:
         self.host.crash()
         self.paused_until = 0
         env.network.close_all_from(self.name)
+
+    def lose_data(self, answers: Sequence[LogState]) -> None:
+        """Empty the disk of a stopped member, which then joins as in ``consensus.syncobj``."""
+        self.disk.fail_next_sync = self.disk.full = False
+        for files in self.disk.systems:
+            for name in files.names():
+                files.remove(name)
+            files.sync_names()
+        self.host.discard("the data are lost")
+        term = max(answer.term for answer in answers)
+        wal = WriteAheadLog(self.log_files, segment_bytes=SEGMENT_BYTES)
+        wal.open()
+        wal.append([HardState(term, self.name)])
+        self._before_crash, self._synced_vote = None, Vote(term, self.name)
+        self._env.invariants.forget_campaigns(self.name, term)
+        self.guard = JoinGuard(joining=True, durable=True)
+        self.guard.record(answers)
 
     def heal(self) -> None:
         """End all faults of the member, and start it if it is down."""
@@ -324,6 +349,9 @@ class Member:
         if self._ready_at > self._env.now:
             self._defer(self._tick, driver)
             return
+        driver.core.machine_stalled = (
+            self._env.options.durable_machine and self._env.now < self.slow_until
+        )
         driver.tick()
         self.process_events()
         self._env.call_at(self._env.now + self._tick_us, self._tick, driver)
@@ -340,7 +368,8 @@ class Member:
         self._env.trace.message(now, message)
         if driver.core.writes:
             self._env.count("messages during a sync")
-        driver.receive(message)
+        if self.guard.accepts(message):
+            driver.receive(message)
         self.process_events()
 
     def _defer(self, action: Callable[[Any], None], argument: Any) -> None:
@@ -379,6 +408,9 @@ class Member:
             env.count("repairs")
         self.repairing = core.lost_term > 0
         self.base_index = core.log.snapshot.index
+        if self.guard.joining:
+            index = core.log.persisted_index
+            self.guard.joining = not self.guard.has_caught_up((core.log.term_at(index) or 0, index))
         if not core.writes:
             self._synced_vote = Vote(core.term, core.voted_for)
         observed = (final_commit_index(core), core.term, core.role)
@@ -474,6 +506,8 @@ class Member:
         """Send a message for the driver, after the syncs before it are done."""
         if self.operations_until_crash:
             self._before_operation()
+        if not self.guard.may_send(message):
+            return
         if isinstance(message, InstallSnapshot):
             self._send_snapshot(message)
             return

@@ -19,6 +19,8 @@ PROFILES: Final = (SWARM, KILL_ALL)
 """How options are drawn: anything, or runs in which all members lose power at once."""
 KILL_ALL_EVERY: Final = 5
 """``profile_of`` selects ``KILL_ALL`` for one seed in so many."""
+SYNCOBJ_SHARE: Final = 0.2
+"""Share of the runs with the rules of ``consensus.syncobj``."""
 BATCHES: Final = (1, 1, 1, 5, 20)
 """Commands in one call of a client."""
 
@@ -44,6 +46,7 @@ class Options:
         waited_syncs: probability that a member waits for a fast sync instead of continuing.
         slow_sync_us: additional duration of a sync on a slow disk.
         large_commands: probability that a command has some kilobytes.
+        reusable_ids, fixed_members, quorum_timeout_ticks: the rules of ``consensus.syncobj``.
     """
 
     nodes: int = 3
@@ -87,6 +90,11 @@ class Options:
     inflight_bytes_max: int = 16_000
     uncommitted_bytes_max: int = 64_000
     audit_disks: bool = True
+    log_bytes_max: int = 0
+    reusable_ids: bool = False
+    fixed_members: bool = False
+    quorum_timeout_ticks: int = 0
+    data_loss_every_s: float = 0.0
 
     @classmethod
     def draw(cls, prng: random.Random) -> Options:
@@ -99,7 +107,7 @@ class Options:
         flips = sometimes(0.3, 2, 10)
         changes = sometimes(0.4, 0.5, 5)
         slowest = prng.choice((1_000, timeout_ticks * tick_us // 40, timeout_ticks * tick_us // 8))
-        return cls(
+        options = cls(
             nodes=prng.choice((1, 3, 3, 3, 3, 3, 3, 5)),
             tick_us=tick_us,
             election_timeout_ticks=timeout_ticks,
@@ -140,6 +148,27 @@ class Options:
             audit_disks=prng.random() < 0.4,
             proposal_delay_us=prng.choice((0, 4_000, 20_000)),
             waited_syncs=prng.choice((0.0, 0.0, 0.5, 1.0)),
+            log_bytes_max=prng.choice((0, 0, 6_000)),
+        )
+        return options._with_syncobj_rules(prng) if prng.random() < SYNCOBJ_SHARE else options
+
+    def _with_syncobj_rules(self, prng: random.Random) -> Options:
+        """Let removed members return, or members of a fixed group return without their data."""
+        options = attrs.evolve(
+            self,
+            reusable_ids=True,
+            quorum_timeout_ticks=prng.choice((0, 4 * self.election_timeout_ticks)),
+            bit_flip_every_s=0.0,
+        )
+        if self.membership_every_s:
+            return options
+        # As with TCP, no message of a process arrives after those of the next one.
+        return attrs.evolve(
+            options,
+            fixed_members=True,
+            data_loss_every_s=2.0,
+            late_duplicates=False,
+            stall_every_s=0.0,
         )
 
     @classmethod

@@ -54,6 +54,7 @@ EFFECTS: Final = (
     *("reordered writes", "repairs", "restore slices", "slow sync", "snapshots installed"),
     *("snapshots resumed", "sync failed", "torn write", "transfers", "unsynced names lost"),
     *("unsynced writes kept", "unsynced writes lost"),
+    *("crash during a write", "messages during a sync", "ids reused", "returns without data"),
 )
 """The counters of faults and changes that had an effect."""
 REPLAY_TIMEOUT_S: Final = 600.0

@@ -16,13 +16,15 @@ from chaos.sim.clients import Clients
 from chaos.sim.cluster import SimulatedCluster
 from chaos.sim.eventloop import SECOND_US
 from chaos.sim.faults import Faults
-from chaos.sim.invariants import Violation, require
+from chaos.sim.invariants import COMMIT_WITHIN, Violation, require
 from chaos.sim.options import Options
 
 SECONDS: Final = 30.0
 FAULTY_SHARE: Final = 0.67
 HEALED_SHARE: Final = 0.23
 """Shares of the first two phases in the virtual time of a run."""
+SETTLED_WITHIN: Final = 6
+"""Election timeouts allowed for the last phase: a lost forwarded proposal times out after four."""
 CHECK_EVERY_US: Final = SECOND_US // 2
 LOG_CHECK_EVERY: Final = 6
 """Logs are compared at one in so many periodic checks."""
@@ -58,10 +60,30 @@ class Simulation(SimulatedCluster):
         self.call_at(CHECK_EVERY_US, self._check_periodically)
         self.advance(faulty if faulty_s is None else int(faulty_s * SECOND_US))
         self.heal()
-        self.advance(healed)
+        self._advance_phase(healed, COMMIT_WITHIN + 1, self._has_recovered)
         self.clients.stop()
-        self.advance(length - faulty - healed)
+        self._advance_phase(length - faulty - healed, SETTLED_WITHIN, self._has_settled)
         self._check_end()
+
+    def _advance_phase(self, duration_us: int, timeouts: int, is_done: Callable[[], bool]) -> None:
+        """Run a phase; a short one continues until it is done, up to so many election timeouts."""
+        deadline = self.now + timeouts * self.options.election_timeout_us
+        self.advance(duration_us)
+        while self.now < deadline and not is_done():
+            self.advance(self.options.tick_us)
+
+    def _has_recovered(self) -> bool:
+        members = [self.members[name] for name in self.invariants.configuration[1].members]
+        repaired = not any(member.damaged or member.repairing for member in members)
+        return self.liveness.has_committed and repaired
+
+    def _has_settled(self) -> bool:
+        return not any(
+            member.pending or member.core.writes for member in self.running_members
+        ) and all(
+            self.members[name].host.applied.index == len(self.invariants.applied)
+            for name in self.invariants.configuration[1].members
+        )
 
     def schedule_actors(self) -> None:
         for actor in (self.faults, self.clients, self.admin):
@@ -103,7 +125,8 @@ class Simulation(SimulatedCluster):
             )
             require(member.host.commands == expected, f"{name} does not hold what was committed")
         for member in self.running_members:
-            if member.pending:
+            # A member that was removed while it was cut off cannot learn the outcomes.
+            if member.pending and member.name in configuration.members:
                 raise Violation(f"{member.name} gave no outcome to {len(member.pending)} proposals")
         self._check_logs(None)
         if self.options.audit_disks:
