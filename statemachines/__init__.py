@@ -11,6 +11,9 @@ Each is a ``consensus.MethodMachine`` and runs on any engine::
 services. ``hold``, ``consume`` and ``singleton`` wait for locks and items, and renew them.
 """
 
+from typing import TYPE_CHECKING
+
+from consensus.runtime.exports import export_lazily
 from statemachines.counter import Counter
 from statemachines.election import Elections
 from statemachines.lock import Locks
@@ -28,8 +31,12 @@ from statemachines.session_client import Session, SessionEnded
 from statemachines.sessions import SessionMachine
 from statemachines.timed import TimedMachine, tick_while_leading
 
+if TYPE_CHECKING:
+    from statemachines.sqlite import Database, SqliteMachine
+
 __all__ = [
     "Counter",
+    "Database",
     "Elections",
     "Job",
     "Lease",
@@ -44,9 +51,12 @@ __all__ = [
     "Session",
     "SessionEnded",
     "SessionMachine",
+    "SqliteMachine",
     "TimedMachine",
     "consume",
     "hold",
     "singleton",
     "tick_while_leading",
 ]
+
+export_lazily(__name__, ".sqlite")  # some builds of Python lack sqlite3

@@ -12,6 +12,7 @@ from concurrent.futures import Executor, Future
 from typing import Any, Final, TypeVar
 
 from consensus.runtime import forksafety
+from consensus.runtime.closing import abort_connections
 from consensus.runtime.portal import Portal
 from consensus.runtime.portal import check_may_block as check_may_block
 from consensus.runtime.threads import Flag, in_thread, start_thread, under_gevent
@@ -105,6 +106,7 @@ class LoopThread(Portal):
         if running := tasks | self._workers:
             await asyncio.wait(running, timeout=JOIN_TIMEOUT_S)
         await self.loop.shutdown_asyncgens()
+        await abort_connections()
 
     def _run_in_executor(
         self, executor: Executor | None, function: Callable[..., T], *arguments: Any
