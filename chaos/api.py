@@ -15,7 +15,7 @@ from chaos.checkers.durability import check_convergence
 from chaos.checkers.modelled import SequentialModel, check_against
 from chaos.checkers.verdict import CheckResult, Finding, Findings, Kind, Verdict
 from chaos.cluster.targets.kvstore import KvstoreTarget
-from chaos.cluster.targets.machine import MachineTarget
+from chaos.cluster.targets.machine import MachineTarget, ReplicaTarget
 from chaos.history.format import History, Operation, Outcome
 from chaos.history.reader import read_history
 from chaos.report.checks import Report, check_history
@@ -47,6 +47,7 @@ __all__ = [
     "Operation",
     "Outcome",
     "Process",
+    "ReplicaTarget",
     "Report",
     "SequentialModel",
     "Verdict",

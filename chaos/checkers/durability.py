@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from chaos.checkers.statediff import differing_members
 from chaos.checkers.verdict import CheckResult, Findings, Kind, Verdict
 from chaos.history.format import REFERENCE, History, MemberState, WatchEvent
 
@@ -57,6 +58,18 @@ def check_convergence(history: History) -> CheckResult:
     return findings.result("convergence", Verdict.OK if compared else Verdict.UNKNOWN)
 
 
+def check_problems(history: History) -> CheckResult:
+    """Report what the members found themselves, such as mistakes in checking mode."""
+    findings = Findings()
+    members: dict[str, list[str]] = {}
+    for state in history.states:
+        for problem in state.problems:
+            members.setdefault(problem, []).append(state.member)
+    for problem, names in members.items():
+        findings.add(Kind.REPORTED_PROBLEM, f"{problem} (reported by {', '.join(names)})")
+    return findings.result("problems")
+
+
 def check_explained(history: History) -> CheckResult:
     """Check that a client sent every write in the logs. For workloads on registers."""
     findings = Findings()
@@ -80,15 +93,19 @@ def _compacted(history: History) -> dict[str, int]:
 
 def _compare_states(states: Sequence[MemberState], findings: Findings) -> bool:
     """Compare hashes of equal positions and compactions; return False if there are no pairs."""
-    first: dict[tuple[int, int], MemberState] = {}
-    compared = False
+    groups: dict[tuple[int, int], list[MemberState]] = {}
     for state in states:
-        other = first.setdefault((state.position, state.compact_revision), state)
-        compared |= other is not state
-        if state.hash != other.hash:
-            text = _describe_difference(other, state)
-            findings.add(Kind.MEMBERS_DISAGREE, text, (), state.position)
-    return compared
+        groups.setdefault((state.position, state.compact_revision), []).append(state)
+    for group in groups.values():
+        minority = differing_members(group)
+        others = [state for state in group if state.member not in minority]
+        names = " and ".join(state.member for state in others)
+        for state in group:
+            if state.hash != others[0].hash:
+                who = f"{state.member} differs from {names}" if minority else "no majority agrees"
+                text = f"{who}: {_describe_difference(others[0], state)}"
+                findings.add(Kind.MEMBERS_DISAGREE, text, (), state.position)
+    return any(len(group) > 1 for group in groups.values())
 
 
 def _describe_difference(one: MemberState, other: MemberState) -> str:

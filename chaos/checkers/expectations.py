@@ -46,6 +46,7 @@ LOSS: Final = frozenset(
     {
         Kind.LOST_WRITE,
         Kind.MEMBERS_DISAGREE,
+        Kind.REPORTED_PROBLEM,
         Kind.STALE_READ,
         Kind.WRONG_READ,
         Kind.READ_OF_NOTHING,

@@ -103,6 +103,8 @@ class Kind(enum.Enum):
     UNAVAILABLE = "a healthy member did not serve in time"
     LEASE_NOT_RENEWED = "a living client could not renew its lease"
     WATCH_STALLED = "a watch neither continued nor ended"
+    CALL_FAILED = "a call or subscription failed in spite of its retries"
+    REPORTED_PROBLEM = "a member reports a problem of its state machine"
     UNDECIDED = "the check could not decide"
     TOO_LITTLE_LOAD = "too little load to test anything"
     TOO_FEW_FAULTS = "too few faults were injected"

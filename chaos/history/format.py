@@ -275,6 +275,7 @@ class MemberState:
         position: revision or index of the state.
         compact_revision: oldest revision that the hash covers.
         parts: values of the parts that differ between the members, by path.
+        problems: those in the member's status.
     """
 
     member: str
@@ -282,6 +283,7 @@ class MemberState:
     hash: str
     compact_revision: int = 0
     parts: dict[str, str] = attrs.field(factory=dict, hash=False)
+    problems: tuple[str, ...] = ()
 
 
 @attrs.define(slots=True)

@@ -95,7 +95,8 @@ def _add_line(
             _add_response(history, line)
         case "state":
             state = MemberState(line["member"], line["position"], line["hash"], line["compact"])
-            history.states.append(attrs.evolve(state, parts=dict(line.get("parts", {}))))
+            parts, problems = dict(line.get("parts", {})), tuple(line.get("problems", ()))
+            history.states.append(attrs.evolve(state, parts=parts, problems=problems))
         case "fault":
             target = tuple(line["target"])
             optional = line.get("evidence", ""), line.get("effective", True), line.get("n", 0)

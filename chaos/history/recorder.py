@@ -138,6 +138,7 @@ class Recorder:
             "hash": state.hash,
             "compact": state.compact_revision,
             "parts": state.parts,
+            "problems": state.problems,
         }
         self._write("state", fields)
 

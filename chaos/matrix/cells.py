@@ -22,8 +22,11 @@ from chaos.workloads.registry import WORKLOADS, find_workload
 WORKERS: Final = "native-workers"
 """kvstore on the native engine, with two worker processes in each member."""
 
-ENGINES: Final = ("native", WORKERS, "pysyncobj", "etcd")
-_ONLY_API: Final = {WORKERS: Api.KV, "etcd": Api.KV}
+REPLICA: Final = "native-replica"
+"""State machines in ``Replica`` programs; with "native" they run under ``raftyard serve``."""
+
+ENGINES: Final = ("native", WORKERS, REPLICA, "pysyncobj", "etcd")
+_ONLY_API: Final = {WORKERS: Api.KV, REPLICA: Api.MACHINE, "etcd": Api.KV}
 CONTROL: Final = "control"
 """Package name of the cells without faults."""
 
@@ -39,7 +42,9 @@ SMOKE: Final = (
     ("native", "set", "majorities-ring"),
     (WORKERS, "bank", "kill"),
     ("native", "counter", "pause"),
-    ("native", "queue", "restarts"),
+    (REPLICA, "queue", "restarts"),
+    (REPLICA, "calls", "partition"),
+    (REPLICA, "sqlite", "kill"),
     ("native", "watch", "one-way"),
     ("native", "lease", "clients"),
     ("native", "compaction", "kill-majority"),
@@ -51,7 +56,7 @@ SMOKE: Final = (
 )
 """The fixed cells of the smoke matrix: (engine, workload, package)."""
 
-SMOKE_ROTATING: Final = 5
+SMOKE_ROTATING: Final = 4
 """Number of cells that the smoke matrix draws from the full one."""
 
 
@@ -78,6 +83,8 @@ class MatrixCell:
     def target(self) -> Target:
         if self.engine == WORKERS:
             return target_of("kvstore", "native", workers=2)
+        if self.engine == REPLICA:
+            return target_of("", "native", self.kind.machine, replica=True)
         name = "etcd" if self.engine == "etcd" else "kvstore"
         return target_of(name, self.engine, self.kind.machine)
 
@@ -128,7 +135,9 @@ def full(
 def smoke(commit: str) -> list[MatrixCell]:
     """Return the cells of a short run: ``SMOKE``, and random others that depend on ``commit``."""
     fixed = [MatrixCell(*names) for names in SMOKE]
-    others = [cell for cell in full(("native", WORKERS)) if cell not in fixed and cell.applies]
+    others = [
+        cell for cell in full(("native", WORKERS, REPLICA)) if cell not in fixed and cell.applies
+    ]
     drawn = Random(f"matrix {commit}").sample(others, min(SMOKE_ROTATING, len(others)))
     return [*fixed, *sorted(drawn)]
 

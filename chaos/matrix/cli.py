@@ -215,7 +215,8 @@ def matrix(
         raise click.UsageError(str(error)) from error
     if not chosen:
         raise click.UsageError(
-            "no workload fits these engines: etcd serves no state machines, nor does native-workers"
+            "no workload fits these engines: etcd serves no state machines, nor does "
+            "native-workers, and native-replica serves nothing else"
         )
     before = _earlier(out) if resume and out is not None else None
     if seed is None:

@@ -176,8 +176,8 @@ _PACKAGES: Final = (
     _package(
         "dropped-packets",
         "a long partition in which packets are dropped",
-        # TCP retransmits after about 13 s, and then only after 26 s.
-        Variant("host.partition", (*_ONE, "all"), duration_s=(14.0, 14.0)),
+        # TCP retransmits after about 26 s, and then only after 53 s.
+        Variant("host.partition", (*_ONE, "all"), duration_s=(28.0, 28.0)),
     ),
     _package(
         "dead-hosts",

@@ -15,6 +15,7 @@ from chaos.checkers.assumptions import (
     was_changed,
 )
 from chaos.checkers.availability import check_availability
+from chaos.checkers.durability import check_problems
 from chaos.checkers.verdict import CheckResult, Finding, Kind, Verdict, worst
 from chaos.history.format import History
 from chaos.workloads.register import RegisterWorkload
@@ -78,6 +79,8 @@ def check_history(history: History, floor: LoadFloor | None = None) -> Report:
     results = [check_assumptions(history, floor), check_recovery(history)]
     if was_changed(history):
         results.append(check_membership(history))
+    if any(state.problems for state in history.states):
+        results.append(check_problems(history))
     results += [check(history) for check in workload.checks()]
     if history.availability:
         results.append(check_availability(history))

@@ -13,6 +13,7 @@ from typing import Any, Final
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from chaos.checkers.achieved import achieved_faults, achieved_load
+from chaos.checkers.statediff import differing_members
 from chaos.checkers.verdict import Verdict
 from chaos.history.format import History
 from chaos.history.reader import read_history
@@ -93,6 +94,7 @@ def page(history: History, report: Report, source: str) -> str:
         fault_types=FAULT_TYPES,
         achieved_faults=achieved_faults(history),
         states=[state for state in history.states if state.parts],
+        differing=differing_members(history.states),
         logs=Path(source).parent / "logs",
         can_shrink=violation is not None and achieved_faults(history).requested > 1,
         verdict_text=_VERDICT_TEXTS[report.verdict],

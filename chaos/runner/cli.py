@@ -136,6 +136,14 @@ def _proxy_program(choice: str) -> str | None:
     help="State machine to serve and test: module:Machine.",
 )
 @click.option(
+    "--replica", is_flag=True, help="Run the machine in Replica programs, not in raftyard serve."
+)
+@click.option(
+    "--checking/--no-checking",
+    default=True,
+    help="With --replica: report calls that break the rules for commands and queries.",
+)
+@click.option(
     "--model",
     default="",
     show_default=False,
@@ -199,6 +207,8 @@ def run(
     program: str,
     workload: str,
     machine: str,
+    replica: bool,
+    checking: bool,
     model: str,
     faults: str,
     plan_path: Path | None,
@@ -225,7 +235,16 @@ def run(
     seed = secrets.randbelow(2**31) if seed is None else seed
     with _errors_of("--workload"):
         kind = find_workload(workload)
-    chosen = _find_target(target, engine, kind, machine, workers=workers, program=program)
+    chosen = _find_target(
+        target,
+        engine,
+        kind,
+        machine,
+        workers=workers,
+        program=program,
+        replica=replica,
+        checking=checking,
+    )
     load = attrs.evolve(
         kind.defaults,
         clients=kind.defaults.clients if clients is None else clients,

@@ -1,4 +1,4 @@
-"""The base class of workloads on state machines, through the client of ``raftyard serve``.
+"""The base class of workloads on state machines, through the members' client ports.
 
 The ``input`` of an operation is ``{"method": ..., "args": {...}}``, its ``output`` the result. Its
 name ``f`` is the method of a command, or ``read`` for a query.
@@ -14,7 +14,7 @@ from chaos.checkers.assumptions import LoadFloor
 from chaos.checkers.statediff import differing_parts
 from chaos.cluster.rpc import CallFailed
 from chaos.cluster.targets.base import Api
-from chaos.cluster.targets.machine import machine_hash, machine_snapshot
+from chaos.cluster.targets.machine import machine_hash, machine_problems, machine_snapshot
 from chaos.history.format import MemberState, Operation, Outcome
 from chaos.workloads.base import Process, Workload
 from consensus import CommandFailed, ConsensusError, OutcomeUnknown
@@ -38,6 +38,10 @@ class MachineWorkload(Workload[Client]):
 
     def connect(self, address: str, timeout_s: float) -> Client:
         return Client([address])
+
+    def connect_all(self, first: str) -> Client:
+        """Return a client that begins at one address, and also uses the other members."""
+        return Client([first, *(one for one in self.setting.addresses.values() if one != first)])
 
     async def disconnect(self, client: Client) -> None:
         await client.close()
@@ -104,5 +108,6 @@ class MachineWorkload(Workload[Client]):
                     snapshots[member] = snapshot
         parts = differing_parts(snapshots)
         for member, (index, digest) in found.items():
-            state = MemberState(member, index, digest, parts=parts.get(member, {}))
+            problems = await machine_problems(direct[member], HASH_CALL_S)
+            state = MemberState(member, index, digest, 0, parts.get(member, {}), problems)
             self.setting.recorder.state(state)

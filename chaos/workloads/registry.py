@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from chaos.workloads.base import Workload, WorkloadFailed
+from chaos.workloads.calls import CallsWorkload, SqliteWorkload
 from chaos.workloads.compaction import CompactionWorkload
 from chaos.workloads.leasing import LeaseWorkload
 from chaos.workloads.locking import ElectionWorkload, LockWorkload, UnfencedLockWorkload
@@ -33,6 +34,8 @@ WORKLOADS: Final[Mapping[str, type[Workload[Any]]]] = {
         BankWorkload,
         CounterWorkload,
         QueueWorkload,
+        CallsWorkload,
+        SqliteWorkload,
         WatchWorkload,
         LeaseWorkload,
         LockWorkload,

@@ -42,9 +42,7 @@ class CounterWorkload(MachineWorkload):
         return (check_exactly_once, check_convergence)
 
     def connect(self, address: str, timeout_s: float) -> Client:
-        """Return a client that also uses the other members."""
-        others = [each for each in self.setting.addresses.values() if each != address]
-        return Client([address, *others])
+        return self.connect_all(address)
 
     async def step(self, process: MachineProcess) -> None:
         if process.rng.random() < 0.15:

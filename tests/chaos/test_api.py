@@ -17,6 +17,7 @@ from chaos.api import (
     MachineTarget,
     Operation,
     Outcome,
+    ReplicaTarget,
     Verdict,
     check_against,
     run_cell,
@@ -138,7 +139,7 @@ async def test_correct_machine_survives_a_killed_leader(tmp_path: Path) -> None:
     result = await run_cell(killed("Inventory"), tmp_path, lambda said: None)
     assert result.verdict is Verdict.OK, result.report.findings
     checks = {each.checker for each in result.report.results}
-    assert checks == {"assumptions", "recovery", "model", "convergence"}
+    assert checks == {"assumptions", "recovery", "model", "convergence", "availability"}
     assert result.operations[Outcome.OK.value] > 10
 
 
@@ -149,8 +150,8 @@ async def test_incomplete_restore_is_found(tmp_path: Path) -> None:
     """The killed member restores a snapshot."""
     result = await run_cell(killed("ForgetfulInventory"), tmp_path, lambda said: None)
     assert result.verdict is Verdict.VIOLATED
-    assert result.report.counts.keys() == {Kind.MEMBERS_DISAGREE}
-    assert "commands, deliveries is " in result.report.findings[0].text
+    assert result.report.counts.keys() - {Kind.REPORTED_PROBLEM} == {Kind.MEMBERS_DISAGREE}
+    assert "commands, deliveries is " in result.report.findings[-1].text
     assert "<td><code>deliveries</code></td>" in (tmp_path / "report.html").read_text("utf-8")
 
 
@@ -181,3 +182,14 @@ def test_a_machine_with_a_bug_is_found(tmp_path: Path, machine: str, kind: Kind)
     assert done.returncode == 1, document
     assert [cell["cell"] for cell in document["cells"]] == ["control"]
     assert kind.value in document["cells"][0]["counts"]
+
+
+@pytest.mark.slow
+@pytest.mark.xdist_group("chaos-clusters")
+@pytest.mark.timeout(240)
+async def test_replica_names_the_nondeterministic_command(tmp_path: Path) -> None:
+    target = ReplicaTarget(f"{EXAMPLE}:DriftingInventory")
+    options = CellOptions(target, (), 2.0, 3, workload=f"{EXAMPLE}:Customers")
+    report = (await run_cell(options, tmp_path, lambda said: None)).report
+    texts = [one.text for one in report.findings if one.kind is Kind.REPORTED_PROBLEM]
+    assert any("DriftingInventory.deliver" in text and "getpid" in text for text in texts)

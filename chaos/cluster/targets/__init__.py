@@ -7,14 +7,21 @@ from collections.abc import Mapping
 from chaos.cluster.targets.base import Target, TargetUnavailable
 from chaos.cluster.targets.etcd import EtcdTarget
 from chaos.cluster.targets.kvstore import KvstoreTarget
-from chaos.cluster.targets.machine import MachineTarget
+from chaos.cluster.targets.machine import MachineTarget, ReplicaTarget
 
 TARGETS: Mapping[str, type[Target]] = {"kvstore": KvstoreTarget, "etcd": EtcdTarget}
 """Targets by their ``chaos run --target`` value."""
 
 
 def target_of(
-    name: str, engine: str, machine: str = "", *, workers: int = 0, program: str = ""
+    name: str,
+    engine: str,
+    machine: str = "",
+    *,
+    workers: int = 0,
+    program: str = "",
+    replica: bool = False,
+    checking: bool = True,
 ) -> Target:
     """Return the target that the options of ``chaos run`` select.
 
@@ -22,12 +29,17 @@ def target_of(
         engine: replication engine; etcd ignores it.
         machine: "module:Machine" to serve instead of ``name``.
         workers, program: see ``KvstoreTarget``.
+        replica, checking: see ``ReplicaTarget``.
 
     Raises:
         TargetUnavailable: no target has this name, or an option does not apply to it.
     """
     if (workers or program) and (machine or name != KvstoreTarget.name):
         raise TargetUnavailable("--workers and --program apply only to kvstore")
+    if replica:
+        if not machine:
+            raise TargetUnavailable("--replica needs a workload on a machine: --workload calls")
+        return ReplicaTarget(machine, engine, checking)
     if machine:
         return MachineTarget(machine, engine)
     if name not in TARGETS:

@@ -90,6 +90,14 @@ class Layout:
     dial: Mapping[tuple[str, str], str] = attrs.field(factory=dict)
     joins: bool = False
 
+    def proxies_of(self, member: str) -> dict[str, str]:
+        """Return where a member must connect to, by the address of each peer."""
+        return {
+            self.members[target].peer: address
+            for (source, target), address in self.dial.items()
+            if source == member
+        }
+
     def data_directory(self, member: str) -> Path:
         return self.directory / "data" / member
 
@@ -208,9 +216,4 @@ class Target(abc.ABC):
 
 def dial_environment(member: str, layout: Layout) -> dict[str, str]:
     """Return the variable that makes a kvstore or ``raftyard`` member use its own links."""
-    addresses = ",".join(
-        f"{layout.members[target].peer}={address}"
-        for (source, target), address in layout.dial.items()
-        if source == member
-    )
-    return {PEER_DIAL_VARIABLE: addresses}
+    return {PEER_DIAL_VARIABLE: ",".join(map("=".join, layout.proxies_of(member).items()))}

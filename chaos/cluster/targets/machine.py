@@ -1,8 +1,9 @@
-"""Any state machine as the target, served by ``raftyard serve`` on either engine."""
+"""Any state machine as the target, under ``raftyard serve`` or in a ``Replica``."""
 
 from __future__ import annotations
 
 import base64
+import json
 import sys
 import tempfile
 import zlib
@@ -11,6 +12,9 @@ from typing import Any, Final
 
 import grpc
 import httpx
+from consensus.calls.wire import BadRequest
+from consensus.hosting.application import SERVE_STATE_VARIABLE
+from consensus.hosting.loading import load_machine
 
 from chaos.cluster.rpc import CallFailed, MemberStatus
 from chaos.cluster.targets.base import (
@@ -24,11 +28,9 @@ from chaos.cluster.targets.base import (
 )
 from consensus.client import Client
 from consensus.errors import ConfigError, ConsensusError
-from consensus.serve.application import SERVE_STATE_VARIABLE
-from consensus.serve.loading import load_machine
-from consensus.serve.wire import BadRequest
 
 MODULE = "consensus.cli"
+REPLICA_MODULE = "chaos.cluster.replica"
 
 SNAPSHOT_COUNT_MAX: Final = 20
 """Maximum number of commands between snapshots: so small that a killed member restores a snapshot
@@ -93,6 +95,13 @@ async def machine_snapshot(address: str, index: int, timeout_s: float) -> bytes 
     return base64.b64decode(found["snapshot"]) if found.get("applied_index") == index else None
 
 
+async def machine_problems(address: str, timeout_s: float) -> tuple[str, ...]:
+    """Return the problems in a member's status."""
+    async with Client([address]) as client:
+        (status,) = (await client.status(timeout_s)).values()
+    return tuple(status.get("problems", ()))
+
+
 class MachineTarget(Target):
     """Members are ``python -m consensus.cli serve MODULE:MACHINE --engine ENGINE``.
 
@@ -129,6 +138,47 @@ class MachineTarget(Target):
             *("--engine", self.engine),
         )
         return Launch(command, {**dial_environment(member, layout), SERVE_STATE_VARIABLE: "1"})
+
+
+class ReplicaTarget(MachineTarget):
+    """Members are programs with a ``Replica`` of the machine and a client port.
+
+    Args:
+        machine: "module:Machine".
+        checking: see ``Replica``.
+    """
+
+    name = "replica"
+
+    def __init__(self, machine: str, engine: str = "native", checking: bool = True) -> None:
+        super().__init__(machine, engine)
+        self.checking = checking
+
+    @property
+    def run_options(self) -> str:
+        return f"--replica {'' if self.checking else '--no-checking '}{super().run_options}"
+
+    @property
+    def settings(self) -> dict[str, Any]:
+        return {"replica": True, "checking": self.checking}
+
+    def launch(self, member: str, layout: Layout) -> Launch:
+        own = layout.members[member]
+        arguments = {
+            "name": member,
+            "members": {name: layout.members[name].peer for name in layout.group},
+            "directory": str(layout.data_directory(member)),
+            "client_address": own.client,
+            "engine": self.engine,
+            "checking": self.checking,
+            "listen": own.listen,
+            "dial": layout.proxies_of(member),
+            "election_timeout_ms": layout.election_ms,
+            "heartbeat_interval_ms": layout.heartbeat_ms,
+            "snapshot_entries": min(layout.snapshot_count, SNAPSHOT_COUNT_MAX),
+        }
+        command = (sys.executable, "-m", REPLICA_MODULE, self.machine, json.dumps(arguments))
+        return Launch(command, {SERVE_STATE_VARIABLE: "1"})
 
 
 def _member_id(name: str | None) -> int:

@@ -1,0 +1,74 @@
+"""Reads a machine's snapshot as Python values, without the machine's classes."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import json
+from typing import Any
+
+import attrs
+from consensus.group.snapshots import machine_states
+
+from consensus.machines.codec.conversions import CONVERSIONS
+from consensus.machines.codec.levels import TRAILERS
+
+_BUILT_IN = {kind.__name__: conversion.value_of for kind, conversion in CONVERSIONS.items()}
+
+
+@attrs.frozen(repr=False)
+class Instance:
+    """An object of a user's class. ``content`` is its attributes by name, or its value."""
+
+    class_name: str
+    content: Any = attrs.field(eq=repr)
+
+    def __repr__(self) -> str:
+        if not isinstance(self.content, dict):
+            return f"{self.class_name}({self.content!r})"
+        fields = ", ".join(f"{name}={value!r}" for name, value in self.content.items())
+        return f"{self.class_name}({fields})"
+
+
+def read_state(snapshot: bytes) -> Any:
+    """Return the state of the only machine, or an ``Instance`` that has each machine's state.
+
+    A state that is neither JSON nor JSON lines remains bytes.
+    """
+    try:
+        states = {name: _read(b"".join(chunks)) for name, chunks in machine_states([snapshot])}
+    except ValueError:
+        return snapshot
+    return next(iter(states.values())) if len(states) == 1 else Instance("", states)
+
+
+def _read(data: bytes) -> Any:
+    loads = functools.partial(json.loads, object_pairs_hook=functools.partial(_object_of, {}))
+    text = data
+    for trailer in TRAILERS:
+        text = text.removesuffix(trailer.encode())
+    with contextlib.suppress(ValueError, TypeError, LookupError, RecursionError):
+        try:
+            state = loads(text)
+        except json.JSONDecodeError:
+            state = {"lines": [loads(line) for line in text.splitlines()]}
+        return Instance("", state) if isinstance(state, dict) else state
+    return data
+
+
+def _object_of(shared: dict[int, Any], pairs: list[tuple[str, Any]]) -> Any:
+    if [key for key, _ in pairs] != ["$", "$"]:
+        return dict(pairs)
+    (_, tag), (_, content) = pairs
+    family, _, name = tag.partition(" ")
+    match family:
+        case "shared":
+            shared[int(name)] = content
+            return content
+        case "ref":
+            return shared[content]
+        case "factory" | "defaultdict":
+            return content[1]
+    with contextlib.suppress(KeyError, TypeError):
+        return _BUILT_IN[tag](content)
+    return Instance(name or tag, content)
