@@ -16,12 +16,13 @@ import ipaddress
 import math
 import os
 import socket
-import sys
 import time
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 import attrs
+
+from consensus.runtime.threads import unpatched
 
 LOOKUP_TIMEOUT_S: Final = 20.0
 """Time for a name without known addresses; the system waits 5 s for each silent name server."""
@@ -64,7 +65,7 @@ class _Name:
         self.started_s = now_s
         self.running.append(now_s)
         try:
-            _unpatched("_thread", "start_new_thread")(self._run, (function, now_s))
+            unpatched("_thread", "start_new_thread")(self._run, (function, now_s))
         except RuntimeError:  # Python before 3.12.3 may refuse threads after the main thread's end
             self._run(function, now_s)
 
@@ -89,7 +90,7 @@ os.register_at_fork(after_in_child=_names.clear)
 
 def look_up(host: str) -> list[str]:
     """Ask the system for the addresses of a name. Blocks the thread."""
-    found = _unpatched("socket", "getaddrinfo")(host, None, type=socket.SOCK_STREAM)
+    found = unpatched("socket", "getaddrinfo")(host, None, type=socket.SOCK_STREAM)
     return list(dict.fromkeys(str(address[0]) for *_, address in found))
 
 
@@ -147,9 +148,3 @@ def _name(host: str, function: LookUp) -> _Name:
     if len(_names) >= NAMES_MAX:
         _names.clear()
     return _names.setdefault((host, function), _Name(host))
-
-
-def _unpatched(module: str, name: str) -> Any:
-    """Return a function of the standard library as it was before gevent replaced it."""
-    monkey = sys.modules.get("gevent.monkey")
-    return monkey.get_original(module, name) if monkey else getattr(sys.modules[module], name)
