@@ -18,7 +18,8 @@ from kvstore.pb import etcdserverpb_pb2 as pb
 LEASE_TTL_S: Final = 7 * 24 * 3600
 """The lease outlasts every fault; the time until a renewal succeeds is measured instead."""
 
-KEEPALIVE: Final = (
+CHANNEL_OPTIONS: Final = (
+    ("grpc.min_reconnect_backoff_ms", 4000),  # the time allowed for a new connection
     ("grpc.keepalive_time_ms", 6000),  # etcd refuses pings within 5 s
     ("grpc.keepalive_timeout_ms", 3000),
     ("grpc.http2.ping_timeout_ms", 3000),
@@ -31,7 +32,7 @@ class KvProbe(MemberClient):
     """Each method tests one service, and raises ``CallFailed`` if it is not available."""
 
     def __init__(self, address: str) -> None:
-        super().__init__(address, 1.0, KEEPALIVE)
+        super().__init__(address, 1.0, CHANNEL_OPTIONS)
         self._lease = 0
         self._revision = 0
         self._watched_revision = -1

@@ -76,7 +76,9 @@ class MemberClient:
     ) -> None:
         self.address = address
         self.timeout_s = timeout_s
-        self._channel = grpc.aio.insecure_channel(address, options=(*_OPTIONS, *options))
+        self._channel = grpc.aio.insecure_channel(
+            address, options=[*dict((*_OPTIONS, *options)).items()]
+        )
 
     async def call(
         self, rpc: Rpc[_Request, _Response], request: _Request, timeout_s: float | None = None

@@ -7,6 +7,7 @@ name ``f`` is the method of a command, or ``read`` for a query.
 from __future__ import annotations
 
 import asyncio
+import json
 import time
 from typing import Any, Final
 
@@ -18,6 +19,7 @@ from chaos.cluster.targets.machine import machine_hash, machine_problems, machin
 from chaos.history.format import MemberState, Operation, Outcome
 from chaos.workloads.base import Process, Workload
 from consensus import CommandFailed, ConsensusError, OutcomeUnknown
+from consensus.calls.wire import UnsupportedResult
 from consensus.client import Client
 from consensus.methods import encode_call
 
@@ -64,10 +66,12 @@ class MachineWorkload(Workload[Client]):
             command = encode_call(method, arguments)
             try:
                 applied = await process.client.propose(command, process.timeout_s)
+            except UnsupportedResult as error:
+                operation.output = {"text": error.text}
             except CommandFailed as error:  # the command was applied, and raised an error
                 operation.output = {"failed": {"error": error.error, "message": error.message}}
             else:
-                operation.output, operation.revision = applied.result, applied.index
+                operation.output, operation.revision = _as_json(applied.result), applied.index
 
         call = {"method": method, "args": arguments}
         return await process.attempt(method, key, send, input=call)
@@ -78,9 +82,12 @@ class MachineWorkload(Workload[Client]):
         """Run and record a linearizable query; see ``propose``."""
 
         async def send(operation: Operation) -> None:
-            operation.output = await process.client.query(
-                encode_call(method, arguments), timeout_s=process.timeout_s
-            )
+            request = encode_call(method, arguments)
+            try:
+                result = await process.client.query(request, timeout_s=process.timeout_s)
+            except UnsupportedResult as error:
+                result = {"text": error.text}
+            operation.output = _as_json(result)
 
         call = {"method": method, "args": arguments}
         return await process.attempt("read", key, send, input=call)
@@ -111,3 +118,11 @@ class MachineWorkload(Workload[Client]):
             problems = await machine_problems(direct[member], HASH_CALL_S)
             state = MemberState(member, index, digest, 0, parts.get(member, {}), problems)
             self.setting.recorder.state(state)
+
+
+def _as_json(result: Any) -> Any:
+    """Return a result as the history stores it: as text if it is not JSON."""
+    try:
+        return json.loads(json.dumps(result))
+    except (TypeError, ValueError):
+        return {"text": repr(result)}
