@@ -22,7 +22,7 @@ _MISSING: Final = object()
 def differing_parts(snapshots: Mapping[str, bytes]) -> dict[str, dict[str, str]]:
     """Return for each member its values of the first parts that differ, by their Python path.
 
-    Snapshots in JSON or JSON lines are compared by structure, others byte by byte.
+    Snapshots in JSON, JSON lines or SQLite files are compared by structure, others byte by byte.
     """
     data = list(snapshots.values())
     parts: list[tuple[str, list[str]]] = []

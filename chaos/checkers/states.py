@@ -5,13 +5,17 @@ from __future__ import annotations
 import contextlib
 import functools
 import json
+import sqlite3
+import tempfile
+from pathlib import Path
 from typing import Any
 
 import attrs
-from consensus.group.snapshots import machine_states
 
+from consensus.group.snapshots import machine_states
 from consensus.machines.codec.conversions import CONVERSIONS
 from consensus.machines.codec.levels import TRAILERS
+from statemachines.sqlite.directory import MAGIC
 
 _BUILT_IN = {kind.__name__: conversion.value_of for kind, conversion in CONVERSIONS.items()}
 
@@ -33,7 +37,7 @@ class Instance:
 def read_state(snapshot: bytes) -> Any:
     """Return the state of the only machine, or an ``Instance`` that has each machine's state.
 
-    A state that is neither JSON nor JSON lines remains bytes.
+    A state that is not JSON, JSON lines or an SQLite file remains bytes.
     """
     try:
         states = {name: _read(b"".join(chunks)) for name, chunks in machine_states([snapshot])}
@@ -43,6 +47,12 @@ def read_state(snapshot: bytes) -> Any:
 
 
 def _read(data: bytes) -> Any:
+    if data.startswith(MAGIC):
+        with contextlib.suppress(sqlite3.Error), tempfile.TemporaryDirectory() as directory:
+            path = Path(directory, "state.db")
+            path.write_bytes(data)
+            with contextlib.closing(sqlite3.connect(path)) as database:
+                return _read_tables(database)
     loads = functools.partial(json.loads, object_pairs_hook=functools.partial(_object_of, {}))
     text = data
     for trailer in TRAILERS:
@@ -54,6 +64,22 @@ def _read(data: bytes) -> Any:
             state = {"lines": [loads(line) for line in text.splitlines()]}
         return Instance("", state) if isinstance(state, dict) else state
     return data
+
+
+def _read_tables(database: sqlite3.Connection) -> Instance:
+    """Return the user's tables; each has its rows by primary key, or else by their number."""
+    database.row_factory = sqlite3.Row
+    tables: dict[str, dict[Any, Instance]] = {}
+    query = "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT GLOB '*raftyard_*'"
+    for (name,) in database.execute(query).fetchall():
+        query = "SELECT name FROM pragma_table_info(?) WHERE pk ORDER BY pk"
+        columns = [column for (column,) in database.execute(query, (name,))]
+        quoted = name.replace('"', '""')
+        rows = tables[name] = {}
+        for number, row in enumerate(database.execute(f'SELECT * FROM "{quoted}"')):
+            key = tuple(row[column] for column in columns) or (number,)
+            rows[key if len(key) > 1 else key[0]] = Instance("Row", dict(row))
+    return Instance("", tables)
 
 
 def _object_of(shared: dict[int, Any], pairs: list[tuple[str, Any]]) -> Any:

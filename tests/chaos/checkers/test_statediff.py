@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import json
+import sqlite3
 
 import pytest
 
@@ -72,3 +74,12 @@ def test_python_paths_and_the_member_that_differs() -> None:
     states = [MemberState(name, 9, guest, parts=parts[name]) for name, guest in guests.items()]
     (finding,) = check_convergence(History(states=states)).findings
     assert finding.text.startswith("n1 differs from n2 and n3: ")
+
+
+def test_databases_are_compared_by_row(tmp_path) -> None:
+    for name in ("n1", "n2"):
+        with contextlib.closing(sqlite3.connect(tmp_path / name)) as database, database:
+            database.execute('CREATE TABLE "order" (id INTEGER PRIMARY KEY, item)')
+            database.execute('INSERT INTO "order" VALUES (5, 0), (6, ?)', (name,))
+    parts = differing_parts({path.name: path.read_bytes() for path in tmp_path.iterdir()})
+    assert parts["n2"] == {"order[6].item": "'n2'"}
