@@ -21,6 +21,7 @@ from functools import partial
 from typing import Any, Protocol
 
 from consensus.runtime import forksafety
+from consensus.runtime.closing import close_servers
 from consensus.runtime.logs import get_logger
 from consensus.runtime.sockets import client_host
 from consensus.runtime.stats import PeerTraffic
@@ -110,8 +111,7 @@ class TcpTransport:
             forksafety.close_in_children(listening.fileno())
 
     async def stop(self) -> None:
-        for server in self._servers:
-            server.close()
+        await close_servers(self._servers)
         for peer in self._peers.values():
             peer.stop()
         tasks = [*self._incoming, *self._ending, *(peer.task for peer in self._peers.values())]
