@@ -11,10 +11,9 @@ import signal
 import sys
 from pathlib import Path
 
+from consensus import Replica
 from consensus.calls.subscriptions import observe
 from consensus.hosting.loading import load_machine
-
-from consensus import Replica
 from consensus.machines.machine_set import MachineSet
 
 

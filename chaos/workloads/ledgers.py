@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from statemachines.sqlite import SqliteMachine
-
 from consensus import MethodMachine, command, context, query
+from statemachines.sqlite import SqliteMachine
 
 
 class Ledger(MethodMachine):

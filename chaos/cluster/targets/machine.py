@@ -12,9 +12,6 @@ from typing import Any, Final
 
 import grpc
 import httpx
-from consensus.calls.wire import BadRequest
-from consensus.hosting.application import SERVE_STATE_VARIABLE
-from consensus.hosting.loading import load_machine
 
 from chaos.cluster.rpc import CallFailed, MemberStatus
 from chaos.cluster.targets.base import (
@@ -26,8 +23,11 @@ from chaos.cluster.targets.base import (
     TargetUnavailable,
     dial_environment,
 )
+from consensus.calls.wire import BadRequest
 from consensus.client import Client
 from consensus.errors import ConfigError, ConsensusError
+from consensus.hosting.application import SERVE_STATE_VARIABLE
+from consensus.hosting.loading import load_machine
 
 MODULE = "consensus.cli"
 REPLICA_MODULE = "chaos.cluster.replica"
