@@ -67,8 +67,9 @@ class Exchange:
         members = {member.id for member in status.members}
         self.outdated = sorted(name for name in members if (releases or {}).get(name) == "")
         if table.node_id in members:
-            table.keep_only(members)
-            silent = members - {table.node_id, *table.others, *(releases or ())}
+            table.keep_only(members.difference(self.outdated))
+            # A report may be from before its member went back to an earlier release.
+            silent = members - {table.node_id, *(table.others if releases is None else releases)}
             # Founders of a new group that have not started yet count as members of this release.
             is_new = status.role is Role.LEADER and not status.log_index and releases is not None
             table.upgraded |= not self.outdated and (is_new or not silent)

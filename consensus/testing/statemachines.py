@@ -26,8 +26,10 @@ import pytest
 
 from consensus.engines.local import LocalEngine, LocalLog
 from consensus.errors import InvalidCommand
+from consensus.machines.adapter import Adapter, adapter_of
+from consensus.machines.state import get_state
 from consensus.node.node import Node
-from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX, StateMachine
+from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX, StateMachine, run_steps
 from consensus.types import Entry, Position, Proposal, ProposalId
 
 CHILD_TIMEOUT_S: Final = 60.0
@@ -39,8 +41,8 @@ TERM: Final = 3
 
 NOT_DETERMINISTIC: Final = (
     "a command reads a clock, draws random numbers, or uses something else that differs between "
-    "members. Take the time from the entry (self.entry.clock_ms in a MethodMachine), and pass "
-    "random values to the command as arguments"
+    "members. Take the time from the entry (context.now() or self.entry.clock_ms in a "
+    "MethodMachine), and random values from context.random() or from arguments"
 )
 HOST_DEPENDENT: Final = {
     "PYTHONHASHSEED": (
@@ -83,6 +85,7 @@ def chunks_of(machine: StateMachine) -> list[bytes]:
     """Take a snapshot and return its chunks."""
     frozen = machine.snapshot()
     try:
+        run_steps(frozen.freeze_steps())
         return list(frozen.chunks())
     finally:
         frozen.release()
@@ -90,8 +93,7 @@ def chunks_of(machine: StateMachine) -> list[bytes]:
 
 def restore(machine: StateMachine, chunks: Iterable[bytes], position: Position) -> None:
     """Restore a snapshot completely."""
-    for _ in machine.restore_steps(chunks, position):
-        pass
+    run_steps(machine.restore_steps(chunks, position))
 
 
 class Interrupted(Exception):
@@ -270,7 +272,7 @@ class StateMachineContract(abc.ABC):
             with self._machine(tmp_path, f"closed{stop}", 1) as machine:
                 restoring = machine.restore_steps(chunks, position)
                 for _ in range(stop + 1):
-                    next(restoring, None)
+                    run_steps([next(restoring, None)])
                 close = getattr(restoring, "close", None)
                 if close is not None:
                     close()
@@ -339,7 +341,7 @@ class StateMachineContract(abc.ABC):
             again = self.make_machine(_directory(tmp_path, "machine"))
             async with Node(again, LocalEngine("one", log)) as node:
                 assert node.status().applied_index == len(entries)
-                assert again.state_hash() == wanted
+                assert node.state_hash()[1] == wanted
 
         asyncio.run(run())
 
@@ -350,7 +352,9 @@ class StateMachineContract(abc.ABC):
         self, tmp_path: Path, name: str, applied: int | None = None
     ) -> Iterator[StateMachine]:
         """Open the machine in the directory ``name`` and apply that many commands, or all."""
-        machine = self.make_machine(_directory(tmp_path, name))
+        machine = adapter_of(self.make_machine(_directory(tmp_path, name)))
+        if machine.is_durable:
+            machine.open_storage(_directory(tmp_path, name))
         if entries := entries_of(self.commands()[:applied]):
             machine.apply_batch(entries)
         try:
@@ -373,7 +377,7 @@ class StateMachineContract(abc.ABC):
             hashes = {old.state_hash(): 1, new.state_hash(): position.index}
             assert len(hashes) == 2
             chunks = chunks_of(new)
-            steps = sum(1 for _ in old.restore_steps(chunks, position))
+            steps = len([run_steps([step]) for step in old.restore_steps(chunks, position)])
         return chunks, position, steps, hashes
 
     def _skip_unless_durable(self, tmp_path: Path) -> None:
@@ -467,7 +471,7 @@ def _describe_difference(what: str, restored: StateMachine, source: StateMachine
 
 def _plain_attributes(machine: StateMachine) -> dict[str, Any]:
     plain = (bool, int, float, str, bytes, list, tuple, dict, set)
-    attributes = getattr(machine, "__dict__", {})
+    attributes = get_state(machine.machine if isinstance(machine, Adapter) else machine)
     return {name: value for name, value in attributes.items() if isinstance(value, plain)}
 
 
@@ -490,7 +494,8 @@ def run_child(module: str, qualname: str, directory: str, kill_at: int | None) -
         pass  # closed, so that the old state is on disk
     with suite._machine(parent, name, 0) as machine:
         position = position_of(entries_of(suite.commands())[-1])
-        for step, _ in enumerate(machine.restore_steps(chunks, position)):
-            if step == kill_at:
+        for number, step in enumerate(machine.restore_steps(chunks, position)):
+            if number == kill_at:
                 os.kill(os.getpid(), signal.SIGKILL)
+            run_steps([step])
     print("done")

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 import subprocess
 import sys
+import textwrap
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 import statemachines
 from consensus import Replica
+from tests.docs.manual import Shell
 from tests.interop import free_ports
+from tests.waiting import wait_until_sync
 
 ROOT = Path(__file__).resolve().parents[2]
 FIRST_PORTS = ("7001", "7002", "7003")
@@ -53,7 +56,7 @@ def test_the_examples_of_ready_made_machines(tmp_path: Path) -> None:
 
 
 def test_a_member_inside_a_program(tmp_path: Path) -> None:
-    machine, program, _, _ = programs("docs/MACHINES.md")
+    machine, program = programs("docs/MACHINES.md")
     for port, free in zip(FIRST_PORTS, free_ports(3), strict=True):
         assert port in program
         program = re.sub(rf"\b{port}\b", str(free), program)
@@ -78,49 +81,49 @@ def test_a_member_inside_a_program(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_the_guide_to_machines_from_its_first_line_to_its_last(tmp_path: Path) -> None:
-    """Its machine is served on three members, called, and put under the contract."""
-    text = (ROOT / "docs" / "MACHINES.md").read_text()
-    ports = iter(free_ports(6))
-    for port in (*FIRST_PORTS, "8001", "8002", "8003"):
-        text = re.sub(rf"\b{port}\b", str(next(ports)), text)
-    machine, _, client, contract = re.findall(r"```python\n(.*?)```", text, re.DOTALL)
-    commands = re.findall(r"```console\n(.*?)```", text, re.DOTALL)[0]
-    (tmp_path / "counter.py").write_text(machine)
-    (tmp_path / "client.py").write_text(client)
-    (tmp_path / "test_counter.py").write_text(contract)
+def test_the_tutorial(tmp_path: Path) -> None:
+    ports = dict(zip((*FIRST_PORTS, "8001", "8002", "8003"), free_ports(6), strict=True))
+    text = (ROOT / "docs" / "TUTORIAL.md").read_text()
+    text = re.sub(r"\b[78]00[123]\b", lambda port: str(ports[port[0]]), text)
+    for name, program in re.findall(r"as `(\w+\.py)`:\n\n```python\n(.*?)```", text, re.DOTALL):
+        (tmp_path / name).write_text(program)
+    with contextlib.closing(Shell(tmp_path)) as shell:
+        output = "".join(map(shell.run, re.findall(r"```sh\n(.*?)```", text, re.DOTALL)))
+        for part in "2 passed", "Booking(guest='ann'", "seat 1 is taken", "c sees 2", '"bob"':
+            assert part in output
+        output = shell.run("sed -i s/context.now/datetime.now/ seats.py; pytest -q || true")
+        assert "is not deterministic: it called now()" in output
 
-    def run(*words: str, **options: Any) -> str:
-        done = subprocess.run(
-            words, cwd=tmp_path, capture_output=True, text=True, timeout=TIMEOUT_S, **options
-        )
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout
 
-    # The shell forms the members' ports from a digit; here each has one of its own.
-    urls = re.findall(r"([abc])=(http://127.0.0.1:\d+)", commands)
-    clients = re.findall(r"127.0.0.1:\d+", commands.partition("--endpoints ")[2])
-    cluster = ",".join(f"{name}={url}" for name, url in urls)
-    raftyard = (sys.executable, "-m", "consensus.cli")
-    members = [
-        subprocess.Popen(
-            [
-                *(*raftyard, "serve", "counter:Counter", "--name", name),
-                *("--initial-cluster", cluster, "--listen-peer-urls", url),
-                *("--listen-client-urls", f"http://{address}"),
-            ],
-            cwd=tmp_path,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-        )
-        for (name, url), address in zip(urls, clients, strict=True)
-    ]
-    try:
-        endpoints = ("--endpoints", ",".join(clients), "--timeout", "30")
-        assert run(*raftyard, "call", "add", "amount=5", *endpoints) == "5\n"
-        assert run(sys.executable, "client.py") == "10 10\n"
-    finally:
-        for member in members:
-            member.kill()
-            member.wait()
-    assert " passed" in run(sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider")
+LOAD = """
+import asyncio
+async def load():
+    for _ in range(50):
+        await asyncio.gather(*(counter.add.aio(1) for _ in range(500)))
+if sys.stdin.readline() == "load\\n":
+    asyncio.run(load())
+print(counter.read(), flush=True)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("style", ["plain", "attrs"])
+def test_the_first_program_survives_the_kill_of_all_members(style: str, tmp_path: Path) -> None:
+    (program,) = programs("README.md")
+    program = re.sub(r" +print\(counter.add.*", lambda _: textwrap.indent(LOAD, " " * 8), program)
+    if style == "attrs":
+        header = "import attrs\n@attrs.define\nclass Counter(MethodMachine):\n    value: int = 0"
+        program = re.sub(r"class Counter.*?value = 0", header, program, flags=re.DOTALL)
+    (tmp_path / "counter.py").write_text(program)
+    addresses = [f"127.0.0.1:{port}" for port in free_ports(3)]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True, "cwd": tmp_path}
+    for orders in ["load"], ["read"] * 3:
+        with contextlib.ExitStack() as stack:
+            commands = [[sys.executable, "counter.py", own, *addresses] for own in addresses]
+            members = [stack.enter_context(subprocess.Popen(each, **pipes)) for each in commands]
+            for member in members:
+                stack.callback(member.kill)
+            for member, order in zip(members, orders, strict=False):
+                print(order, file=member.stdin, flush=True)
+                assert member.stdout.readline() == "25000\n"
+            wait_until_sync(lambda: any(tmp_path.rglob("*.snap")))

@@ -1,0 +1,61 @@
+"""A group of replicas is upgraded member by member under load."""
+
+import contextlib
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from consensus.launcher.ports import free_addresses
+from tests.upgrade.releases import PRESENT, second_release
+from tests.waiting import wait_until_sync
+
+PROGRAM = Path(__file__).with_name("replica_program.py")
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_no_call_is_lost_and_new_formats_wait_for_the_last_member(tmp_path):
+    addresses, members, acknowledged, old = free_addresses(3), {}, set(), second_release()
+
+    def start(number, release):
+        if number in members:
+            members[number].communicate(timeout=60)
+            assert members[number].returncode == 0
+        process = subprocess.Popen(
+            [sys.executable, PROGRAM, tmp_path / str(number), addresses[number], *addresses],
+            env={**os.environ, "PYTHONPATH": str(release.tree)},
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+        )
+        members[number] = stack.enter_context(process)
+        stack.callback(process.kill)
+
+    def count_calls(member):
+        print(file=member.stdin, flush=True)
+        own, state, problems = json.loads(member.stdout.readline())
+        acknowledged.update(own)
+        assert acknowledged <= set(state) and len(set(state)) == len(state) and not problems
+        return len(own)
+
+    def all_serve():
+        for member, before in [(each, count_calls(each)) for each in members.values()]:
+            wait_until_sync(lambda m=member, n=before: count_calls(m) > n + 30, 60)
+
+    def upgraded():
+        return [json.loads(each.read_text())["upgraded"] for each in tmp_path.glob("*/group.json")]
+
+    with contextlib.ExitStack() as stack:
+        for number in range(3):
+            start(number, old)
+        # One member goes back, and an old one catches up from an upgraded leader.
+        for step in (0, PRESENT), (0, old), (1, PRESENT), (2, PRESENT), (0, old), (0, PRESENT):
+            all_serve()
+            assert not any(upgraded())
+            start(*step)
+        wait_until_sync(lambda: upgraded() == [True] * 3, 60)
+        all_serve()
