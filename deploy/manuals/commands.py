@@ -104,7 +104,8 @@ def _from_click(
         if not isinstance(parameter, click.Option):
             choices += values
         elif record := parameter.get_help_record(context):
-            value = "" if parameter.is_flag or parameter.count else parameter.make_metavar(context)
+            takes_value = not (parameter.is_flag or parameter.count)
+            value = record[0].rpartition(f"{names[-1]} ")[2] if takes_value else ""
             options.append(Option(names, value, record[1], values))
         else:
             hidden.add(names)

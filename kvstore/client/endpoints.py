@@ -218,7 +218,7 @@ def plain_reason(details: str) -> str:
         )
     if "http1.x server" in details:
         return "it does not accept HTTP/2 without TLS (use https://)"
-    if "TSI_DATA_CORRUPTED" in details:
+    if "TSI_DATA_CORRUPTED" in details or "Secure read failed" in details:  # by gRPC's release
         return "it requires a client certificate, or does not accept this one"
     if known is None:
         return details.rpartition("last error: ")[2]

@@ -23,9 +23,9 @@ def tls_error(details: str, reason: str, endpoint: Endpoint, tls: Tls) -> Unreac
     if "CERTIFICATE_VERIFY_FAILED" in reason and tls.ca_pem is None:
         trusted = tls.ca_file or "the system's authorities"
         reason = f"{reason.removesuffix(': OK')}, checked against {trusted}"
-    elif "security handshaker" in reason:
+    elif "security handshaker" in reason or "empty address list" in reason:
         reason = _wrong_file(tls) or reason
-    elif "TSI_DATA_CORRUPTED" in details:
+    elif "TSI_DATA_CORRUPTED" in details or "Secure read failed" in details:
         if tls.cert_file:
             reason = f"it does not accept the certificate {tls.cert_file}"
     elif tls.cert_file and reason.endswith("Socket closed"):
