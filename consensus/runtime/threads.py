@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import importlib
+import os
 import sys
 import threading
 from _queue import Empty, SimpleQueue  # gevent replaces the class in ``queue``
@@ -20,6 +22,9 @@ T = TypeVar("T")
 
 _GREENLET_WAIT_S: Final = 3600.0
 """gevent takes a wait without a timer for a deadlock: it does not know of other threads."""
+
+_idle_threads: Final[list[SimpleQueue[Callable[[], object]]]] = []
+os.register_at_fork(after_in_child=_idle_threads.clear)
 
 
 def under_gevent() -> bool:
@@ -49,18 +54,23 @@ def start_thread(function: Callable[[], object], name: str) -> Callable[[], None
         thread.start()
         return lambda: thread.join(1.0)
 
-    gevent = sys.modules["gevent"]
-    gevent.get_hub()  # two threads that create the first hub at once deadlock in its imports
-
-    def run() -> None:
-        hub = gevent.get_hub()
-        try:
-            function()
-        finally:
-            hub.destroy(destroy_loop=True)
-
-    unpatched("_thread", "start_new_thread")(run, ())
+    # Two threads that create the first hub at once deadlock in its imports.
+    sys.modules["gevent"].get_hub()
+    try:
+        functions = _idle_threads.pop()
+    except IndexError:
+        functions = SimpleQueue()
+        unpatched("_thread", "start_new_thread")(_run_functions, (functions,))
+    functions.put(function)
     return lambda: None
+
+
+def _run_functions(functions: SimpleQueue[Callable[[], object]]) -> None:
+    """Under gevent threads are reused: the end of one can crash an interpreter that is exiting."""
+    sys.modules["gevent"].get_hub()
+    while True:
+        contextvars.Context().run(functions.get())
+        _idle_threads.append(functions)
 
 
 def in_thread(function: Callable[..., T], *arguments: Any) -> asyncio.Future[T]:
