@@ -14,6 +14,7 @@ import pytest
 from kvstore.client import Client
 from kvstore.mvcc.speedups import EXTENSION
 from tests.clusters import Cluster, Program, healthy
+from tests.examples import test_readme
 from tests.examples.test_readme import ROOT, programs
 from tests.interop import free_ports, unavailable
 
@@ -94,6 +95,14 @@ def test_installs_next_to_opentelemetry(sources, source, tmp_path):
             assert run(*kvctl, "put", "/config/title", "hello", cwd=tmp_path) == "OK\n"
             assert run(*kvctl, "get", "/config/title", cwd=tmp_path) == "/config/title\nhello\n"
             assert healthy(cluster.endpoints[0], path="/ui/main.js")
+
+
+def test_the_wheel_keeps_the_state_when_all_members_are_killed(sources, tmp_path, monkeypatch):
+    scripts = install(sys.executable, sources["wheel"], tmp_path)
+    monkeypatch.setattr(sys, "executable", str(scripts / "python"))
+    for style in ("plain", "attrs"):
+        (tmp_path / style).mkdir()
+        test_readme.test_the_first_program_survives_the_kill_of_all_members(style, tmp_path / style)
 
 
 def test_the_extras_provide_the_command_and_the_other_engine(sources, tmp_path):

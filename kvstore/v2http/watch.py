@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import os
 from collections.abc import Sequence
 
+from consensus.runtime.prefixes import common_prefix
 from consensus.types import Consistency
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb import mvccpb_pb2 as mvcc
@@ -67,7 +67,7 @@ async def _events_of(request: Request, changes: Sequence[mvcc.Event]) -> list[Ev
     """Return the events of one revision: only one if it has deleted a whole directory."""
     if len(changes) > 1 and all(change.type == change.DELETE for change in changes):
         index = changes[0].kv.mod_revision
-        common = os.path.commonprefix([change.kv.key + b"/" for change in changes])  # noqa: RUF071
+        common = common_prefix([change.kv.key + b"/" for change in changes])
         directory = (common or b"").rpartition(b"/")[0]
         rest = pb.RangeRequest(
             key=marker(directory), range_end=range_end(directory), revision=index, count_only=True
