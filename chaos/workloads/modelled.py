@@ -8,6 +8,7 @@ from typing import Any, ClassVar
 
 import attrs
 
+from chaos.checkers.assumptions import LoadFloor
 from chaos.checkers.durability import check_convergence
 from chaos.checkers.modelled import SequentialModel, check_against
 from chaos.checkers.verdict import CheckResult
@@ -40,6 +41,8 @@ class ModelWorkload(MachineWorkload):
     The answers must be those of the model in some order that real time allows, and all members must
     end with the same state.
     """
+
+    floor = LoadFloor(ok_per_s=1.0, reads=0)  # the model checks the results of commands, too
 
     model: ClassVar[str] = ""
     """The model, "module:Model"; ``--model`` overrides it."""

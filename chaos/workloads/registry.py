@@ -21,6 +21,7 @@ from chaos.workloads.register import (
     SnapshotWorkload,
 )
 from chaos.workloads.served import CounterWorkload, QueueWorkload
+from chaos.workloads.sqlbank import SqlBankWorkload
 from chaos.workloads.transactions import AppendWorkload, BankWorkload, SetWorkload
 from chaos.workloads.watching import WatchWorkload
 
@@ -36,6 +37,7 @@ WORKLOADS: Final[Mapping[str, type[Workload[Any]]]] = {
         QueueWorkload,
         CallsWorkload,
         SqliteWorkload,
+        SqlBankWorkload,
         WatchWorkload,
         LeaseWorkload,
         LockWorkload,

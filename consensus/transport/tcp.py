@@ -82,6 +82,7 @@ class TcpTransport:
         self.releases: dict[NodeId, str] = {}  # likewise; empty before 0.2.0
         self._readers: dict[NodeId, list[FrameReader]] = {}
         self._ending: set[asyncio.Task[None]] = set()
+        self._is_stopped = False
         self._refusals = LogThrottle()
         self.traffic: dict[NodeId, PeerTraffic] = {}
 
@@ -111,6 +112,7 @@ class TcpTransport:
             forksafety.close_in_children(listening.fileno())
 
     async def stop(self) -> None:
+        self._is_stopped = True
         await close_servers(self._servers)
         for peer in self._peers.values():
             peer.stop()
@@ -192,6 +194,9 @@ class TcpTransport:
             writer.close()
 
     def _accepted(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        if self._is_stopped:  # its TLS handshake began before the port was closed
+            writer.transport.abort()
+            return
         forksafety.close_connection_in_children(writer.transport)
         if self._config.shared_port is None:
             timeout_s = CLOSE_AFTER_SILENCES * silence_s(self._config.election_timeout_s)
