@@ -3,6 +3,7 @@
 from statemachines.sqlite.connection import Connection, Cursor
 from statemachines.sqlite.database import Database, Result
 from statemachines.sqlite.machine import SqliteMachine
+from statemachines.sqlite.transfer import export_database, import_database
 
 __all__ = [
     "Connection",
@@ -10,4 +11,6 @@ __all__ = [
     "Database",
     "Result",
     "SqliteMachine",
+    "export_database",
+    "import_database",
 ]

@@ -1,0 +1,92 @@
+"""Compares three members of ``Database`` with three of dqlite.
+
+Both acknowledge a write when a majority has synced it, and the callers run in the leader's process.
+dqlite's leader answers reads without asking a majority, so its two rows of reads are the same.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import tempfile
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from statistics import median
+from typing import Final
+
+import click
+
+from benchmarks.counts import counts
+from benchmarks.figures import cpu_seconds
+from benchmarks.interrupts import end_on_signals
+from benchmarks.sqlite.processes import RAFTYARD, three_members
+from benchmarks.tables import Sheet
+
+LOADS: Final = {"inserts": "inserts", "reads": "reads by key", "local_reads": "serializable reads"}
+PACKAGES: Final = "libdqlite-dev libraft-dev libsqlite3-dev golang-github-canonical-go-dqlite-dev"
+
+
+def build_dqlite(directory: str) -> str:
+    program, source = f"{directory}/dqlite", Path(__file__).with_name("dqlite.go")
+    variables = {
+        "GO111MODULE": "off",
+        "GOPATH": "/usr/share/gocode",
+        "GOFLAGS": "",
+        "CGO_LDFLAGS_ALLOW": "-Wl,-z,now",
+    }
+    try:
+        command = ["go", "build", "-tags", "libsqlite3", "-o", program, str(source)]
+        subprocess.run(command, env=os.environ | variables, check=True, timeout=900)
+    except (OSError, subprocess.SubprocessError) as error:
+        raise click.ClickException(f"dqlite needs Go and Debian's {PACKAGES}: {error}") from None
+    return program
+
+
+def measure(
+    program: Sequence[str], callers: Sequence[int], seconds: float
+) -> Iterator[tuple[str, float, float]]:
+    """Yield the name of each load, its rate, and the CPU time of all members per call."""
+    with three_members(program) as members:
+        for member in members:
+            member.start()
+            member.ask("ready")
+        members[0].ask("prepare")
+        pids = [member.pid for member in members]
+        for load, title in LOADS.items():
+            for count in callers:
+                members[0].ask(load, count, seconds / 10)
+                before_s = cpu_seconds(pids)
+                calls, took_s = members[0].ask(load, count, seconds)
+                yield f"{title}, {count}", calls / took_s, (cpu_seconds(pids) - before_s) / calls
+
+
+@click.command(
+    help=__doc__, context_settings={"help_option_names": ["-h", "--help"], "show_default": True}
+)
+@click.option("--callers", callback=counts, default="1,64", help="Concurrent callers.")
+@click.option("--seconds", type=click.FloatRange(min=0.1), default=2.0, help="Of a measurement.")
+@click.option("--rounds", type=click.IntRange(min=1), default=3)
+@click.option("--markdown", is_flag=True, help="Print Markdown.")
+def main(callers: Sequence[int], seconds: float, rounds: int, markdown: bool) -> None:
+    end_on_signals()
+    figures: dict[str, list[list[list[float]]]] = defaultdict(lambda: [[], []])
+    with tempfile.TemporaryDirectory() as directory:
+        programs: list[Sequence[str]] = [RAFTYARD, [build_dqlite(directory)]]
+        for round_ in range(rounds):
+            for system in (1, 0) if round_ % 2 else (0, 1):
+                for load, *measured in measure(programs[system], callers, seconds):
+                    figures[load][system].append(measured)
+    rows = []
+    for load, by_system in figures.items():
+        ours, theirs = (median(rate for rate, _ in each) for each in by_system)
+        cpu = " / ".join(f"{1e6 * median(cpu_s for _, cpu_s in each):,.0f}" for each in by_system)
+        rows.append((load, f"{ours:,.0f}", f"{theirs:,.0f}", f"{ours / theirs:.2f}", cpu))
+    headings = ("load, callers", "Raftyard, 1/s", "dqlite, 1/s", "ratio", "CPU per call, µs")
+    Sheet(headings, tuple(rows), 1, ()).show(
+        f"Medians of {rounds} rounds of {seconds:g} s", markdown=markdown
+    )
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,62 @@
+"""Migrations in a running group."""
+
+import sqlite3
+
+import pytest
+
+from consensus import InvalidCommand, command
+from consensus.errors import StorageError
+from statemachines.sqlite import Database
+
+pytestmark = pytest.mark.slow
+
+FIRST = "CREATE TABLE t (a); INSERT INTO t VALUES (1)"
+SECOND = "UPDATE t SET a = a * 10; ALTER TABLE t ADD b DEFAULT 0"
+
+
+def release(*scripts, **settings):
+    def mark(self):
+        self.db.execute("UPDATE t SET b = 1")
+
+    new = {"mark": command(mark)} if len(scripts) > 1 else {}
+    return type("Shop", (Database,), {"migrations": scripts, **new, **settings})()
+
+
+def test_a_migration_is_applied_once_at_the_end_of_a_rolling_upgrade(members):
+    shops = {name: members.start(name, release(FIRST)) for name in "abc"}
+    assert [shop.query("SELECT * FROM t") for shop in shops.values()] == [[(1,)]] * 3
+    members.wait_for_reports()
+    for name in "ab":
+        shops[name] = members.start(name, release(FIRST, SECOND))
+        shops[name].execute("INSERT INTO t VALUES (2)")
+    with pytest.raises(sqlite3.OperationalError, match="when all members have it"):
+        shops["a"].query("SELECT b FROM t")
+    with pytest.raises(InvalidCommand, match="member c"):
+        shops["a"].mark()
+    shops["c"] = members.start("c", release(FIRST, SECOND))
+    shops["c"].mark()
+    shops["a"] = members.start("a", release(FIRST, SECOND))
+    for shop in shops.values():
+        assert shop.query("SELECT * FROM t") == [(10, 1), (20, 1), (20, 1)]
+
+
+def test_failed_edited_and_missing_migrations_are_reported(members):
+    members.addresses = {"a": members.addresses["a"]}
+    shop = members.start("a", release(FIRST, SECOND + "; DROP TABEL x"))
+    assert shop.query("SELECT * FROM t") == [(1,)]
+    with pytest.raises(sqlite3.OperationalError, match=r"migration 2 of Shop failed.*TABEL"):
+        shop.mark()
+    members.wait_for_problem("a", "migration 2 of Shop failed")
+    assert members.start("a", release(FIRST, SECOND)).query("SELECT * FROM t") == [(10, 0)]
+    members.start("a", release(FIRST + ", (2)"))
+    members.wait_for_problem("a", "migration 1 of Shop was edited")
+    members.wait_for_problem("a", "the database has 2 migrations")
+
+
+def test_versions_and_settings_are_checked(members):
+    members.start("a", release())
+    members.start("b", release(foreign_keys=False))
+    members.wait_for_problem("a", "foreign_keys=False")
+    members.wait_for_problem("b", f"SQLite 3.{sqlite3.sqlite_version_info[1]}")
+    with pytest.raises(StorageError, match="needs SQLite 4"):
+        members.start("c", release(sqlite_version_min=(4,)))
