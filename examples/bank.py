@@ -45,7 +45,7 @@ def main() -> None:
     from consensus.testing import ReplicaGroup
 
     with ReplicaGroup(Bank) as group, tempfile.TemporaryDirectory() as directory:
-        bank = group.proxy(Bank, "a")
+        bank = group.proxy(Bank, member="a")
         bank.open("ann", 100)
         bank.open("bob", 0)
         bank.transfer("ann", "bob", 30)
@@ -53,7 +53,7 @@ def main() -> None:
             bank.transfer("ann", "bob", 500)
         except sqlite3.IntegrityError as error:
             print("rolled back:", error)
-        print("on another member:", group.proxy(Bank, "b").balances())
+        print("on another member:", group.proxy(Bank, member="b").balances())
 
         group.replicas["c"].backup(f"{directory}/bank.backup")
         export_database(f"{directory}/bank.backup", f"{directory}/bank.sqlite")
