@@ -14,6 +14,7 @@ from consensus.machines.codec import dumps_json
 from consensus.machines.exceptions import depends_on_member
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.method_machine import MethodMachine
+from consensus.machines.query_threads import QueryThreads
 from consensus.machines.results import dump_result, load_result
 from consensus.runtime.threadpool import ThreadPool
 from consensus.statemachine import NodeContext, Step, Steps
@@ -39,7 +40,7 @@ class DurableAdapter(MethodAdapter):
     def __init__(self, machine: Any, create: Callable[[], Any]) -> None:
         super().__init__(machine, create)
         self._writer = ThreadPool("commands", 1)
-        self._readers = ThreadPool("queries", type(machine).query_threads)
+        self._readers: QueryThreads | None = None
         self._events: dict[int, Sequence[str]] = {}
         self._stored: dict[int, tuple[str | None, Sequence[str]]] | None = None
         self._checkpoint_index = 0
@@ -156,7 +157,10 @@ class DurableAdapter(MethodAdapter):
     def query(self, request: Any) -> Any:
         if self.context is None:
             return super().query(request)
-        return self._readers.submit(super().query, request)
+        if self._readers is None:
+            answer = self.hook("query") if self.overrides("query") else self.answer_call
+            self._readers = QueryThreads(answer, type(self.machine).query_threads)
+        return self._readers.submit(request)
 
     def run_query(self, run: Callable[[], Any]) -> Any:
         def scoped() -> Any:
@@ -167,7 +171,9 @@ class DurableAdapter(MethodAdapter):
 
     def close(self) -> None:
         self._writer.close()
-        self._readers.close()
+        if self._readers is not None:
+            self._readers.close()
+            self._readers = None
         super().close()
 
 

@@ -64,6 +64,8 @@ def _copy_containers(value: Any) -> Any:
         if _IMMUTABLE.issuperset(map(type, value)):
             return value.copy()
         return [_copy_containers(item) for item in value]
+    if kind is tuple and _IMMUTABLE.issuperset(map(type, value)):
+        return value
     return _copy_object(value)
 
 

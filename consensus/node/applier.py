@@ -13,7 +13,13 @@ from functools import partial
 from itertools import accumulate, count, repeat
 from typing import Any, Final
 
-from consensus.errors import ConsensusError, DataDamaged, OutcomeUnknown, SnapshotFailed
+from consensus.errors import (
+    ConsensusError,
+    DataDamaged,
+    OutcomeUnknown,
+    SnapshotFailed,
+    StorageError,
+)
 from consensus.machines.codec import InvalidValue, snapshot_error
 from consensus.machines.unknown_calls import UnknownCall
 from consensus.node.proposals import ProposalQueue
@@ -214,6 +220,9 @@ class Applier:
                 raise RuntimeError(f"{len(results)} results for {len(entries)} entries")
         except DataDamaged as error:
             self._rebuild(str(error))
+            return
+        except StorageError as error:
+            self._halt(f"the state machine failed: {error}. Remove the cause and start it again")
             return
         except (Exception, SystemExit) as error:
             self._halt_after(

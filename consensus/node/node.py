@@ -43,6 +43,7 @@ from consensus.errors import (
 )
 from consensus.group import members
 from consensus.group.group import Group
+from consensus.machines.query_threads import PendingAnswer
 from consensus.node.applier import Applier
 from consensus.node.attachment import Attachment
 from consensus.node.leadership import LeaderRetry
@@ -129,7 +130,7 @@ class Node:
         self._answer = answer
         self._answer_waits = answer_waits
         self._clock = SteadyClock(clock or SystemClock())
-        deadlines = Deadlines()
+        self._deadlines = deadlines = Deadlines()
         self._leader_retry = LeaderRetry(engine, deadlines)
         self._proposals = ProposalQueue(engine, self._clock, deadlines)
         self._applier = Applier(
@@ -362,20 +363,23 @@ class Node:
             if self.group is not None and self.group.setup.pending:
                 await self.group.setup.wait(timeout_s, ReadFailed)
         answer = self._attachment.machine.query(request)
-        return await self._finish_query(answer, timeout_s) if type(answer) is Future else answer
-
-    async def _finish_query(self, answer: Future[Any], timeout_s: float) -> Any:
-        """Wait for a query that runs in another thread."""
+        if type(answer) is Future:
+            answer = asyncio.wrap_future(answer)
+        elif type(answer) is not PendingAnswer:
+            return answer
+        deadline = self._deadlines.add(timeout_s, answer.cancel)
         try:
-            async with asyncio.timeout(timeout_s) as timeout:
-                return await asyncio.wrap_future(answer)
+            return await answer
         except DataDamaged as error:
             self.rebuild(str(error))
             raise self._not_running() from error
-        except TimeoutError:
-            if timeout.expired():
-                raise ReadFailed(f"the query did not end within {timeout_s:g} s") from None
-            raise
+        except asyncio.CancelledError:
+            task = asyncio.current_task()
+            if deadline.pending or (task is not None and task.cancelling()):
+                raise
+            raise ReadFailed(f"the query did not end within {timeout_s:g} s") from None
+        finally:
+            deadline.cancel()
 
     async def read_index(self, timeout_s: float = READ_TIMEOUT_S) -> int:
         """Wait until this machine has applied every write acknowledged before the call.

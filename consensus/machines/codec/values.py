@@ -56,6 +56,22 @@ def dumps_scalar(value: Any) -> str:
     return repr(value) if type(value) is int else dumps_json(value)
 
 
+def _is_small_json(value: Any, depth: int) -> bool:
+    """Return whether a value is a short list or object of JSON's types, as most arguments are."""
+    kind = type(value)
+    if (kind is not list and kind is not dict) or len(value) > 16:
+        return False
+    if kind is dict:
+        for key in value:
+            if type(key) is not str:
+                return False
+        value = value.values()
+    for item in value:
+        if type(item) not in SCALARS and not (depth and _is_small_json(item, depth - 1)):
+            return False
+    return True
+
+
 def tag_start(tag: str) -> str:
     """Return the text of a tagged value up to its content."""
     return f'{{"$":{_quote(tag)},"$":'
@@ -137,12 +153,16 @@ class ValueCodec:
 
     def plain_text(self, value: Any) -> str | None:
         """Return the text of a value if it is JSON without tags. Faster than ``tagged_text``."""
-        with contextlib.suppress(TypeError, ValueError, RecursionError):
+        try:
+            if _is_small_json(value, 2):
+                return dumps_json(value)
             if self.exact:
                 marshal.dumps(value)  # refuses instances of subclasses
             text = dumps_json(value)
             if json.loads(text) == value:
                 return text
+        except (TypeError, ValueError, RecursionError):
+            pass
         return None
 
     def tagged_text(self, value: Any) -> str:

@@ -10,7 +10,7 @@ from contextlib import closing
 import pytest
 
 from consensus import command, query, with_options
-from consensus.errors import StorageError
+from consensus.errors import ReadFailed, StorageError
 from examples.bank import Bank
 from statemachines import Counter
 from statemachines.sqlite import Database, export_database, import_database
@@ -135,6 +135,8 @@ def test_the_member_works_during_long_commands_and_queries(members):
         writing = pool.submit(slow.write)
         assert all(running.acquire(timeout=TIMEOUT_S) for _ in "abc")
         assert with_options(other, consistency="serializable").query(COUNT) == [(1, 3000)]
+        with pytest.raises(ReadFailed):
+            with_options(other, consistency="serializable", timeout_s=0.1).read()
         assert not writing.done()
         finish.set()
         writing.result()

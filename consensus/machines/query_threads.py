@@ -1,0 +1,113 @@
+"""Runs the queries of a durable machine outside the event loop.
+
+Most queries take less time than waking a thread, and threads compete for the interpreter. So one
+thread runs all queries of an iteration of the loop and returns their answers together. Further
+threads join in only while a query takes long.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import deque
+from collections.abc import Callable
+from typing import Any, Final
+
+from consensus.errors import ReadFailed
+from consensus.runtime.threadpool import ThreadPool
+
+CHECK_S: Final = 0.005
+"""A long query delays the others for once or twice this time, if a thread is free."""
+WAITING_MAX: Final = 20_000
+
+
+class PendingAnswer(asyncio.Future[Any]):
+    """The answer to a query. The query does not start if this is done by then."""
+
+
+class QueryThreads:
+    """Calls ``answer`` in up to ``size`` threads, for the running event loop."""
+
+    def __init__(self, answer: Callable[[Any], Any], size: int) -> None:
+        self._answer = answer
+        self._size = size
+        self._loop = asyncio.get_running_loop()
+        self._pool = ThreadPool("queries", size)
+        self._waiting: deque[tuple[PendingAnswer, Any]] = deque()
+        self._finished: deque[tuple[PendingAnswer, Any, Exception | None]] = deque()
+        self._unanswered: set[PendingAnswer] = set()
+        self._workers = 0
+        self._is_stalled = False
+        self._timer: asyncio.TimerHandle | None = None
+
+    def submit(self, request: Any) -> PendingAnswer:
+        if len(self._waiting) >= WAITING_MAX:
+            raise ReadFailed(f"{WAITING_MAX} queries are waiting on this member")
+        future = PendingAnswer(loop=self._loop)
+        self._unanswered.add(future)
+        self._waiting.append((future, request))
+        if not self._workers:
+            self._add_worker()
+        return future
+
+    def close(self) -> None:
+        self._waiting.clear()
+        self._pool.close()
+        for future in self._unanswered:
+            if not future.done():
+                future.set_exception(ReadFailed("the member stopped during the query"))
+
+    def _add_worker(self) -> None:
+        self._workers += 1
+        self._loop.call_soon(self._start_worker)
+        if self._timer is None:
+            self._timer = self._loop.call_later(CHECK_S, self._check)
+
+    def _start_worker(self) -> None:
+        if self._waiting:
+            self._pool.submit(self._work)
+        else:
+            self._workers -= 1
+
+    def _work(self) -> None:
+        try:
+            while True:
+                future, request = self._waiting.popleft()
+                try:
+                    self._finished.append((future, future.done() or self._answer(request), None))
+                except StopIteration:  # a future refuses it
+                    self._finished.append(
+                        (future, None, RuntimeError("a query raised StopIteration"))
+                    )
+                except Exception as error:
+                    self._finished.append((future, None, error))
+        except IndexError:
+            pass
+        finally:
+            with contextlib.suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(self._worker_ended)
+
+    def _worker_ended(self) -> None:
+        self._workers -= 1
+        self._deliver()
+        if self._waiting:
+            self._add_worker()
+
+    def _check(self) -> None:
+        self._deliver()
+        if self._is_stalled and self._waiting and self._workers < self._size:
+            self._add_worker()
+        self._is_stalled = bool(self._workers)
+        self._timer = self._loop.call_later(CHECK_S, self._check) if self._workers else None
+
+    def _deliver(self) -> None:
+        while self._finished:
+            future, answer, error = self._finished.popleft()
+            self._unanswered.remove(future)
+            self._is_stalled = False
+            if future.done():
+                continue
+            if error is None:
+                future.set_result(answer)
+            else:
+                future.set_exception(error)
