@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import os.path
 from collections import Counter, deque
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -11,6 +10,7 @@ from typing import Any, AnyStr, Final
 
 from chaos.checkers.states import Instance, read_state
 from chaos.history.format import MemberState
+from consensus.runtime.prefixes import common_prefix
 
 PARTS_MAX: Final = 20
 EXCERPT_LENGTH: Final = 80
@@ -98,5 +98,5 @@ def _excerpts(texts: list[str]) -> list[str]:
 
 
 def _excerpt_start(values: Sequence[AnyStr]) -> int:
-    common = os.path.commonprefix(values)  # noqa: RUF071 - not paths
+    common = common_prefix(values)
     return max(0, len(common) - CONTEXT_LENGTH)

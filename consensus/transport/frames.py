@@ -4,9 +4,9 @@
 frames of each read at once, without a task.
 
 ``SocketWriter`` writes to the socket at once. A transport of uvloop would wait until the end of the
-loop's turn, but a leader's entries must be sent before the leader syncs its own log (thesis,
-section 10.2.1), which blocks the loop. Only bytes that the socket does not accept, or that TLS must
-encrypt, go through the transport.
+loop's turn, but a leader's entries should travel while the leader syncs its own log (thesis,
+section 10.2.1). Only bytes that the socket does not accept, or that TLS must encrypt, go through
+the transport.
 """
 
 from __future__ import annotations

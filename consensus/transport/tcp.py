@@ -2,8 +2,8 @@
 
 Each member connects to each other one, and sends messages only on connections that it opened. The
 first message is a ``Hello`` (see ``handshake``). A lost connection is opened again after growing
-pauses, and a silent one is replaced (see ``liveness``).
-Messages that cannot be queued are dropped; Raft allows for that.
+pauses, and a silent one is replaced (see ``liveness``). Messages that cannot be queued are dropped;
+Raft allows for that.
 
 Handshakes and snapshots use asyncio's streams. All other messages use ``frames``, which is faster,
 and are written to the socket by ``flush``, before the log is synced. A snapshot has its own
