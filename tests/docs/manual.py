@@ -32,13 +32,15 @@ class Shell:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        client, peer, prometheus = free_ports(3, "127.0.1.10")
+        client, peer, metrics, prometheus = free_ports(4, "127.0.1.10")
         self.endpoints = [f"127.0.1.1{number}:{client}" for number in range(3)]
         self._replacements = {
             ":2379": f":{client}",
             ":2380": f":{peer}",
+            ":2381": f":{metrics}",
             ":9090": f":{prometheus}",
             "/opt/raftyard-new": sys.prefix,
+            "/opt/raftyard": sys.prefix,
             "/usr/src/raftyard": str(ROOT),
         }
         self._bash = subprocess.Popen(

@@ -29,22 +29,32 @@ def shell(tmp_path: Path) -> Iterator[Shell]:
         yield shell
 
 
+def connect(shell: Shell, member: int) -> Connection:
+    files = [shell.directory / name for name in ("ca.pem", "root.key", "root.pem")]
+    tls = grpc.ssl_channel_credentials(*map(Path.read_bytes, files)) if files[0].exists() else None
+    return Connection(shell.endpoints[member], tls)
+
+
 def call(shell: Shell, path: str, member: int = 0, **fields: Any) -> Any:
-    with Connection(shell.endpoints[member]) as server:
+    with connect(shell, member) as server:
         return server.call(path, **fields)
 
 
 def contents(shell: Shell, member: int = 0) -> dict[str, Any]:
-    with Connection(shell.endpoints[member]) as server:
+    with connect(shell, member) as server:
         return server.contents()
 
 
-def start_cluster(shell: Shell) -> dict[str, Any]:
+def start_cluster(shell: Shell, secure: bool = True) -> dict[str, Any]:
     """Start the example cluster with some data; return its contents."""
     shell.follow("The example cluster")
     call(shell, "Lease/LeaseGrant", ID=7, TTL=5000)
     call(shell, "KV/Put", key=b"title", value=b"hello", lease=7)
     call(shell, "Auth/UserAdd", name="ann", password="secret")
+    if secure:
+        shell.follow("Move a cluster to TLS")
+        shell.follow("Enable authentication")
+        assert call(shell, "Auth/AuthStatus").enabled
     return contents(shell)
 
 
@@ -58,6 +68,10 @@ def test_backups(shell: Shell, tmp_path: Path) -> None:
     save, restore = blocks("Back up and restore")
     shell.run(save)
     call(shell, "KV/Put", key=b"title", value=b"after the backup")
+    processes = shell.run("cat *.pid")
+    failing = restore.replace("backup.db", "missing.db")
+    assert shell.run(f"set +e\n{failing}\necho $?; set -e") != "0\n"
+    assert shell.run("cat *.pid; kvctl get title") == f"{processes}title\nafter the backup\n"
     shell.run(restore)
     for member in range(3):
         after = contents(shell, member)
@@ -74,6 +88,48 @@ def test_backups(shell: Shell, tmp_path: Path) -> None:
     os.utime(kept, (0, 0))
     assert shell.run(f"stop 1; stop 2; {as_cron} || echo failed").endswith("failed\n")
     assert kept.exists()
+
+
+STAND_INS = """
+top=$PWD
+systemctl() ( cd "$top"; $1 $host )
+runuser() { shift 3; "$@"; }
+kubectl() {
+  case "$1 ${4-}" in
+    get*) echo raftyard ;;
+    create*) cat > pod.yaml ;;
+    exec*) ( cd host${2#restore-}; while [ "$1" != -- ]; do shift; done; shift; "$@" ) ;;
+    "scale 0") for host in 0 1 2; do stop $host; done ;;
+    "scale 3") for host in 0 1 2; do start $host; done ;;
+  esac
+}
+for n in 0 1 2; do echo ETCD_DATA_DIR=host$n/data >> infra$n.env; done
+"""
+
+
+def test_restores_of_deployments(shell: Shell, tmp_path: Path) -> None:
+    before = start_cluster(shell)
+    shell.run(blocks("Back up and restore")[0] + STAND_INS)
+
+    def check_and_change() -> None:
+        shell.run("wait_healthy")
+        after = contents(shell, 2)
+        assert all(after[part] == before[part] for part in ("keys", "leases", "users"))
+        assert after["compact revision"] == before["revision"] + 10**9
+        call(shell, "KV/Put", key=b"title", value=b"after the backup")
+
+    for block in blocks("Restore under systemd"):
+        local = block.replace("/var/lib/kvstore", "host$host").replace("-o kvstore", "")
+        local = local.replace("/etc/kvstore/kvstore.env", "./infra$host.env")
+        shell.run(f"for host in 0 1 2; do {local} done")
+    check_and_change()
+
+    (block,) = blocks("Restore under Kubernetes")
+    local = block.replace("http://kvstore-$1.kvstore-members.default.svc", "https://127.0.1.1$1")
+    shell.run(local.replace("kvstore-", "infra"))
+    check_and_change()
+    assert (tmp_path / "host0/data.~1~/member").is_dir()
+    assert "passed" in shell.run("kubernetes-validate --strict pod.yaml")
 
 
 def test_lost_members(shell: Shell) -> None:
@@ -99,21 +155,24 @@ def test_upgrade_and_restart(shell: Shell, tmp_path: Path) -> None:
             f"#!/bin/sh\nexport PYTHONPATH={first_release().tree}\n{command}\n"
         )
     shell.run("chmod +x old/*; PATH=$PWD/old:$PATH")
-    before = start_cluster(shell)
+    before = start_cluster(shell, secure=False)
     old_version = call(shell, "Maintenance/Status").version
     shell.follow("Upgrade")
     assert all(call(shell, "Maintenance/Status", n).version != old_version for n in range(3))
     shell.run(blocks("Back up and restore")[0])  # the old kvctl can read what it saves
 
-    processes = set(shell.run("echo ${pid[@]}").split())
+    processes = set(shell.run("cat *.pid").split())
     shell.follow("Rolling restart")
-    assert processes.isdisjoint(shell.run("echo ${pid[@]}").split())
+    assert processes.isdisjoint(shell.run("cat *.pid").split())
     assert contents(shell) == before
 
 
 def test_certificates(shell: Shell) -> None:
     start_cluster(shell)
-    shell.follow("Move a cluster to TLS")
+    # With TLS 1.2 the handshake itself shows whether the certificate is accepted.
+    peer = "openssl s_client -tls1_2 -connect 127.0.1.10:2380 -cert {0}.pem -key {0}.key >&2"
+    shell.run(peer.format("peer1"))
+    assert shell.run(peer.format("root") + " || echo refused") == "refused\n"
     assert shell.run("kvctl member list").count("https://") == 6
     renew, show, replace_authority = blocks("Renew certificates")
     old = shell.run(show)
@@ -121,11 +180,11 @@ def test_certificates(shell: Shell) -> None:
     new = shell.run("openssl x509 -in infra0.pem -noout -serial -enddate")
     wait_until_sync(lambda: shell.run(show) == new != old, 60, "the new certificate")
 
-    shell.run("cp client.pem old.pem; cp client.key old.key")
+    shell.run("cp root.pem old.pem; cp root.key old.key")
     shell.run(replace_authority)
     assert shell.run("kvctl get title") == "title\nhello\n"
     request = "curl --cacert ca.pem --cert {0}.pem --key {0}.key https://127.0.1.10:2379/version"
-    assert "etcdserver" in shell.run(request.format("client"))
+    assert "etcdserver" in shell.run(request.format("root"))
     assert shell.run(request.format("old") + " || echo refused") == "refused\n"
 
 
@@ -158,7 +217,7 @@ def test_monitoring(shell: Shell) -> None:
     start_cluster(shell)
     assert shell.follow("Check the cluster").count(shell.endpoints[2]) == 2
     assert "etcd_server_has_leader 1" in shell.follow("Monitoring")
-    metrics = shell.run("curl -fsS http://127.0.1.10:2379/metrics")
+    metrics = shell.run("curl -fsS http://127.0.1.10:2381/metrics")
     assert all(name in metrics for name in re.findall(r"raftyard_\w+", SECTIONS["Monitoring"]))
     api = "curl -fs http://127.0.1.10:9090/api/v1"
     query = f"{api}/query -d 'query=sum(etcd_server_has_leader)'"
