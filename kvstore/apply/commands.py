@@ -11,17 +11,18 @@ nothing yet. The caller runs it in ``Store.write_in_slices``, and gets the respo
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator, Sequence
+from functools import lru_cache
 from itertools import chain, compress
 from operator import eq, gt, lt, ne
 from typing import Any, Final, cast
 
 from kvstore.errors import COMPACTED, KEY_NOT_FOUND, LEASE_NOT_FOUND, Status
 from kvstore.lease.lessor import Lessor
-from kvstore.mvcc.putbatch import PutBatch, as_put_batch
+from kvstore.mvcc.putbatch import PutBatch, WriteBatch, as_put_batch, as_write_batch
 from kvstore.mvcc.ranges import check_revision, range_now
 from kvstore.mvcc.reader import run_to_end, scan_end
 from kvstore.mvcc.records import FLAGS, LINK, TOMBSTONE, decode_head, lease_of, newest_names
-from kvstore.mvcc.store import Store
+from kvstore.mvcc.store import Change, Store
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.fields import BytesField
 from kvstore.pb.mvccpb_pb2 import KeyValue
@@ -164,6 +165,8 @@ class Commands:
         """Apply the branch that the compares select, as one revision."""
         if (batch := as_put_batch(request)) is not None:
             return self._put_batch(batch)
+        if (writes := as_write_batch(request)) and (done := self._write_batch(writes)) is not None:
+            return done
         response = pb.TxnResponse()
         plan: list[Operation] = []
         self._plan(request, response, plan)
@@ -191,6 +194,45 @@ class Commands:
         response = pb.TxnResponse.FromString(one.SerializeToString() * len(batch.keys))
         response.succeeded = True
         response.header.revision = revision
+        return response
+
+    def _write_batch(self, batch: WriteBatch) -> pb.TxnResponse | Status | None:
+        """Read all heads, and then write all changes; None if the ranges have too many keys."""
+        store, lessor = self._store, self._lessor
+        if not all(map(lessor.exists, {lease for _, _, lease in batch.writes if lease})):
+            return LEASE_NOT_FOUND
+        txn, revision, budget = store.backend.txn, store.current_revision, SLICED_WRITE_KEYS
+        put_heads = store.keyspace.get_all(txn, batch.put_keys) if batch.put_keys else {}
+        changes: dict[bytes, Change] = {}
+        results = []
+        for key, value_or_end, lease in batch.writes:
+            if lease is not None:
+                changes[key] = value_or_end, lease, put_heads.get(key)
+                results.append(_encode_result(revision + 1, None))
+                continue
+            keys, heads, more = store.keyspace.batch(txn, key, value_or_end, budget)
+            if more is not None:
+                return None
+            budget -= len(keys)
+            before = len(changes)
+            for found, found_head in zip(keys, heads, strict=True):
+                if not found_head[FLAGS] & TOMBSTONE:
+                    changes[found] = None, 0, found_head
+            results.append(_encode_result(revision + bool(changes), len(changes) - before))
+        store.begin_write()
+        if changes:
+            store.change_batch(changes)
+        for key, (_, lease, head) in changes.items():
+            if head is not None and (old_lease := lease_of(head)):
+                lessor.detach(old_lease, key)
+            if lease:
+                lessor.attach(lease, key)
+        store.operations.puts += len(batch.put_keys)
+        store.operations.deletes += len(results) - len(batch.put_keys)
+        store.operations.txns += 1
+        response = pb.TxnResponse.FromString(b"".join(results))
+        response.succeeded = True
+        response.header.revision = store.end_write()
         return response
 
     def _plan(
@@ -270,6 +312,19 @@ class Commands:
     def _exists(self, key: bytes) -> bool:
         head = self._store.head(key)
         return head is not None and not head.flags & TOMBSTONE
+
+
+@lru_cache(maxsize=8)
+def _encode_result(revision: int, deleted: int | None) -> bytes:
+    """Encode one of the ``responses`` of a txn: that of a delete, or for None that of a put."""
+    response = pb.TxnResponse()
+    result = response.responses.add()
+    if deleted is None:
+        result.response_put.header.revision = revision
+    else:
+        result.response_delete_range.header.revision = revision
+        result.response_delete_range.deleted = deleted
+    return response.SerializeToString()
 
 
 _TARGET_FIELDS: Final = {

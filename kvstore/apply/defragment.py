@@ -92,7 +92,7 @@ def rewrite_steps(persistence: Persistence, min_lease_ttl_s: int, backlog: Backl
         copy = yield from result_steps(opened)
         applier = Applier(copy, min_lease_ttl_s)
         while backlog.entries or store.writing_in_slices or persistence.replacing:
-            yield
+            yield None
             yield from persistence.wait_replaced_steps()
             if not backlog.entries:
                 yield from wait_steps(store.backend.committing)
@@ -118,7 +118,7 @@ def _apply_backlog(applier: Applier, backlog: Backlog) -> Steps[None]:
         if isinstance(result, GeneratorType):
             for _ in result:
                 copy.backend.txn.changes.clear()  # Nobody reads the copy during a commit.
-                yield
+                yield None
         copy.set_position(entry)
         if copy.uncommitted >= COMMIT_RECORDS:
             copy.begin_commit(sync=False)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Generator, Iterable, Iterator, Mapping
+from itertools import islice
 from typing import Final
 
 from kvstore.etcdsnapshot import bbolt
 from kvstore.etcdsnapshot.bbolt import BRANCH_ELEMENT, BUCKET_HEADER, LEAF_ELEMENT, PAGE_HEADER
+from kvstore.mvcc.speedups import accelerated
 
 PAGE_BYTES: Final = 4096
 DATA_OFFSET: Final = bbolt.META_PAGES * PAGE_BYTES
@@ -17,6 +19,8 @@ BRANCH_CHILDREN: Final = 118
 """With etcd's revisions as keys, this many children fill a page."""
 ELEMENTS_MIN: Final = 2
 """bbolt panics when it deletes a key below a branch with fewer children."""
+
+BATCH_ITEMS: Final = 256
 
 Item = tuple[bytes, bytes]
 _Child = tuple[bytes, int]
@@ -30,13 +34,13 @@ class Writer:
         self._next_id = bbolt.META_PAGES
         self._root = self._freelist = 0
 
-    def data_pages(self, buckets: Mapping[bytes, Iterable[Item]]) -> Iterator[bytes]:
-        """Yield the file from ``DATA_OFFSET`` on. The items of each bucket must be sorted."""
+    def data_pages(self, buckets: Mapping[bytes, Iterable[list[Item]]]) -> Iterator[bytes]:
+        """Yield the file from ``DATA_OFFSET`` on. Each bucket has batches of sorted items."""
         headers = []
         for name in sorted(buckets):
             root = yield from self._tree(buckets[name], 0)
             headers.append((name, BUCKET_HEADER.pack(root, 0)))
-        self._root = yield from self._tree(headers, bbolt.BUCKET_FLAG)
+        self._root = yield from self._tree([headers], bbolt.BUCKET_FLAG)
         self._freelist = self._next_id
         yield self._node(bbolt.FREELIST_PAGE, [], [])
 
@@ -59,7 +63,7 @@ class Writer:
             pages += (header + meta.encode()).ljust(PAGE_BYTES, b"\0")
         return pages
 
-    def _tree(self, items: Iterable[Item], flags: int) -> Generator[bytes, None, int]:
+    def _tree(self, batches: Iterable[list[Item]], flags: int) -> Generator[bytes, None, int]:
         """Yield the nodes of a tree, children first; return the page ID of its root."""
         levels: dict[int, list[_Child]] = defaultdict(list)  # nodes that have no parent yet
 
@@ -68,27 +72,24 @@ class Writer:
             levels[level + 1].append((children[0][0], self._next_id))
             return self._branch(children)
 
-        for leaf in _split_into_leaves(items):
-            levels[0].append((leaf[0][0] if leaf else b"", self._next_id))
-            yield self._leaf(leaf, flags)
+        for batch in batches:
+            pages, leaves = pack_leaves(batch, flags, self._next_id)
+            self._next_id += len(pages) // PAGE_BYTES
+            levels[0] += leaves
+            yield pages
             level = 0
-            while len(levels[level]) >= BRANCH_CHILDREN + ELEMENTS_MIN:
-                yield branch(level, BRANCH_CHILDREN)
+            while levels[level]:
+                while len(levels[level]) >= BRANCH_CHILDREN + ELEMENTS_MIN:
+                    yield branch(level, BRANCH_CHILDREN)
                 level += 1
+        if not levels[0]:
+            levels[0].append((b"", self._next_id))
+            yield self._node(bbolt.LEAF_PAGE, [], [])
         level = 0
         while len(levels[level]) > 1:
             yield branch(level, len(levels[level]))
             level += 1
         return levels[level][0][1]
-
-    def _leaf(self, items: list[Item], flags: int) -> bytes:
-        elements, data = [], []
-        distance = len(items) * LEAF_ELEMENT.size
-        for key, value in items:
-            elements.append(LEAF_ELEMENT.pack(flags, distance, len(key), len(value)))
-            data += [key, value]
-            distance += len(key) + len(value) - LEAF_ELEMENT.size
-        return self._node(bbolt.LEAF_PAGE, elements, data)
 
     def _branch(self, children: list[_Child]) -> bytes:
         elements = []
@@ -99,15 +100,44 @@ class Writer:
         return self._node(bbolt.BRANCH_PAGE, elements, [key for key, _ in children])
 
     def _node(self, kind: int, elements: list[bytes], data: list[bytes]) -> bytes:
-        body = b"".join(elements + data)
-        overflow = (PAGE_HEADER.size + len(body) - 1) // PAGE_BYTES
-        header = PAGE_HEADER.pack(self._next_id, kind, len(elements), overflow)
-        self._next_id += 1 + overflow
-        return (header + body).ljust((1 + overflow) * PAGE_BYTES, b"\0")
+        node = _encode_node(self._next_id, kind, elements, data)
+        self._next_id += len(node) // PAGE_BYTES
+        return node
+
+
+def in_batches(items: Iterable[Item]) -> Iterator[list[Item]]:
+    """Group small items for ``Writer.data_pages``."""
+    remaining = iter(items)
+    while batch := list(islice(remaining, BATCH_ITEMS)):
+        yield batch
+
+
+@accelerated
+def pack_leaves(items: list[Item], flags: int, page_id: int, /) -> tuple[bytes, list[_Child]]:
+    """Return the leaves of some items as pages from ``page_id`` on, and where each begins."""
+    nodes, children = [], []
+    for leaf in _split_into_leaves(items):
+        elements, data = [], []
+        distance = len(leaf) * LEAF_ELEMENT.size
+        for key, value in leaf:
+            elements.append(LEAF_ELEMENT.pack(flags, distance, len(key), len(value)))
+            data += [key, value]
+            distance += len(key) + len(value) - LEAF_ELEMENT.size
+        nodes.append(_encode_node(page_id, bbolt.LEAF_PAGE, elements, data))
+        children.append((leaf[0][0], page_id))
+        page_id += len(nodes[-1]) // PAGE_BYTES
+    return b"".join(nodes), children
+
+
+def _encode_node(page_id: int, kind: int, elements: list[bytes], data: list[bytes]) -> bytes:
+    body = b"".join(elements + data)
+    overflow = (PAGE_HEADER.size + len(body) - 1) // PAGE_BYTES
+    header = PAGE_HEADER.pack(page_id, kind, len(elements), overflow)
+    return (header + body).ljust((1 + overflow) * PAGE_BYTES, b"\0")
 
 
 def _split_into_leaves(items: Iterable[Item]) -> Iterator[list[Item]]:
-    """End a leaf when the next item would begin a new page. There is at least one leaf."""
+    """End a leaf when the next item would begin a new page."""
     leaf: list[Item] = []
     used = PAGE_HEADER.size
     for item in items:
@@ -117,4 +147,5 @@ def _split_into_leaves(items: Iterable[Item]) -> Iterator[list[Item]]:
             leaf, used = [], PAGE_HEADER.size
         leaf.append(item)
         used += size
-    yield leaf
+    if leaf:
+        yield leaf

@@ -9,11 +9,12 @@ import struct
 from collections.abc import Generator, Iterable, Iterator
 
 from kvstore.etcdsnapshot import schema
-from kvstore.etcdsnapshot.bbolt_writer import Item, Writer
+from kvstore.etcdsnapshot.bbolt_writer import Item, Writer, in_batches
 from kvstore.mvcc.backend import AUTH_KEY
 from kvstore.mvcc.missing import FIRST_REVISION
 from kvstore.mvcc.records import FLAGS, TOMBSTONE, payload_of, revision_of, verify_checksum
 from kvstore.mvcc.snapshot import StoreSnapshot
+from kvstore.mvcc.speedups import accelerated
 from kvstore.mvcc.state import STATE_KEY, StoreState
 from kvstore.pb.authpb_pb2 import Role
 from kvstore.pb.command_pb2 import AuthState, UserRecord
@@ -27,7 +28,6 @@ def export_pages(snapshot: StoreSnapshot, writer: Writer) -> Iterator[bytes]:
     auth = AuthState.FromString(meta.get(AUTH_KEY, b""))
     users, roles = yield from _users_and_roles(snapshot)
     buckets: dict[bytes, Iterable[Item]] = {
-        schema.KEYS: _records(snapshot, state.revision),
         schema.META: sorted(_meta(state)),
         schema.LEASES: _leases(snapshot),
         schema.ALARMS: sorted(_alarms(snapshot)),
@@ -39,7 +39,8 @@ def export_pages(snapshot: StoreSnapshot, writer: Writer) -> Iterator[bytes]:
         schema.ROLES: sorted(roles),
         **dict.fromkeys(schema.MEMBERSHIP, ()),
     }
-    yield from writer.data_pages(buckets)
+    batches = {name: in_batches(items) for name, items in buckets.items()}
+    yield from writer.data_pages({schema.KEYS: _records(snapshot, state.revision), **batches})
 
 
 def _items(snapshot: StoreSnapshot, table: bytes) -> Iterator[Item]:
@@ -47,14 +48,26 @@ def _items(snapshot: StoreSnapshot, table: bytes) -> Iterator[Item]:
         yield name, verify_checksum(table.decode(), name, stored)
 
 
-def _records(snapshot: StoreSnapshot, revision: int) -> Iterator[Item]:
+def _records(snapshot: StoreSnapshot, revision: int) -> Iterator[list[Item]]:
     main = FIRST_REVISION
-    for _, name, stored in snapshot.rows([b"revisions"]):
-        main, sub = revision_of(name)
-        yield schema.encode_revision(main, sub, bool(stored[FLAGS] & TOMBSTONE)), payload_of(stored)
+    for names, records in snapshot.batches(b"revisions"):
+        main, _ = revision_of(names[-1])
+        yield etcd_items(names, records)
     if main < revision:
         # etcdutl takes the revision from the last record; its --bump-revision adds such a one too.
-        yield schema.encode_revision(revision), b""
+        yield [(schema.encode_revision(revision), b"")]
+
+
+@accelerated
+def etcd_items(names: list[bytes], records: list[bytes], /) -> list[Item]:
+    """Convert verified records to items of ``schema.KEYS``."""
+    return [
+        (
+            schema.encode_revision(*revision_of(name), bool(record[FLAGS] & TOMBSTONE)),
+            payload_of(record),
+        )
+        for name, record in zip(names, records, strict=True)
+    ]
 
 
 def _meta(state: StoreState) -> Iterator[Item]:

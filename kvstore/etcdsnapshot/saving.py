@@ -47,13 +47,15 @@ async def write_stream_snapshot(store: Store, file: IO[bytes]) -> None:
 
 
 async def _write_pieces(pieces: Iterable[bytes], file: IO[bytes]) -> None:
-    buffer = bytearray()
+    buffer: list[bytes] = []
+    size = 0
     began = resumed = time.monotonic()
     for piece in pieces:
-        buffer += piece
-        if len(buffer) >= WRITE_BYTES:
-            await asyncio.to_thread(file.write, buffer)
-            buffer = bytearray()
+        buffer.append(piece)
+        size += len(piece)
+        if size >= WRITE_BYTES:
+            await asyncio.to_thread(file.writelines, buffer)
+            buffer, size = [], 0
         elif time.monotonic() - resumed >= SLICE_S:
             await asyncio.sleep(0)
         else:
@@ -63,5 +65,5 @@ async def _write_pieces(pieces: Iterable[bytes], file: IO[bytes]) -> None:
             raise StorageError(
                 f"a snapshot was not written within {SNAPSHOT_AGE_MAX_S:.0f} s: check the disk"
             )
-    await asyncio.to_thread(file.write, buffer)
+    await asyncio.to_thread(file.writelines, buffer)
     await asyncio.to_thread(file.flush)

@@ -1,4 +1,4 @@
-/* C versions of the functions of this package that are marked with @accelerated.
+/* C versions of the functions of kvstore that are marked with @accelerated.
  *
  * Each gets its Python function as `fallback`, and calls it for damaged or unusual input. So all
  * errors are raised by Python code. records.py describes the formats.
@@ -48,6 +48,14 @@ static int is_less(PyObject *left, PyObject *right)
 static PyObject *tail(PyObject *bytes, Py_ssize_t start)
 {
     return PyBytes_FromStringAndSize((char *)DATA(bytes) + start, SIZE(bytes) - start);
+}
+
+/* Appends a new reference to a list in a tuple. */
+static int append_new(PyObject *lists, int number, PyObject *item)
+{
+    int done = item != NULL && PyList_Append(PyTuple_GET_ITEM(lists, number), item) == 0;
+    Py_XDECREF(item);
+    return done;
 }
 
 static uint64_t read_number(const uint8_t *at, int size)
@@ -317,6 +325,154 @@ done:
     return result != NULL ? result : FALLBACK();
 }
 
+FUNCTION(key_pairs) /* keys, heads, revision, start, wanted */
+{
+    if (count != 5 || !PyList_CheckExact(args[0]) || !PyList_CheckExact(args[1]))
+        return FALLBACK();
+    int64_t revision = PyLong_AsLongLong(args[2]);
+    Py_ssize_t start = PyLong_AsSsize_t(args[3]), wanted = PyLong_AsSsize_t(args[4]);
+    PyObject *keys = args[0], *heads = args[1];
+    if (PyErr_Occurred() || revision < 0 || start < 0 || Py_SIZE(keys) != Py_SIZE(heads))
+        return FALLBACK();
+    Py_ssize_t end = start, found = 0, size_max = 0;
+    for (; end < Py_SIZE(keys) && found < wanted; end++) {
+        PyObject *key = PyList_GET_ITEM(keys, end), *head = PyList_GET_ITEM(heads, end);
+        if (!is_bytes(key, 1) || !is_bytes(head, HEAD_LINKS))
+            return FALLBACK();
+        if (read_number(DATA(head) + NAME, 8) > (uint64_t)revision)
+            break;
+        found += !(DATA(head)[FLAGS] & TOMBSTONE);
+        size_max += SIZE(key) + 6 * FIELD_BYTES_MAX;
+    }
+    PyObject *pairs = PyBytes_FromStringAndSize(NULL, size_max);
+    if (pairs == NULL)
+        return NULL;
+    uint8_t *at = DATA(pairs);
+    for (; start < end; start++) {
+        PyObject *key = PyList_GET_ITEM(keys, start);
+        const uint8_t *head = DATA(PyList_GET_ITEM(heads, start));
+        if (head[FLAGS] & TOMBSTONE)
+            continue;
+        /* The pair is moved when its length, and so the size of its prefix, is known. */
+        uint8_t *pair = at + FIELD_BYTES_MAX, *next = write_bytes(pair, KEY, DATA(key), SIZE(key));
+        next = write_varint(next, CREATE, read_number(head + HEAD_CREATE, 8));
+        next = write_varint(next, MOD, read_number(head + NAME, 8));
+        next = write_varint(next, VERSION, read_number(head + HEAD_VERSION, 8));
+        uint64_t lease = read_number(head + HEAD_LEASE, 8);
+        if (lease)
+            next = write_varint(next, LEASE, lease);
+        at = write_varint(at, KVS, next - pair);
+        memmove(at, pair, next - pair);
+        at += next - pair;
+    }
+    if (_PyBytes_Resize(&pairs, at - DATA(pairs)) < 0)
+        return NULL;
+    return Py_BuildValue("Nnn", pairs, found, end);
+}
+
+/* -- etcdsnapshot/exporting.py and bbolt_writer.py --------------------------------------------- */
+
+enum { PAGE_BYTES = 4096, PAGE_HEADER_BYTES = 16, ELEMENT_BYTES = 16, ELEMENTS_MIN = 2 };
+enum { LEAF_PAGE = 2, ETCD_NAME_BYTES = 17 };
+
+#define ITEM_KEY(items, at) PyTuple_GET_ITEM(PyList_GET_ITEM(items, at), 0)
+#define ITEM_VALUE(items, at) PyTuple_GET_ITEM(PyList_GET_ITEM(items, at), 1)
+
+FUNCTION(etcd_items) /* names, records */
+{
+    if (count != 2 || !PyList_CheckExact(args[0]) || !PyList_CheckExact(args[1]) ||
+        Py_SIZE(args[0]) != Py_SIZE(args[1]))
+        return FALLBACK();
+    PyObject *items = PyList_New(Py_SIZE(args[0]));
+    for (Py_ssize_t at = 0; items != NULL && at < Py_SIZE(items); at++) {
+        PyObject *name = PyList_GetItem(args[0], at), *record = PyList_GetItem(args[1], at);
+        PyObject *item = NULL;
+        uint8_t flags = is_bytes(record, RECORD_LINKS) ? DATA(record)[FLAGS] : 0;
+        Py_ssize_t start = RECORD_LINKS + (flags >> LEVELS_SHIFT) * NAME_BYTES;
+        if (is_name(name) && is_bytes(record, start)) {
+            char key[ETCD_NAME_BYTES + 1] = {[8] = '_', [ETCD_NAME_BYTES] = 't'};
+            memcpy(key, DATA(name), 8);
+            memcpy(key + ETCD_NAME_BYTES - 4, DATA(name) + 8, 4);
+            Py_ssize_t key_size = ETCD_NAME_BYTES + (flags & TOMBSTONE);
+            item = Py_BuildValue("y#N", key, key_size, tail(record, start));
+        }
+        PyList_SET_ITEM(items, at, item);
+        if (item == NULL)
+            Py_CLEAR(items);
+    }
+    return items != NULL ? items : FALLBACK();
+}
+
+static uint8_t *write_little_endian(uint8_t *at, int size, uint64_t number)
+{
+    for (; size--; number >>= 8)
+        *at++ = (uint8_t)number;
+    return at;
+}
+
+/* Returns the end of the leaf that begins with item `first`, and sets the number of its pages. */
+static Py_ssize_t leaf_end(PyObject *items, Py_ssize_t first, Py_ssize_t *pages)
+{
+    size_t used = PAGE_HEADER_BYTES;
+    Py_ssize_t end = first;
+    for (; end < Py_SIZE(items); end++) {
+        size_t size = ELEMENT_BYTES + SIZE(ITEM_KEY(items, end)) + SIZE(ITEM_VALUE(items, end));
+        if (size > -used % PAGE_BYTES && end - first >= ELEMENTS_MIN)
+            break;
+        used += size;
+    }
+    *pages = (used + PAGE_BYTES - 1) / PAGE_BYTES;
+    return end;
+}
+
+FUNCTION(pack_leaves) /* items, flags, page_id */
+{
+    if (count != 3 || !PyList_CheckExact(args[0]))
+        return FALLBACK();
+    PyObject *items = args[0];
+    Py_ssize_t flags = PyLong_AsSsize_t(args[1]), page_id = PyLong_AsSsize_t(args[2]);
+    Py_ssize_t pages = 0, all_pages = 0;
+    for (Py_ssize_t at = 0; at < Py_SIZE(items); at++) {
+        PyObject *item = PyList_GET_ITEM(items, at);
+        if (!PyTuple_CheckExact(item) || Py_SIZE(item) != 2 || !is_bytes(ITEM_KEY(items, at), 0) ||
+            !is_bytes(ITEM_VALUE(items, at), 0))
+            return FALLBACK();
+    }
+    for (Py_ssize_t at = 0; at < Py_SIZE(items); all_pages += pages)
+        at = leaf_end(items, at, &pages);
+    PyObject *result = PyErr_Occurred() ? NULL : Py_BuildValue(
+        "N[]", PyBytes_FromStringAndSize(NULL, all_pages * PAGE_BYTES));
+    if (result == NULL)
+        return NULL;
+    uint8_t *node = DATA(PyTuple_GET_ITEM(result, 0));
+    for (Py_ssize_t at = 0; at < Py_SIZE(items); page_id += pages) {
+        if (!append_new(result, 1, Py_BuildValue("On", ITEM_KEY(items, at), page_id))) {
+            Py_DECREF(result);
+            return NULL;
+        }
+        Py_ssize_t end = leaf_end(items, at, &pages);
+        uint8_t *element = write_little_endian(node, 8, page_id);
+        element = write_little_endian(element, 2, LEAF_PAGE);
+        element = write_little_endian(element, 2, end - at);
+        element = write_little_endian(element, 4, pages - 1);
+        uint8_t *data = element + (end - at) * ELEMENT_BYTES;
+        for (; at < end; at++) {
+            PyObject *key = ITEM_KEY(items, at), *value = ITEM_VALUE(items, at);
+            Py_ssize_t distance = data - element;
+            element = write_little_endian(element, 4, flags);
+            element = write_little_endian(element, 4, distance);
+            element = write_little_endian(element, 4, SIZE(key));
+            element = write_little_endian(element, 4, SIZE(value));
+            memcpy(data, DATA(key), SIZE(key));
+            memcpy(data + SIZE(key), DATA(value), SIZE(value));
+            data += SIZE(key) + SIZE(value);
+        }
+        node += pages * PAGE_BYTES;
+        memset(data, 0, node - data);
+    }
+    return result;
+}
+
 /* -- putbatch.py ------------------------------------------------------------------------------- */
 
 /* Tags of TxnRequest.success, RequestOp.request_put, and the fields of PutRequest. */
@@ -355,14 +511,6 @@ static int take_bytes(Span *message, uint8_t tag, Span *field)
     return 1;
 }
 
-/* Appends a new reference to one of three lists. */
-static int append_new(PyObject *lists, int number, PyObject *item)
-{
-    int done = item != NULL && PyList_Append(PyTuple_GET_ITEM(lists, number), item) == 0;
-    Py_XDECREF(item);
-    return done;
-}
-
 static int take_put(Span *txn, PyObject *lists)
 {
     Span operation, put, key, value;
@@ -392,6 +540,46 @@ FUNCTION(plain_puts) /* request */
     return lists != NULL ? lists : FALLBACK();
 }
 
+/* Tags of RequestOp.request_delete_range. Its key and range_end have those of a put's fields. */
+enum { REQUEST_DELETE = 0x1A };
+
+static PyObject *take_write(Span *txn)
+{
+    Span operation, request, key, second;
+    uint64_t lease = 0;
+    if (!take_bytes(txn, SUCCESS, &operation))
+        return NULL;
+    int is_put = take_bytes(&operation, REQUEST_PUT, &request);
+    if (!is_put && !take_bytes(&operation, REQUEST_DELETE, &request))
+        return NULL;
+    take_bytes(&request, PUT_KEY, &key);
+    take_bytes(&request, PUT_VALUE, &second);
+    if (is_put)
+        take_varint(&request, PUT_LEASE, &lease);
+    if (key.at == key.end || request.at != request.end || operation.at != operation.end ||
+        (!is_put && second.at == second.end))
+        return NULL;
+    return Py_BuildValue("y#y#N", key.at, key.end - key.at, second.at, second.end - second.at,
+                         is_put ? PyLong_FromLongLong((int64_t)lease) : Py_NewRef(Py_None));
+}
+
+FUNCTION(plain_writes) /* request */
+{
+    PyObject *encoded = count == 1 ? PyObject_CallMethod(args[0], "SerializeToString", NULL) : NULL;
+    PyObject *writes = is_bytes(encoded, 1) ? PyList_New(0) : NULL;
+    if (writes != NULL) {
+        Span txn = {DATA(encoded), DATA(encoded) + SIZE(encoded)};
+        while (writes != NULL && txn.at < txn.end) {
+            PyObject *item = take_write(&txn);
+            if (item == NULL || PyList_Append(writes, item) < 0)
+                Py_CLEAR(writes);
+            Py_XDECREF(item);
+        }
+    }
+    Py_XDECREF(encoded);
+    return writes != NULL ? writes : FALLBACK();
+}
+
 /* -- module ------------------------------------------------------------------------------------ */
 
 #define ENTRY(name) {#name, (PyCFunction)(void (*)(void))name, METH_FASTCALL, NULL}
@@ -399,7 +587,8 @@ FUNCTION(plain_puts) /* request */
 static PyMethodDef functions[] = {
     ENTRY(verify_checksum), ENTRY(decode_live_payload), ENTRY(encode_change),
     ENTRY(live_names),      ENTRY(read_rows),           ENTRY(read_pairs),
-    ENTRY(plain_puts),
+    ENTRY(plain_puts),      ENTRY(key_pairs),           ENTRY(etcd_items),
+    ENTRY(pack_leaves),     ENTRY(plain_writes),
 };
 
 static PyObject *bind_function(PyObject *Py_UNUSED(module), PyObject *args)

@@ -222,8 +222,7 @@ class Backend:
                 put = {name: value for name, value in rows.items() if value is not None}
                 if not self.txn.put_all([*put], [*put.values()], table, table is self.revisions):
                     raise Damaged("revision", min(put), "this record or a later one exists already")
-                for name in sorted(rows.keys() - put.keys()):
-                    self.txn.delete(name, table)
+                self.txn.delete_all([name for name in rows if name not in put], table)
         return duration_s
 
     def _use_write_transaction(self) -> None:

@@ -7,7 +7,14 @@ from operator import lt
 from typing import Final
 
 from kvstore.mvcc.missing import OUT_OF_ORDER
-from kvstore.mvcc.records import Damaged, live_payloads, verify_checksum, verify_checksums
+from kvstore.mvcc.records import (
+    HEAD_SUMMARY,
+    TOMBSTONE,
+    Damaged,
+    live_payloads,
+    verify_checksum,
+    verify_checksums,
+)
 from kvstore.mvcc.speedups import accelerated
 from kvstore.mvcc.transactions import Cursor
 from kvstore.pb.etcdserverpb_pb2 import RangeResponse
@@ -62,3 +69,31 @@ def read_pairs(cursor: Cursor, names: Sequence[bytes], bytes_max: int, /) -> tup
     """Return ``read_payloads`` as the encoded ``kvs`` of a RangeResponse, and their number."""
     payloads = read_payloads(cursor, names, bytes_max)
     return KVS.encode(payloads), len(payloads)
+
+
+@accelerated
+def key_pairs(
+    keys: Sequence[bytes], heads: Sequence[bytes], revision: int, start: int, wanted: int, /
+) -> tuple[bytes, int, int]:
+    """Encode up to ``wanted`` live keys from index ``start`` on as ``kvs`` without values.
+
+    It stops before a key that has changed after ``revision``. Return the encoded pairs, their
+    number, and the index at which it has stopped.
+    """
+    response, count = RangeResponse(), 0
+    add = response.kvs.add
+    while start < len(keys) and count < wanted:
+        flags, main, create_revision, version, lease = HEAD_SUMMARY.unpack_from(heads[start])
+        if main > revision:
+            break
+        if not flags & TOMBSTONE:
+            pair = add()
+            pair.key = keys[start]
+            pair.create_revision = create_revision
+            pair.mod_revision = main
+            pair.version = version
+            if lease:
+                pair.lease = lease
+            count += 1
+        start += 1
+    return response.SerializeToString(), count, start

@@ -146,10 +146,18 @@ class Blocks:
             self.add(keys[done], heads * (end - done), live * (end - done))
             done = end
 
-    def compacted(self, key: bytes) -> None:
-        """Subtract the head of a deleted key, which compaction has removed."""
-        heads, at = self._heads, self._find(key)
-        heads[at] -= 1
+    def compacted(self, keys: Sequence[bytes]) -> None:
+        """Subtract the heads of ascending deleted keys, which compaction has removed."""
+        starts, done = self._starts, 0
+        while done < len(keys):
+            at = self._find(keys[done])
+            end = bisect_left(keys, starts[at + 1], done) if at + 1 < len(starts) else len(keys)
+            self._subtract(at, end - done)
+            done = end
+
+    def _subtract(self, at: int, count: int) -> None:
+        heads = self._heads
+        heads[at] -= count
         self._changed.add(self._starts[at])
         if at and (not heads[at] or heads[at - 1] + heads[at] <= BLOCK_HEADS // 2):
             self._changed.add(self._starts[at - 1])

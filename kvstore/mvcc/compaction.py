@@ -29,7 +29,7 @@ from kvstore.mvcc.records import (
 from kvstore.mvcc.store import Store
 from kvstore.pb.mvccpb_pb2 import KeyValue
 
-BATCH_RECORDS: Final = 64
+BATCH_RECORDS: Final = 128
 """Records read before the ones that they replace are removed."""
 
 _NO_RECORD: Final = REVISION.pack(0, 0)
@@ -59,14 +59,20 @@ def _compact_batch(store: Store, end: bytes) -> bool:
         names, records, more = read_rows(
             cursor, "revision", start, end, BATCH_RECORDS, BATCH_RECORD_BYTES
         )
+    removed, tombstones = [], {}
     for name, record in zip(names, records, strict=True):
         flags, previous = record[FLAGS], record[LINK]
         if previous != _NO_RECORD and not flags & PREVIOUS_TOMBSTONE:
-            store.remove_record(previous)
+            removed.append(previous)
         if flags & TOMBSTONE:
             main, _ = revision_of(name)
             if main < state.compact_revision:
-                _remove_tombstone(store, name, KeyValue.FromString(payload_of(record)).key)
+                removed.append(name)
+                tombstones[KeyValue.FromString(payload_of(record)).key] = name
+    # From the end, because LMDB moves the later rows of a page to close the gap.
+    store.remove_records(sorted(removed, reverse=True))
+    if tombstones:
+        _remove_keys(store, tombstones)
     if names:
         main, sub = revision_of(names[-1])
         state.compaction_main, state.compaction_sub = main, sub + 1
@@ -74,12 +80,12 @@ def _compact_batch(store: Store, end: bytes) -> bool:
     return more
 
 
-def _remove_tombstone(store: Store, name: bytes, key: bytes) -> None:
-    """Remove a tombstone, and its key from the index unless the key was written again."""
-    store.remove_record(name)
-    head = store.encoded_head(key)
-    if head is None:
-        raise Damaged("index", key, "missing")
-    if head[LINK] == name:
-        store.keyspace.delete(store.backend.txn, key)
-        store.blocks.compacted(key)
+def _remove_keys(store: Store, tombstones: dict[bytes, bytes]) -> None:
+    """Remove keys from the index whose newest record is the tombstone of the given name."""
+    txn, keys = store.backend.txn, sorted(tombstones)
+    heads = store.keyspace.get_all(txn, keys)
+    if missing := tombstones.keys() - heads.keys():
+        raise Damaged("index", min(missing), "missing")
+    keys = [key for key in keys if heads[key][LINK] == tombstones[key]]
+    store.keyspace.delete_all(txn, keys[::-1])
+    store.blocks.compacted(keys)

@@ -131,6 +131,14 @@ class Keyspace:
                 txn.delete(names[level - 1] + _MARKER, db=self._long if level > 1 else self._root)
         return True
 
+    def delete_all(self, txn: Transaction, keys: Sequence[bytes]) -> None:
+        """Remove some keys."""
+        if max(map(len, keys), default=0) <= self._segment:
+            txn.delete_all(keys, self._root)
+        else:
+            for key in keys:
+                self.delete(txn, key)
+
     def scan(
         self, txn: Transaction, start: bytes, end: bytes | None
     ) -> Iterator[tuple[bytes, bytes]]:

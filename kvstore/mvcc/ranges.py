@@ -12,10 +12,10 @@ from operator import attrgetter
 from typing import Any, Final
 
 from kvstore.errors import COMPACTED, FUTURE_REVISION, Status
-from kvstore.mvcc.batches import KVS
+from kvstore.mvcc.batches import KVS, key_pairs
 from kvstore.mvcc.counting import count_after_page_steps, count_steps
 from kvstore.mvcc.reader import BATCH_HEADS_MAX, BATCH_RECORD_BYTES, HeadBatch, run_to_end, scan_end
-from kvstore.mvcc.records import HEAD_SUMMARY, LINK, TOMBSTONE, Head, decode_head
+from kvstore.mvcc.records import LINK, TOMBSTONE, Head, decode_head
 from kvstore.mvcc.store import Store
 from kvstore.pb.etcdserverpb_pb2 import RangeRequest, RangeResponse
 from kvstore.pb.mvccpb_pb2 import KeyValue
@@ -125,24 +125,26 @@ def _fill_in_key_order(
     """Read batches of keys up to the limit, and count the others."""
     limit, found = max(request.limit, 0), 0
     names: list[bytes] = []
+    last = b""
     for batch in store.head_batches(request.key, end, revision, limit or BATCH_HEADS_MAX):
         if batch is None:
             yield
             continue
         wanted = limit - found if limit else None
         if request.keys_only:
-            yield from _add_keys(store, batch, revision, wanted, response)
-            found = len(response.kvs)
+            added, last = yield from _add_keys(
+                store, batch, revision, wanted or len(batch[0]), add_pairs
+            )
+            found += added
         else:
             names = store.record_names(*batch, revision)[:wanted]
             yield from _read_pairs(store, names, add_pairs)
             found += len(names)
         if limit and found == limit:
-            last = (
-                KeyValue.FromString(store.named_payload(names[-1])) if names else response.kvs[-1]
-            )
+            if names:
+                last = KeyValue.FromString(store.named_payload(names[-1])).key
             response.count = yield from count_after_page_steps(
-                store, request.key, end, revision, last.key + b"\0", limit
+                store, request.key, end, revision, last + b"\0", limit
             )
             response.more = response.count > 0
             break
@@ -159,36 +161,32 @@ def _read_pairs(store: Store, names: list[bytes], add: AddPairs) -> Generator[No
 
 
 def _add_keys(
-    store: Store, batch: HeadBatch, revision: int, wanted: int | None, response: RangeResponse
-) -> Generator[None, None, None]:
-    """Add pairs without values, at most ``wanted``. Only keys that changed since read a record."""
-    add = response.kvs.add
-    added = read_bytes = 0
-    for key, (flags, main, create_revision, version, lease), stored in zip(
-        batch[0], map(HEAD_SUMMARY.unpack_from, batch[1]), batch[1], strict=True
-    ):
-        if main > revision:
-            payload = store.payload_at(decode_head(key, stored), revision)
-            if payload is None:
-                continue
-            _fill_pair(store, add(), key, KeyValue.FromString(payload), keys_only=True)
+    store: Store, batch: HeadBatch, revision: int, wanted: int, add: AddPairs
+) -> Generator[None, None, tuple[int, bytes]]:
+    """Add pairs without values, at most ``wanted``; return their number and the last key read.
+
+    Only keys that have changed since the revision read a record.
+    """
+    keys, heads = batch
+    added = read_bytes = at = 0
+    while True:
+        encoded, count, at = key_pairs(keys, heads, revision, at, wanted - added)
+        if count:
+            add(encoded)
+            added += count
+        if added == wanted or at == len(keys):
+            return added, keys[at - 1]
+        payload = store.payload_at(decode_head(keys[at], heads[at]), revision)
+        at += 1
+        if payload is not None:
+            pair = KeyValue.FromString(payload)
+            pair.ClearField("value")
+            add(KVS.encode([pair.SerializeToString()]))
+            added += 1
             read_bytes += len(payload)
             if read_bytes > BATCH_RECORD_BYTES:
                 read_bytes = 0
                 yield
-        elif flags & TOMBSTONE:
-            continue
-        else:
-            pair = add()
-            pair.key = key
-            pair.create_revision = create_revision
-            pair.mod_revision = main
-            pair.version = version
-            if lease:
-                pair.lease = lease
-        added += 1
-        if added == wanted:
-            return
 
 
 def _fill_sorted(

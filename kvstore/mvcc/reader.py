@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from itertools import compress
 from pathlib import Path
 from typing import Final, cast
@@ -20,6 +20,7 @@ from kvstore.mvcc.missing import (
 )
 from kvstore.mvcc.records import (
     FLAGS,
+    LINK,
     PREVIOUS_TOMBSTONE,
     REVISION,
     TOMBSTONE,
@@ -59,6 +60,12 @@ RevisionEvents = tuple[int, list[Event]]
 
 HISTORY_BYTES_MAX: Final = 4 * 2**20
 """Bytes of records after which ``history_steps`` ends at the next revision."""
+
+HISTORY_REVISIONS_MAX: Final = 16_384
+"""Revisions that ``history_steps`` searches; those of all watchers should fit into the index."""
+
+LINKED_RECORDS_MAX: Final = 64
+"""Changes of one key up to which following their links is faster than the history index."""
 
 SLICE_S: Final = 0.002
 """Longest time that a sliced operation blocks the event loop."""
@@ -194,32 +201,61 @@ class StoreReader:
         """Return the events of revisions in [from_revision, to_revision] that touch a key range.
 
         They are grouped by revision, without ``prev_kv``, and followed by the revision to continue
-        from: a read ends after ``max_revisions`` revisions, touched or not, or after
+        from: a read ends after ``max_revisions`` touched revisions, ``HISTORY_REVISIONS_MAX`` or
         ``HISTORY_BYTES_MAX``, but never within a revision. The caller must not continue after a
         pause in which ``from_revision`` was compacted.
         """
         if from_revision < self.compact_revision:
             raise EtcdError(COMPACTED)
-        to_revision = min(to_revision, from_revision + max_revisions - 1, self.state.revision)
+        to_revision = min(
+            to_revision, from_revision + HISTORY_REVISIONS_MAX - 1, self.state.revision
+        )
         start, end = REVISION.pack(from_revision, 0), REVISION.pack(to_revision + 1, 0)
         key_end = scan_end(range_end) if range_end else key + b"\0"
         found: list[RevisionEvents] = []
         size = 0
         deadline = time.perf_counter() + SLICE_S
         with lmdb_errors(self.path):
+            linked = None if range_end else self._linked_records(key, start, end)
+            records: Iterable[tuple[int, bytes]]
             while start < end:
                 if time.perf_counter() > deadline:
                     yield
                     deadline = time.perf_counter() + SLICE_S
-                names, start = self._history.find(self.state, start, end, key, key_end)
-                for main, record in self._history_records(names):
+                if linked is None:
+                    names, start = self._history.find(self.state, start, end, key, key_end)
+                    records = self._history_records(names)
+                else:
+                    records, start = linked, end
+                for main, record in records:
                     if not found or found[-1][0] != main:
-                        if size > HISTORY_BYTES_MAX:
+                        if size > HISTORY_BYTES_MAX or len(found) == max_revisions:
                             return found, main
                         found.append((main, []))
                     size += len(record)
                     found[-1][1].append(event_of(record))
         return found, to_revision + 1
+
+    def _linked_records(
+        self, key: bytes, start: bytes, end: bytes
+    ) -> list[tuple[int, bytes]] | None:
+        """Return ``_history_records`` of one key in [start, end); None if the index is needed."""
+        head = self.encoded_head(key)
+        name = b"" if head is None else head[LINK]
+        get, table = self.backend.txn.get, self.backend.revisions
+        found: list[tuple[int, bytes]] = []
+        size = 0
+        for _ in range(LINKED_RECORDS_MAX):
+            if name < start:
+                return found[::-1]
+            stored = get(name, None, table)
+            if stored is None or size > BATCH_RECORD_BYTES:
+                break
+            size += len(verify_checksum("revision", name, stored))
+            if name < end:
+                found.append((REVISION.unpack(name)[0], stored))
+            name = stored[LINK]
+        return None
 
     def _history_records(self, names: list[bytes]) -> Iterator[tuple[int, bytes]]:
         """Yield the main revision and the record of each name, unless compaction removed it."""

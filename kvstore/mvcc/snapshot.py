@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import wait
 from contextlib import contextmanager
 from functools import partial
+from itertools import repeat
 from pathlib import Path
 from typing import Final
 
@@ -20,15 +21,19 @@ from consensus.statemachine import StateSnapshot
 from consensus.storage.durable import sync_directory
 from consensus.types import Position
 from kvstore.mvcc.backend import TABLES, Backend, lmdb_errors
+from kvstore.mvcc.batches import read_rows
 from kvstore.mvcc.blocks import Blocks
 from kvstore.mvcc.missing import OUT_OF_ORDER
-from kvstore.mvcc.records import Damaged, verify_checksum
+from kvstore.mvcc.reader import BATCH_RECORD_BYTES
+from kvstore.mvcc.records import Damaged
 from kvstore.mvcc.state import STATE_KEY, StoreState
 from kvstore.mvcc.steps import Steps, in_thread, result_steps
 from kvstore.mvcc.store import Store
 from kvstore.mvcc.stream import LONG_TABLE, Row, decode_stream, encode_stream, invalid_snapshot
 
 SNAPSHOT_AGE_MAX_S: Final = 600.0
+
+BATCH_ROWS: Final = 1024
 
 RESTORE_COMMIT_BYTES: Final = 4 * 2**20
 """Bytes loaded between two commits of the new file."""
@@ -64,20 +69,39 @@ class StoreSnapshot(StateSnapshot):
         """Yield the rows of tables, verified: other members must not receive damaged ones."""
         for table in tables:
             number = TABLES.index(table)
-            label = table.decode()
-            last = b""
-            rows = 0
-            with self._txn.cursor(db=self._tables[table]) as cursor:
-                for name, value in cursor:
-                    if name <= last:
-                        raise Damaged(label, name, OUT_OF_ORDER)
-                    if table != LONG_TABLE:  # its checksums cover whole keys
-                        verify_checksum(label, name, value)
-                    last = name
-                    rows += 1
-                    yield number, name, value
-            if rows != self._txn.count(self._tables[table]):
-                raise Damaged(label, last, "rows after it are missing")
+            if table == LONG_TABLE:
+                yield from self._long_rows(number)
+                continue
+            for names, values in self.batches(table):
+                yield from zip(repeat(number), names, values)
+
+    def batches(self, table: bytes) -> Iterator[tuple[list[bytes], list[bytes]]]:
+        """Yield the names and the verified values of a table other than ``LONG_TABLE``."""
+        last, rows, more = b"", 0, True
+        while more:
+            with self._txn.cursor(self._tables[table]) as cursor:
+                names, values, more = read_rows(
+                    cursor, table.decode(), last + b"\0", None, BATCH_ROWS, BATCH_RECORD_BYTES
+                )
+            if names:
+                last, rows = names[-1], rows + len(names)
+                yield names, values
+        self._check_count(table, last, rows)
+
+    def _long_rows(self, number: int) -> Iterator[Row]:
+        """Their checksums cover whole keys, so only their order is verified."""
+        last, rows = b"", 0
+        with self._txn.cursor(self._tables[LONG_TABLE]) as cursor:
+            for name, value in cursor:
+                if name <= last:
+                    raise Damaged("long", name, OUT_OF_ORDER)
+                last, rows = name, rows + 1
+                yield number, name, value
+        self._check_count(LONG_TABLE, last, rows)
+
+    def _check_count(self, table: bytes, last: bytes, rows: int) -> None:
+        if rows != self._txn.count(self._tables[table]):
+            raise Damaged(table.decode(), last, "rows after it are missing")
 
     def release(self) -> None:
         """End the read transaction."""
@@ -112,7 +136,7 @@ def _load_rows(backend: Backend, rows: Iterable[Row | None]) -> Steps[None]:
     pending = 0
     for row in rows:
         if row is None:
-            yield
+            yield None
             continue
         number, name, value = row
         # Appending fills each page. In a new database only the meta table has rows already.

@@ -54,6 +54,9 @@ from kvstore.pb.mvccpb_pb2 import Event, KeyValue
 
 Result = TypeVar("Result")
 
+Change = tuple[bytes | None, int, bytes | None]
+"""The new value of a key or None, its new lease, and its current encoded head."""
+
 BATCH_CHANGES_MIN: Final = 4
 """Number of keys from which a batch is faster than single changes."""
 
@@ -256,6 +259,23 @@ class Store(StoreReader):
             self._append_all(keys, repeat(None), repeat(0), heads)
             self.blocks.add_all(keys, 0, -1)
 
+    def change_batch(self, changes: dict[bytes, Change]) -> None:
+        """Put and delete some keys in the given order."""
+        values, leases, heads = zip(*changes.values(), strict=True)
+        self._append_all([*changes], values, leases, heads)
+        self.uncommitted += len(changes) * (self._weight - 1)
+        deleted, recreated, new = [], [], []
+        for key, (value, _, head) in changes.items():
+            if value is None:
+                deleted.append(key)
+            elif head is None:
+                new.append(key)
+            elif not is_live(head):
+                recreated.append(key)
+        self.blocks.add_all(sorted(deleted), 0, -1)
+        self.blocks.add_all(sorted(recreated), 0, 1)
+        self.blocks.add_all(sorted(new), 1, 1)  # Last, because a split counts the keys again.
+
     def import_record(self, pair: KeyValue, sub: int, head: Head | None) -> None:
         """Append a record of another store, with its revisions; version 0 is a tombstone.
 
@@ -368,9 +388,11 @@ class Store(StoreReader):
         """Have the next ``commit`` write changes made through ``backend`` or ``state``."""
         self.dirty = True
 
-    def remove_record(self, name: bytes) -> None:
-        """Remove a record that no readable revision shows, if it still exists."""
-        self.uncommitted += self._weight * self.backend.txn.delete(name, db=self.backend.revisions)
+    def remove_records(self, names: Sequence[bytes]) -> None:
+        """Remove records that no readable revision shows, if they still exist."""
+        self.uncommitted += self._weight * self.backend.txn.delete_all(
+            names, self.backend.revisions
+        )
 
     def commit(self) -> None:
         """Commit all changes with their log position; after an error, return to the last commit."""

@@ -11,6 +11,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right, insort
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from itertools import repeat
 from typing import TypeAlias
 
 import lmdb
@@ -47,6 +48,11 @@ class Direct:
         """Remove a row; return whether it existed."""
         self.changes[db][name] = None
         return self.base.delete(name, b"", db)
+
+    def delete_all(self, names: Sequence[bytes], db: Table) -> int:
+        """Remove rows; return how many existed."""
+        self.changes[db].update(dict.fromkeys(names))
+        return sum(map(self.base.delete, names, repeat(b""), repeat(db)))
 
 
 class Overlay:
@@ -92,6 +98,10 @@ class Overlay:
     def delete(self, name: bytes, db: Table) -> bool:
         """Remove a row; return whether it existed."""
         return self.get(name, None, db) is not None and self.put(name, None, db)
+
+    def delete_all(self, names: Sequence[bytes], db: Table) -> int:
+        """Remove rows; return how many existed."""
+        return sum(map(self.delete, names, repeat(db)))
 
     def changed_names(self, db: Table) -> list[bytes]:
         """Return the names of the changed rows of a table in order."""

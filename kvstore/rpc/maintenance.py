@@ -25,6 +25,7 @@ from kvstore.etcdsnapshot.saving import write_etcd_snapshot, write_stream_snapsh
 from kvstore.mvcc.steps import run_steps
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command
+from kvstore.pb.fields import BytesField
 from kvstore.rpc.context import ServerContext
 from kvstore.rpc.downgrade import cluster_version, downgrade, downgrade_info
 from kvstore.rpc.registry import Call, Service, Stream
@@ -33,6 +34,7 @@ from kvstore.version import ETCD_VERSION
 BLOB_BYTES: Final = 32 * 1024
 """Size of the parts of a snapshot (etcd's value)."""
 READ_BYTES: Final = 32 * BLOB_BYTES
+SEND_BLOBS: Final = 8
 OLD_CLIENT_USER_AGENT: Final = b"grpc-python-asyncio/"
 """The user agent of kvctl and the Python client of release 0.1.0; later ones begin with "raftyard".
 
@@ -40,6 +42,7 @@ That kvctl cannot restore etcd's format, so it receives that of ``kvstore.mvcc.s
 """
 SNAPSHOTS_MAX: Final = 4
 """Concurrent snapshots, each of which needs a temporary file."""
+_BLOB: Final = BytesField(pb.SnapshotResponse.BLOB_FIELD_NUMBER)
 ALARM_NAMES: Final = {pb.NOSPACE: "NOSPACE", pb.CORRUPT: "CORRUPT"}
 
 
@@ -171,15 +174,21 @@ async def _send_file(stream: Stream[pb.SnapshotRequest], file: IO[bytes], versio
     file.seek(0)
     digest = hashlib.sha256()
 
-    async def send(blob: bytes) -> None:
-        await stream.send(
-            pb.SnapshotResponse(remaining_bytes=remaining, blob=blob, version=version)
-        )
+    def encode(blob: bytes) -> bytes:
+        response = pb.SnapshotResponse(remaining_bytes=remaining, version=version)
+        return response.SerializeToString() + _BLOB[len(blob)] + blob
 
-    while piece := await asyncio.to_thread(file.read, READ_BYTES):
+    def read() -> list[bytes]:
+        nonlocal remaining
+        piece, responses = file.read(READ_BYTES), []
+        digest.update(piece)
         for offset in range(0, len(piece), BLOB_BYTES):
             blob = piece[offset : offset + BLOB_BYTES]
-            digest.update(blob)
             remaining -= len(blob)
-            await send(blob)
-    await send(digest.digest())
+            responses.append(encode(blob))
+        return responses
+
+    while responses := await asyncio.to_thread(read):
+        for first in range(0, len(responses), SEND_BLOBS):
+            await stream.send_all(responses[first : first + SEND_BLOBS])
+    await stream.send(encode(digest.digest()))

@@ -14,7 +14,7 @@ from weakref import WeakValueDictionary
 import attrs
 
 from kvstore.pb.mvccpb_pb2 import Event, KeyValue
-from kvstore.watch.watcher import CATCH_UP_REVISIONS_MAX, PUT, Watcher
+from kvstore.watch.watcher import PUT, Watcher
 from kvstore.watch.wire import EventBlock, event_field
 
 Revisions = Sequence[tuple[int, Sequence[Event]]]
@@ -131,7 +131,7 @@ class HistoryCache:
             watcher.next_revision,
             watcher.key,
             watcher.range_end,
-            CATCH_UP_REVISIONS_MAX,
+            watcher.slice_revisions,
             to_revision,
         )
         responses = []

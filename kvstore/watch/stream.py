@@ -308,6 +308,8 @@ class WatchStream:
             else:
                 self._changed.clear()
                 await self._changed.wait()
+                if self._unsynced and not self._is_full():
+                    self._catch_up()  # Their first events are sent together with the replies.
         if self._status is not None:
             raise EtcdError(self._status)
 
@@ -375,9 +377,8 @@ class WatchStream:
             self._append(_Buffered(response))
             self.try_progress()
             return
-        to_revision = min(current, watcher.next_revision + watcher.slice_revisions - 1)
-        if watcher.next_revision <= to_revision:
-            found = hub.history.read(watcher, to_revision)
+        if watcher.next_revision <= current:
+            found = hub.history.read(watcher, current)
             if found is None:
                 self._unsynced.append(watcher)
                 return

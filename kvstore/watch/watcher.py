@@ -13,7 +13,7 @@ from kvstore.watch.wire import EventBlock, watch_id_field
 PUT: Final = Event.PUT
 
 CATCH_UP_REVISIONS_MAX: Final = 1000
-"""Revisions in one slice of history (etcd's limit for a response)."""
+"""Revisions with events in one slice of history (etcd's limit for a response)."""
 CATCH_UP_REVISIONS_FIRST: Final = 100
 """Revisions in a watcher's first slice; the number then adapts to the size of the events."""
 

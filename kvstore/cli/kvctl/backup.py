@@ -13,6 +13,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
+import click
+
 from consensus.errors import ConfigError, StorageError
 from consensus.runtime.checksums import extend_crc32c
 from kvstore.apply.machine import DATABASE_NAME, KVStateMachine
@@ -169,15 +171,18 @@ def _rows(source: Source, path: Path, scratch: Path, skip_hash: bool) -> Generat
 
 
 def _load(source: Source, path: Path, machine: KVStateMachine, skip_hash: bool) -> None:
+    notes = []
     if source is Source.ETCD_SNAPSHOT:
         with open_database(path, skip_hash=skip_hash) as database:
-            import_database(database, machine)
+            notes = import_database(database, machine)
     elif source is Source.ETCD_DIRECTORY:
         with open_database(path / ETCD_DATABASE, skip_hash=True) as database:
-            import_database(database, machine, path / ETCD_WAL)
+            notes = import_database(database, machine, path / ETCD_WAL)
     else:  # the store may have been copied while a server wrote to it
         for _ in machine.scrub_steps():
             pass
+    for note in notes:
+        click.echo(f"Note: {note}", err=True)
 
 
 def _identify(path: Path) -> Source:

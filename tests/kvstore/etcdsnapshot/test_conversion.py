@@ -64,12 +64,15 @@ def hash_after_import(path: Path, directory: Path) -> bytes:
 
 def test_trees_of_all_shapes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bbolt_writer, "BRANCH_CHILDREN", 3)
+    monkeypatch.setattr(bbolt_writer, "BATCH_ITEMS", 25)
     buckets = {
         b"%03d" % count: [(b"%03d" % key, bytes(2000 + key)) for key in range(count)]
         for count in range(90)
     }
     writer = bbolt_writer.Writer()
-    data = b"".join(writer.data_pages(buckets))
+    data = b"".join(
+        writer.data_pages({name: bbolt_writer.in_batches(buckets[name]) for name in buckets})
+    )
     path = tmp_path / "db"
     path.write_bytes(writer.meta_pages() + data)
     with path.open("rb") as file:

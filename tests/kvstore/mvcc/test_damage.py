@@ -53,11 +53,12 @@ def test_an_unreadable_file_is_refused(tmp_path: Path) -> None:
 
 def test_missing_address_space_is_reported(tmp_path: Path) -> None:
     code = f"""
-import resource
+import mmap, resource
 from pathlib import Path
 from consensus.errors import StorageError
 from kvstore.apply.machine import KVStateMachine
 resource.setrlimit(resource.RLIMIT_AS, (2**33, 2**33))
+occupied = mmap.mmap(-1, 6 * 2**30, mmap.MAP_PRIVATE, prot=0)
 try:
     KVStateMachine(Path({str(tmp_path)!r}))
 except StorageError as error:
@@ -70,7 +71,7 @@ except StorageError as error:
         timeout=60,
         check=True,
     )
-    assert "64 GiB of address space" in limited.stdout
+    assert "2048 MiB of address space" in limited.stdout
 
 
 def test_damaged_values_are_never_returned(tmp_path: Path) -> None:

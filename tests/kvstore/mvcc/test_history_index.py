@@ -35,7 +35,9 @@ def test_reads_of_different_keys_and_revisions_share_a_pass(
 ) -> None:
     driver.fill(200)
     for number in reversed(range(200)):
-        found, _ = driver.machine.store.history(number + 1, b"key-%06d" % number, b"", 1000, 201)
+        found, _ = driver.machine.store.history(
+            number + 1, b"key-%06d" % number, b"key-%06dz" % number, 1000, 201
+        )
         assert [revision for revision, _ in found] == [number + 2]
     assert len(decoded) == 2 * 200, "once for the index, and once for its event"
 
@@ -69,8 +71,8 @@ def test_a_missing_record_is_damage(driver: Driver, missing: int, indexed: bool)
     driver.fill(20)
     real = driver.machine.store
     if indexed:
-        real.history(2, b"other", b"", 1000, 21)
-    real.remove_record(REVISION.pack(missing, 0))
+        real.history(2, b"other", b"p", 1000, 21)
+    real.remove_records([REVISION.pack(missing, 0)])
     with pytest.raises(Damaged, match="missing"):
         real.history(2, b"\0", b"\0", 1000, 21)
 
@@ -87,3 +89,12 @@ async def test_watchers_share_the_steps_of_a_revision_that_exceeds_the_cache(
             await client.create(b"\0", b"\0", start_revision=revision)
         assert [len(each.events) for each in await client.take(10)] == [0] * 5 + [100] * 5
     assert len(decoded) == 2 * 100
+
+
+@pytest.mark.parametrize("first", [2, 80])
+def test_the_history_of_one_key_is_that_of_its_range(driver: Driver, first: int) -> None:
+    for number in range(100):
+        driver.put(b"a") if number % 7 else driver.delete(b"a")
+    read = driver.machine.store.history
+    for limit in (3, 1000):
+        assert read(first, b"a", b"", limit, 95) == read(first, b"a", b"b", limit, 95)

@@ -9,6 +9,7 @@ import lmdb
 import pytest
 from google.protobuf.message import DecodeError
 
+from kvstore.etcdsnapshot import bbolt_writer, exporting
 from kvstore.mvcc import batches, putbatch, records
 from kvstore.mvcc.records import REVISION
 from kvstore.mvcc.speedups import EXTENSION
@@ -68,6 +69,14 @@ def test_records_and_heads(seed):
             compare(records.decode_live_payload, name, value)
     for before in names[::50]:
         assert None in compare(records.live_names, list(heads), before)
+        keys = [bytes(prng.choice([1, 100, 128, 20_000])) for _ in heads]
+        for start, wanted in ((0, 1000), (3, 20), (299, 1), (300, 1), (0, 0)):
+            compare(batches.key_pairs, keys, list(heads), REVISION.unpack(before)[0], start, wanted)
+    items = compare(exporting.etcd_items, list(names), list(stored))
+    compare(exporting.etcd_items, list(names), [damaged(prng, each) for each in stored])
+    full = [(b"k", bytes(2023))] * 3
+    for some in ([], items[:1], items, full):
+        assert len(compare(bbolt_writer.pack_leaves, some, seed % 2, 7)[0]) % 4096 == 0
 
 
 def test_puts_of_a_transaction():
@@ -82,6 +91,13 @@ def test_puts_of_a_transaction():
         with suppress(DecodeError):  # Changed bits give options, other operations, unknown fields.
             other = TxnRequest.FromString(damaged(prng, request.SerializeToString()))
             compare(putbatch.plain_puts, other)
+        request.success.add(
+            request_delete_range={"key": b"a", "range_end": prng.choice([b"", b"b"])}
+        )
+        assert compare(putbatch.plain_writes, request)[-1][2] is None
+        with suppress(DecodeError):
+            other = TxnRequest.FromString(damaged(prng, request.SerializeToString()))
+            compare(putbatch.plain_writes, other)
 
 
 @pytest.fixture
@@ -117,6 +133,10 @@ def test_usual_input_needs_no_fallback_and_leaks_nothing(cursor):
         "encode_change": (b"key", bytes(5000), 7, name, head),
         "live_names": ([head], REVISION.pack(3, 0)),
         "plain_puts": (TxnRequest(success=[{"request_put": {"key": b"key", "lease": -1000}}]),),
+        "key_pairs": ([name], [head], 5, 0, 1),
+        "etcd_items": ([name], [record]),
+        "pack_leaves": ([(name, record)], 0, 1000),
+        "plain_writes": (TxnRequest(success=[{"request_put": {"key": b"key", "lease": -1000}}]),),
         "read_rows": (cursor, "revision", name, None, 5, 100),
         "read_pairs": (cursor, [name, name], 100),
     }.items():
