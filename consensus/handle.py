@@ -64,8 +64,7 @@ class Handle:
         return functools.partial(self._call, found)
 
     async def _call(self, method: Method, /, *args: Any, **named: Any) -> Any:
-        arguments = method.name_arguments(args, named)
-        return await self._channel.call_async(method, arguments, self._options)
+        return await self._channel.invoke_async(method, args, named, self._options)
 
 
 async def propose_with_retries(caller: Caller, command: bytes, timeout_s: float) -> Any:

@@ -6,13 +6,14 @@ import abc
 import contextlib
 import json
 from collections.abc import Awaitable, Callable
-from typing import Any
+from typing import Any, Final
 
 from consensus.calls.dispatcher import Command, Dispatcher, Target
 from consensus.calls.options import CallOptions
 from consensus.calls.polls import Poll
 from consensus.calls.streams import Stream
-from consensus.errors import Unsupported
+from consensus.calls.templates import Template, template_of
+from consensus.errors import InvalidCommand, Unsupported
 from consensus.machines.calls import decode_call
 from consensus.machines.codec import SCALARS
 from consensus.machines.method_machine import MethodMachine
@@ -21,6 +22,9 @@ from consensus.machines.signatures import Method
 from consensus.types import Consistency
 
 Arguments = dict[str, Any]
+Values = tuple[Any, ...]
+
+TEMPLATES_MAX: Final = 1000
 
 
 class Channel(abc.ABC):
@@ -35,6 +39,20 @@ class Channel(abc.ABC):
         self, method: Method, arguments: Arguments, options: CallOptions
     ) -> Awaitable[Any]:
         """Call a method from the running event loop."""
+
+    def invoke(self, method: Method, args: Values, named: Arguments, options: CallOptions) -> Any:
+        """Check the arguments as a caller has passed them, and do the work of ``call``."""
+        return self.call(method, self.bind(method, args, named), options)
+
+    async def invoke_async(
+        self, method: Method, args: Values, named: Arguments, options: CallOptions
+    ) -> Any:
+        """Like ``invoke``, from the running event loop."""
+        return await self.call_async(method, self.bind(method, args, named), options)
+
+    def bind(self, method: Method, args: Values, named: Arguments) -> Arguments:
+        """Return the arguments by name, in their order; raise ``InvalidCommand`` if wrong."""
+        return method.current_arguments(method.name_arguments(args, named))
 
     def watch(self, method: Method, arguments: Arguments, options: CallOptions) -> Stream[Any]:
         """Return the result of a query and each changed result."""
@@ -65,34 +83,41 @@ class MachineChannel(Channel):
         self.dispatcher = dispatcher
         self._own_member = own_member
         self._checks = own_member and machine.prepare_command is MethodMachine.prepare_command
+        self._templates: dict[Values, tuple[Template, bool]] = {}
 
     def call(self, method: Method, arguments: Arguments, options: CallOptions) -> Any:
-        dispatcher = self.dispatcher()
-        request, checked = self.encode(method, arguments, options)
-        if method.mark.kind == "query":
-            result = dispatcher.portal.run(
-                dispatcher.read(self.target, request, options), writes=False
-            )
-        else:
-            kind = self.target, options.timeout_s, options.idempotency_key
-            dispatcher.portal.wait(command := Command(dispatcher, kind, request, checked))
-            result = command.outcome().result
-        return self.decode(result, options)
+        return self.invoke(method, (), arguments, options)
 
     async def call_async(self, method: Method, arguments: Arguments, options: CallOptions) -> Any:
+        return await self.invoke_async(method, (), arguments, options)
+
+    def invoke(self, method: Method, args: Values, named: Arguments, options: CallOptions) -> Any:
+        request, checked = self.encode(method, args, named, options)
         dispatcher = self.dispatcher()
-        request, checked = self.encode(method, arguments, options)
         if method.mark.kind == "query":
-            result = await dispatcher.portal.run_async(
-                dispatcher.read(self.target, request, options), writes=False
-            )
-        else:
-            kind = self.target, options.timeout_s, options.idempotency_key
-            await dispatcher.portal.wait_async(
-                command := Command(dispatcher, kind, request, checked)
-            )
-            result = command.outcome().result
-        return self.decode(result, options)
+            reading = dispatcher.read(self.target, request, options)
+            return self.decode(dispatcher.portal.run(reading, writes=False), options)
+        kind = self.target, options.timeout_s, options.idempotency_key
+        dispatcher.portal.wait(command := Command(dispatcher, kind, request, checked))
+        return self.decode(command.outcome().result, options)
+
+    async def invoke_async(
+        self, method: Method, args: Values, named: Arguments, options: CallOptions
+    ) -> Any:
+        request, checked = self.encode(method, args, named, options)
+        dispatcher = self.dispatcher()
+        if method.mark.kind == "query":
+            reading = dispatcher.read(self.target, request, options)
+            return self.decode(await dispatcher.portal.run_async(reading, writes=False), options)
+        kind = self.target, options.timeout_s, options.idempotency_key
+        await dispatcher.portal.wait_async(command := Command(dispatcher, kind, request, checked))
+        return self.decode(command.outcome().result, options)
+
+    def bind(self, method: Method, args: Values, named: Arguments) -> Arguments:
+        try:
+            return super().bind(method, args, named)
+        except InvalidCommand as error:
+            raise InvalidCommand(f"{self.machine.__name__}.{method.name}: {error}") from None
 
     def watch(self, method: Method, arguments: Arguments, options: CallOptions) -> Stream[Any]:
         call, table = method.oldest_names(arguments), self.machine._methods
@@ -108,18 +133,27 @@ class MachineChannel(Channel):
         return Stream(self.dispatcher, self.target, poll, options.timeout_s, decode)
 
     def encode(
-        self, method: Method, arguments: Arguments, options: CallOptions
+        self, method: Method, args: Values, named: Arguments, options: CallOptions
     ) -> tuple[bytes, bool]:
-        """Return a call as bytes, and whether it can be logged as it is."""
+        """Check a call; return it as bytes, and whether it can be logged as it is."""
         # The result of a call with a key may be returned to a caller in another process.
         as_text = not self._own_member or options.idempotency_key is not None
-        if self._checks and not as_text and method.mark.kind == "command":
-            call = method.logged_call(arguments)
-            if SCALARS.issuperset(map(type, call.arguments.values())):  # others must be decodable
-                return call.encode(None), True
-        call = method.oldest_names(arguments)
+        values = (*args, *named.values()) if named else args
+        shape = (method.name, as_text, *named, *map(type, values))
+        if (known := self._templates.get(shape)) is not None:
+            try:
+                return known[0](values), known[1]
+            except ValueError:  # an integer with too many digits for JSON
+                pass
+        arguments = self.bind(method, args, named)
+        # For other values than scalars the member also checks that they can be decoded.
+        scalars = SCALARS.issuperset(map(type, values))
+        checked = self._checks and scalars and method.mark.kind == "command"
+        call = method.logged_call(arguments) if checked else method.oldest_names(arguments)
         call.encode_result = as_text
-        return call.encode(self.machine._methods.codec), False
+        if scalars and len(self._templates) < TEMPLATES_MAX and (template := template_of(call)):
+            self._templates[shape] = template, checked
+        return call.encode(self.machine._methods.codec), checked
 
     def decode(self, result: Any, options: CallOptions) -> Any:
         """Return the value of a result, or raise the exception for which it stands."""
@@ -132,13 +166,13 @@ class JsonChannel(MachineChannel):
     """The channel of a ``Handle``: what JSON can encode travels as JSON, tuples as lists."""
 
     def encode(
-        self, method: Method, arguments: Arguments, options: CallOptions
+        self, method: Method, args: Values, named: Arguments, options: CallOptions
     ) -> tuple[bytes, bool]:
-        request = self.machine._methods.encode(method.name, arguments)
+        request = self.machine._methods.encode(method.name, method.name_arguments(args, named))
         if self.dispatcher().route.is_remote:
             call = decode_call(request)
             if call.tagged_text:
-                return super().encode(method, arguments, options)
+                return super().encode(method, args, named, options)
             call.encode_result = call.encode_exception = True
             request = call.encode(None)
         return request, False

@@ -51,21 +51,30 @@ target are the caller's own bytes, and are logged without a header."""
 class Command(Job):
     """A command on its way; its ``result`` is an ``Applied``."""
 
-    sequence = 0
-    uncertain: OutcomeUnknown | None = None
-    """The error of the first attempt that may have been applied."""
+    __slots__ = ("checked", "data", "dispatcher", "kind", "sequence", "uncertain")
+    sequence: int
 
     def __init__(self, dispatcher: Dispatcher, kind: BatchKind, data: bytes, checked: bool) -> None:
-        self._dispatcher = dispatcher
+        self.waiter = self.future = self.error = None  # as in ``Job``, without a call
+        self.interrupted = False
+        self.dispatcher = dispatcher
         self.kind = kind
         self.data = data
         self.checked = checked
+        self.uncertain: OutcomeUnknown | None = None
+        """The error of the first attempt that may have been applied."""
 
     def start(self) -> None:
-        self._dispatcher.add(self)
+        """Join the batch of this event-loop iteration."""
+        batch = self.dispatcher.open_batches.get(self.kind)
+        if batch is None or len(batch.commands) >= BATCH_COMMANDS_MAX:
+            batch = self.dispatcher.open_batch(self.kind)
+        batch.commands.append(self)
 
 
 class _Batch:
+    task: asyncio.Task[None]
+
     def __init__(self, kind: BatchKind) -> None:
         self.kind = kind
         self.commands: list[Command] = []
@@ -83,18 +92,16 @@ class Dispatcher:
         self._sequence = 0
         self._first_sequences: dict[_Batch, int] = {}
         """Of the unfinished batches, the lowest first."""
-        self._open: dict[BatchKind, _Batch] = {}
+        self.open_batches: dict[BatchKind, _Batch] = {}
         self._running: dict[asyncio.Task[None], _Batch] = {}
 
-    def add(self, command: Command) -> None:
-        """Add a command to the batch of this event-loop iteration."""
-        batch = self._open.get(command.kind)
-        if batch is None or len(batch.commands) >= BATCH_COMMANDS_MAX:
-            batch = self._open[command.kind] = _Batch(command.kind)
-            task = self.portal.loop.create_task(self._replicate(batch))
-            self._running[task] = batch
-            task.add_done_callback(self._end)
-        batch.commands.append(command)
+    def open_batch(self, kind: BatchKind) -> _Batch:
+        """Return a new batch, which is sent in the next iteration of the event loop."""
+        batch = self.open_batches[kind] = _Batch(kind)
+        batch.task = task = self.portal.loop.create_task(self._replicate(batch))
+        self._running[task] = batch
+        task.add_done_callback(self._end)
+        return batch
 
     async def propose(self, command: bytes, timeout_s: float = PROPOSE_TIMEOUT_S) -> Applied:
         """Replicate bytes as they are; repeat them only if they were certainly not applied."""
@@ -153,8 +160,8 @@ class Dispatcher:
         return await Retry(timeout_s).run(attempt)
 
     async def _replicate(self, batch: _Batch) -> None:
-        if self._open.get(batch.kind) is batch:
-            del self._open[batch.kind]
+        if self.open_batches.get(batch.kind) is batch:
+            del self.open_batches[batch.kind]
         retry = Retry(batch.kind[1])
         while batch.commands:
             link = None
@@ -167,11 +174,15 @@ class Dispatcher:
                 self.route.failed(link)
             if batch.commands:
                 await retry.pause()
+        del self._running[batch.task]
+        batch.task.remove_done_callback(self._end)  # it would cost an iteration of the loop
 
     async def _attempt(self, batch: _Batch, link: Link, retry: Retry) -> Sequence[Outcome]:
         target, _, key = batch.kind
         now_ms = None if target is None else await link.deduplication_clock_ms(retry.left_s)
-        batch.commands = commands = [each for each in batch.commands if not each.abandoned]
+        if retry.has_waited:
+            batch.commands = [each for each in batch.commands if not each.abandoned]
+        commands = batch.commands
         prefix = b"" if target is None else target.prefix_at(link)
         if now_ms is not None:
             data = self._with_headers(batch, prefix, now_ms)
@@ -214,7 +225,7 @@ class Dispatcher:
         """Finish the commands that are not repeated; return whether the member failed any."""
         finished, repeated, failed = [], [], False
         for command, outcome in zip(batch.commands, outcomes, strict=True):
-            if isinstance(outcome, Exception):
+            if type(outcome) is not Applied and isinstance(outcome, Exception):
                 failed = failed or isinstance(outcome, ProposalDropped | OutcomeUnknown)
                 if isinstance(outcome, OutcomeUnknown) and command.uncertain is None:
                     command.uncertain = outcome
@@ -236,7 +247,7 @@ class Dispatcher:
         """Answer the callers of a batch whose task was cancelled."""
         batch = self._running.pop(task)
         if batch.commands:
-            if self._open.get(batch.kind) is batch:
-                del self._open[batch.kind]
+            if self.open_batches.get(batch.kind) is batch:
+                del self.open_batches[batch.kind]
             error = OutcomeUnknown("it was closed during the call")
             self._settle(batch, [error] * len(batch.commands), Retry(0))

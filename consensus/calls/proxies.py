@@ -8,11 +8,10 @@ from typing import Any, NoReturn, TypeVar, cast
 import attrs
 
 from consensus.calls.callers import AnyCaller, dispatcher_getter
-from consensus.calls.channels import Arguments, Channel, MachineChannel
+from consensus.calls.channels import Channel, MachineChannel
 from consensus.calls.dispatcher import Dispatcher, Target
 from consensus.calls.options import CallOptions
 from consensus.calls.streams import Stream
-from consensus.errors import InvalidCommand
 from consensus.machines.method_machine import MethodMachine
 from consensus.machines.signatures import Method
 from consensus.node.node import PROPOSE_TIMEOUT_S
@@ -37,23 +36,18 @@ class ProxyMethod:
         self._options = options
 
     def __call__(self, /, *args: Any, **named: Any) -> Any:
-        return self._channel.call(self._method, self._bind(args, named), self._options)
+        return self._channel.invoke(self._method, args, named, self._options)
 
     async def aio(self, /, *args: Any, **named: Any) -> Any:
         """Call the method without blocking the running event loop."""
-        return await self._channel.call_async(self._method, self._bind(args, named), self._options)
+        return await self._channel.invoke_async(self._method, args, named, self._options)
 
     def watch(self, /, *args: Any, **named: Any) -> Stream[Any]:
         """Return the result of a query now and whenever it has changed."""
         if self._method.mark.kind != "query":
             raise TypeError(f"{self.__qualname__} is a command; only a query can be watched")
-        return self._channel.watch(self._method, self._bind(args, named), self._options)
-
-    def _bind(self, args: tuple[Any, ...], named: Arguments) -> Arguments:
-        try:
-            return self._method.current_arguments(self._method.name_arguments(args, named))
-        except InvalidCommand as error:
-            raise InvalidCommand(f"{self.__qualname__}: {error}") from None
+        arguments = self._channel.bind(self._method, args, named)
+        return self._channel.watch(self._method, arguments, self._options)
 
 
 class _Proxy:

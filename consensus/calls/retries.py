@@ -31,6 +31,11 @@ class Retry:
         """The timeout of the next attempt."""
         return min(max(round(self._ends_s - time.monotonic(), 2), 0.01), ATTEMPT_S_MAX)
 
+    @property
+    def has_waited(self) -> bool:
+        """Whether callers have had time to give up."""
+        return time.monotonic() - self._began_s > 0.001
+
     def allows(self, error: BaseException, *, deduplicated: bool = False) -> bool:
         """Return whether there is time for another attempt, which cannot apply a call twice.
 

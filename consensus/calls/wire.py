@@ -42,6 +42,7 @@ from consensus.errors import (
 )
 from consensus.machines.calls import encode_call
 from consensus.machines.codec import InvalidValue, ValueCodec
+from consensus.machines.results import EncodedResult
 from consensus.types import AddMember, MemberChange, PromoteMember, RemoveMember, UpdateMember
 
 REQUEST_BYTES_MAX: Final = 24 * 1024 * 1024
@@ -155,6 +156,8 @@ def encode_result(result: Any) -> Any:
     Bytes become ``{"base64": ...}``. Other values that JSON lacks become ``{"text": <their repr>,
     "$value": <their text with tagged types, or null>}``.
     """
+    if type(result) is EncodedResult:
+        return result
     if isinstance(result, bytes | bytearray):
         return {"base64": base64.b64encode(result).decode()}
     if not (isinstance(result, dict) and result.keys() in ({"base64"}, {"text", _VALUE})):

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import CancelledError
 from typing import Any, TypeVar, cast
@@ -25,11 +25,14 @@ Loop = asyncio.AbstractEventLoop
 class Job:
     """Work for an event loop, which sets ``result`` or ``error`` and then calls ``finish``."""
 
-    waiter: Waiter | None = None
-    future: asyncio.Future[None] | None = None
-    result: Any = None
-    error: BaseException | None = None
-    interrupted = False
+    __slots__ = ("error", "future", "interrupted", "result", "waiter")
+    result: Any
+
+    def __init__(self) -> None:
+        self.waiter: Waiter | None = None
+        self.future: asyncio.Future[None] | None = None
+        self.error: BaseException | None = None
+        self.interrupted = False
 
     @property
     def abandoned(self) -> bool:
@@ -140,12 +143,12 @@ class Portal:
 
     def finish(self, jobs: Iterable[Job]) -> None:
         """Wake the callers of jobs."""
-        by_loop: dict[Loop, list[asyncio.Future[None]]] = {}
+        by_loop: dict[Loop, list[asyncio.Future[None]]] = defaultdict(list)
         for job in jobs:
             if job.waiter is not None:
                 job.waiter.put(None)
             elif job.future is not None:
-                by_loop.setdefault(job.future.get_loop(), []).append(job.future)
+                by_loop[job.future.get_loop()].append(job.future)
         for loop, futures in by_loop.items():
             if loop is asyncio._get_running_loop():
                 _resolve(futures)
@@ -226,6 +229,7 @@ _inherited: list[Portal] = []
 
 class _CoroutineJob(Job):
     def __init__(self, portal: Portal, call: Coroutine[Any, Any, Any], writes: bool) -> None:
+        super().__init__()
         self._writes = writes
         self._portal = portal
         self._call = call
