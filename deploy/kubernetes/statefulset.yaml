@@ -66,7 +66,7 @@ spec:
               value: http://0.0.0.0:2381
             - name: ETCD_AUTO_COMPACTION_RETENTION
               value: 24h
-          # A starting member answers after it has reached a majority and has caught up.
+          # A starting member answers after it has opened its store and has applied its log.
           startupProbe:
             httpGet: { path: /livez, port: metrics }
             periodSeconds: 5

@@ -15,9 +15,9 @@ import struct
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from hashlib import blake2b
-from os.path import commonprefix
 from typing import Final
 
+from consensus.runtime.prefixes import common_prefix
 from kvstore.mvcc.backend import Backend
 from kvstore.mvcc.keyspace import Keyspace
 from kvstore.mvcc.records import Damaged, add_checksum, count_live, verify_checksum
@@ -181,7 +181,7 @@ class Blocks:
         keys, heads, more = self._keyspace.batch(self._backend.txn, start, None, BLOCK_HEADS + 1)
         if more is None:
             return len(heads), count_live(heads), None
-        shared_bytes = len(commonprefix(keys[-2:]))  # noqa: RUF071 - keys are no paths
+        shared_bytes = len(common_prefix(keys[-2:]))
         return len(heads) - 1, count_live(heads[:-1]), keys[-1][: shared_bytes + 1]
 
     # -- storing ---------------------------------------------------------------------------------
