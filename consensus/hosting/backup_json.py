@@ -18,6 +18,7 @@ import attrs
 from consensus.errors import StorageError
 from consensus.group.snapshots import machine_states
 from consensus.hosting.backup import open_backup
+from consensus.hosting.untagged import loads_untagged
 
 SQLITE_MAGIC: Final = b"SQLite format 3\0"
 
@@ -59,7 +60,7 @@ def _state(chunks: Iterator[bytes]) -> Iterator[str]:
         return
     data = b"".join([first, *chunks])
     try:
-        yield json.dumps(json.loads(data.decode(), parse_constant=str), indent=1)
+        yield json.dumps(loads_untagged(data.decode()), indent=1)
     except (ValueError, RecursionError):
         yield json.dumps(_value(data))
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 import attrs
+from attrs.validators import instance_of
 
 from consensus.errors import StorageError
 from consensus.storage.durable import replace_text
@@ -29,9 +30,9 @@ class HostRecord:
         recovered: it has acted at some start, so the founders may be missing from the arguments.
     """
 
-    addresses: dict[str, str] = attrs.field(factory=dict, converter=dict[str, str])
-    moved: dict[str, str] = attrs.field(factory=dict, converter=dict[str, str])
-    joining: dict[str, str] = attrs.field(factory=dict, converter=dict[str, str])
+    addresses: dict[str, str] = attrs.field(factory=dict, validator=instance_of(dict))
+    moved: dict[str, str] = attrs.field(factory=dict, validator=instance_of(dict))
+    joining: dict[str, str] = attrs.field(factory=dict, validator=instance_of(dict))
     forced: bool = False
     recovered: bool = False
 

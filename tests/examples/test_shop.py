@@ -29,7 +29,7 @@ class Reader(Shell):
         super().__init__(directory)
         self.ports = {}
         self._replacements = {}
-        self.run(f"export PYTHONPATH={ROOT} no_proxy='*'")
+        self.run(f"export HOME={directory} PYTHONPATH={ROOT} no_proxy='*'")
 
     def follow(self, page, title=None):
         def free(port):
@@ -82,8 +82,8 @@ def test_the_shop_survives_a_kill_and_is_restored_at_other_addresses(reader, tmp
         assert http.post("/orders", json={"item": "tea", "count": -1}).status_code == 422
 
         reader.follow("BACKUP", "Save a backup")
-        shown = json.dumps(json.loads((tmp_path / "shop.json").read_text())["machines"]["Shop"])
-        assert all(uuid.UUID(each).hex in shown.replace("-", "") for each in orders)
+        shown = json.loads((tmp_path / "shop.json").read_text())["machines"]["Shop"]
+        assert {each: shown["orders"][each] for each in orders} == orders
         reader.follow("BACKUP", "Restore a backup")
         assert not list(tmp_path.glob("m*.raftyard"))
         assert {each: http.get(f"/orders/{each}").json() for each in orders} == orders

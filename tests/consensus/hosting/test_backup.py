@@ -4,18 +4,29 @@ import io
 import json
 import stat
 import threading
+from collections import defaultdict, deque
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
 
-from consensus import Consistency, ReadFailed, StorageError, proxy, with_options
+from consensus import (
+    Consistency,
+    MethodMachine,
+    ReadFailed,
+    StorageError,
+    command,
+    proxy,
+    with_options,
+)
 from consensus.client import SyncClient
 from consensus.hosting.backup import BackupWriter
 from consensus.hosting.backup_json import write_backup_json
 from consensus.hosting.restore import restore_backup
 from consensus.launcher.ports import free_addresses
 from statemachines import Counter, Locks
+from statemachines.sqlite import SqliteMachine
 from tests.consensus.hosting.hosts import addresses, raftyard
 from tests.consensus.served import Notes
 
@@ -37,6 +48,23 @@ def shown(path):
 def test_a_backup_is_private_and_shown_as_json(backup):
     assert stat.S_IMODE(backup.stat().st_mode) == 0o600
     assert shown(backup)["machines"] == {"Notes": {"notes": ["saved"]}}
+
+
+class Typed(MethodMachine):
+    def __init__(self):
+        self.first = self.second = [b"hi", {(1,)}, float("inf")]
+        self.keys = [{1: "a"}, {1: "a", "1": "b"}, defaultdict(int, a=1), deque([1], 2)]
+        self.times = [datetime(2030, 1, 1, tzinfo=UTC), timedelta(minutes=1)]
+
+
+def test_types_that_json_lacks_are_shown_as_ordinary_json(hosts, tmp_path):
+    hosts.start("a", addresses("a"), Typed)
+    hosts["a"].backup(tmp_path / "backup")
+    assert shown(tmp_path / "backup")["machines"]["Typed"] == {
+        **dict.fromkeys(["first", "second"], [{"base64": "aGk="}, [[1]], "Infinity"]),  # noqa: RUF024
+        "keys": [{"1": "a"}, [[1, "a"], ["1", "b"]], {"a": 1}, [1]],
+        "times": ["2030-01-01T00:00:00Z", 60],
+    }
 
 
 @pytest.mark.slow
@@ -137,3 +165,31 @@ def test_commands_name_an_unusable_file(tmp_path):
         done = raftyard("backup", "show", tmp_path / file)
         assert (done.returncode, done.stdout, done.stderr.count("\n")) == (1, "", 1)
         assert reason in done.stderr
+
+
+class Files(SqliteMachine):
+    migrations = ('CREATE TABLE "my ""files""" (id INTEGER PRIMARY KEY, data BLOB)',)
+
+    @command
+    def add(self, data: bytes) -> int:
+        return self.db.execute('INSERT INTO "my ""files""" (data) VALUES (?)', (data,)).lastrowid
+
+
+@pytest.mark.slow
+def test_a_machine_on_disk_is_saved_shown_restored_and_rebuilt(hosts, tmp_path):
+    hosts.start("a", addresses("a"), Files).add(b"hi")
+    hosts["a"].backup(tmp_path / "backup")
+    rows = [{"id": 1, "data": {"base64": "aGk="}}]
+    assert shown(tmp_path / "backup")["machines"] == {"Files": {"tables": {'my "files"': rows}}}
+    members = addresses("xyz")
+    assert hosts.start_all(members, machine=Files, restore=tmp_path / "backup").add(b"") == 2
+    hosts["y"].rebuild()
+    assert hosts.notes["y"].add(b"") == 3
+    hosts.stop()
+    assert hosts.start_all(members, machine=Files).add(b"") == 4
+
+
+def test_a_backup_before_the_first_command_is_restored(hosts, tmp_path):
+    hosts.start("a", addresses("a"))
+    hosts["a"].backup(tmp_path / "backup")
+    assert hosts.start("x", addresses("x"), restore=tmp_path / "backup").add("first") == 1

@@ -1,11 +1,18 @@
 """Members join, move, are rebuilt, and continue after the loss of the majority."""
 
+import contextlib
+import socket
+
 import pytest
 
 from consensus import BadTransferTarget, ConfigError, GroupUnhealthy, ProposalDropped, ReadFailed
 from consensus.client import SyncClient
 from consensus.hosting import joining
 from consensus.hosting.record import HostRecord
+from consensus.runtime.addresses import split_address
+from consensus.runtime.secret import secret_contexts
+from consensus.transport import wire_pb2 as wire
+from consensus.transport.codec import WIRE_VERSION, pack
 from tests.consensus.hosting.hosts import SECRET, addresses
 from tests.waiting import wait_until_sync
 
@@ -152,3 +159,17 @@ def test_a_member_with_damaged_data_rebuilds_itself(hosts):
     hosts["b"]._started().read(lambda runner: runner.node.rebuild("A page is damaged."))
     assert hosts.notes["b"].add("two") == 2
     assert "raftyard_rebuilds_total 1.0" in hosts["b"].metrics()
+
+
+def test_a_handshake_that_outlasts_a_rebuild_does_not_reach_the_old_engine(hosts):
+    members, tls = addresses("abc"), secret_contexts(SECRET)
+    hosts.start_all(members, secret=SECRET).add("one")
+    hello = wire.Hello(version=WIRE_VERSION, cluster="raftyard", purpose=wire.Hello.DESCRIBE)
+    with socket.create_connection(split_address(members["b"]), 30) as connection:
+        hosts["b"].rebuild()
+        with (
+            contextlib.suppress(OSError),
+            tls.client.wrap_socket(connection, server_hostname=tls.server_name) as secure,
+        ):
+            secure.sendall(pack(wire.Envelope(hello=hello)))
+            assert secure.recv(1) == b""

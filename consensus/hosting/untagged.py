@@ -1,0 +1,52 @@
+"""Turns a snapshot with tagged values into ordinary JSON values, for people and tools."""
+
+from __future__ import annotations
+
+import json
+from datetime import timedelta, timezone
+from functools import partial
+from typing import Any
+
+from consensus.machines.codec.levels import TRAILERS
+
+
+def loads_untagged(text: str) -> Any:
+    """Return the values of a snapshot without their types; raise ``ValueError`` for other text."""
+    for trailer in TRAILERS:
+        text = text.removesuffix(trailer)
+    return json.loads(text, object_pairs_hook=partial(_untag, {}), parse_constant=str)
+
+
+def _untag(shared: dict[int, Any], pairs: list[tuple[str, Any]]) -> Any:
+    if len(pairs) != 2 or not pairs[0][0] == pairs[1][0] == "$":
+        return dict(pairs)
+    (_, tag), (_, content) = pairs
+    family, _, name = str(tag).partition(" ")
+    match family, content:
+        case "shared", _:
+            shared[int(name)] = content
+        case "ref", int(number) if number in shared:
+            return shared[number]
+        case "dict", [list(keys), list(values)]:
+            names = [key if isinstance(key, str) else json.dumps(key) for key in keys]
+            if len(set(names)) < len(names):  # such as 1 and "1"
+                return [list(pair) for pair in zip(keys, values, strict=True)]
+            return dict(zip(names, values, strict=True))
+        case ("defaultdict" | "factory", [_, inner]) | ("deque" | "zone", [inner, _]):
+            return inner
+        case "bytes" | "bytearray", _:
+            return {"base64": content}
+        case "timedelta", list(parts):
+            return timedelta(*parts).total_seconds()
+        case "datetime" | "time", [str(local), zone, *_]:
+            return local + _suffix(zone)
+        case "record", dict(fields):
+            return {key: value for key, value in fields.items() if key != "__fields_set__"}
+    return content
+
+
+def _suffix(zone: float | str | None) -> str:
+    """Return how RFC 9557 writes a time zone, given by its offset in seconds or by its name."""
+    if isinstance(zone, float):
+        return timezone(timedelta(seconds=zone)).tzname(None).removeprefix("UTC") or "Z"
+    return f"[{zone}]" if zone else ""
