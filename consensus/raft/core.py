@@ -166,7 +166,9 @@ class Core(RaftState):
             or self.voted_for != written.voted_for
             or self.lost_term != written.lost_term
         )
-        if self.is_leader and (has_vote or any(write.has_vote for write in self.writes)):
+        if self.is_leader and (
+            has_vote or (self.writes and any(write.has_vote for write in self.writes))
+        ):
             # A sole voter leads by its own vote, which is not on disk yet. After a crash it could
             # lead the same term again, with other entries, so no member may receive these before.
             self._messages_after_persist[:0] = self._messages

@@ -34,5 +34,5 @@ def vote_result(configuration: Configuration, votes: Mapping[NodeId, bool]) -> V
 
 
 def _majority_index(voters: Sequence[NodeId], match_index: Mapping[NodeId, int]) -> int:
-    ranked = sorted((match_index.get(voter, 0) for voter in voters), reverse=True)
+    ranked = sorted([match_index.get(voter, 0) for voter in voters], reverse=True)
     return ranked[len(ranked) // 2]

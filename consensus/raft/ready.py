@@ -41,7 +41,7 @@ class ReadState:
     index: int | None
 
 
-@attrs.frozen(slots=True, kw_only=True)
+@attrs.define(slots=True, kw_only=True)
 class Ready:
     """The work since the last ``Ready``."""
 

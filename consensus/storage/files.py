@@ -134,11 +134,9 @@ class RealFile(File):
             self._reserved_from = end + ahead
 
     def _write_all(self, offset: int, data: bytes) -> None:
-        view = memoryview(data)
-        while view:
-            written = os.pwrite(self._fd, view, offset)
-            view = view[written:]
-            offset += written
+        written = os.pwrite(self._fd, data, offset)
+        while written < len(data):
+            written += os.pwrite(self._fd, memoryview(data)[written:], offset + written)
 
     def sync(self) -> None:
         began = time.perf_counter()

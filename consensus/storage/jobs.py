@@ -26,11 +26,32 @@ SLOW_JOBS: Final = 3
 """After this many slow jobs in a row, the next one is expected to be slow."""
 
 
+class _Succeeded(Future[None]):
+    """The future of all jobs that ended in time. A new one costs more than the thread's wakeup."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.set_result(None)
+
+    def done(self) -> bool:
+        return True
+
+    def result(self, timeout: float | None = None) -> None:
+        return None
+
+
+_SUCCEEDED: Final = _Succeeded()
+
+
 def run_now(job: Job) -> Future[None]:
-    """Run a job in this thread, for files in memory."""
-    future: Future[None] = Future()
-    complete(future, job)
-    return future
+    """Run a job in this thread."""
+    try:
+        job()
+    except Exception as error:
+        failed: Future[None] = Future()
+        failed.set_exception(error)
+        return failed
+    return _SUCCEEDED
 
 
 def complete(future: Future[None], job: Job) -> None:
@@ -47,7 +68,7 @@ class DiskThread:
     """A thread that runs jobs in order. Unlike an executor, it outlives the main thread."""
 
     def __init__(self, name: str) -> None:
-        self._jobs: queue.SimpleQueue[tuple[Future[None], Job, threading.Lock | None] | None]
+        self._jobs: queue.SimpleQueue[tuple[list[Future[None]], Job, threading.Lock | None] | None]
         self._jobs = queue.SimpleQueue()
         self._slow_jobs = 0
         self._stopped: Future[None] | None = None
@@ -57,7 +78,7 @@ class DiskThread:
     def submit(self, job: Job) -> Future[None]:
         """Queue a job, and return at once."""
         future: Future[None] = Future()
-        self._jobs.put((future, job, None))
+        self._jobs.put(([future], job, None))
         return future
 
     def run(self, job: Job) -> Future[None]:
@@ -66,12 +87,13 @@ class DiskThread:
         A job needs the GIL after each system call, and a busy caller would keep it for milliseconds
         each time. The wait also saves the caller a wakeup through its event loop.
         """
-        future: Future[None] = Future()
+        futures: list[Future[None]] = []  # both threads may append one; the first is the job's
         finished = threading.Lock()
         finished.acquire()
-        self._jobs.put((future, job, finished))
-        finished.acquire(timeout=FAST_JOB_S if self._slow_jobs < SLOW_JOBS else START_S)
-        return future
+        self._jobs.put((futures, job, finished))
+        if not finished.acquire(True, FAST_JOB_S if self._slow_jobs < SLOW_JOBS else START_S):
+            futures.append(Future())
+        return futures[0]
 
     def stop(self) -> Future[None]:
         """End the thread after the queued jobs; the future is done when these are."""
@@ -82,14 +104,16 @@ class DiskThread:
 
     def forked(self) -> None:
         """Do not let ``stop`` wait in a forked child, which has no such thread."""
-        self._stopped = run_now(lambda: None)
+        self._stopped = _SUCCEEDED
 
     def _run_jobs(self) -> None:
-        for future, job, finished in iter(self._jobs.get, None):
+        for futures, job, finished in iter(self._jobs.get, None):
             began_s = time.perf_counter()
-            complete(future, job)
+            futures.append(run_now(job))
             is_slow = time.perf_counter() - began_s > FAST_JOB_S
             self._slow_jobs = self._slow_jobs + 1 if is_slow else 0
             del job  # it refers to the written data
+            if not futures[0].done():
+                complete(futures[0], futures[1].result)
             if finished is not None:
                 finished.release()

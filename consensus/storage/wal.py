@@ -98,7 +98,9 @@ class WriteAheadLog:
         if not records:
             return
         data = b"".join(map(encode, records))
-        with self._handle_errors("writing"):
+        if self._failure:
+            raise StorageError(self._failure)
+        try:  # faster than ``_handle_errors``
             if size_with(self._segments[-1].end, len(data)) > self._capacity:
                 self._add_segment(self._segments[-1].number + 1, b"", len(data))
             segment = self._segments[-1]
@@ -112,6 +114,8 @@ class WriteAheadLog:
             segment.file.sync()
             failpoints.hit("wal.after_sync")
             self._write_sync_marker(segment, start + len(data))
+        except OSError as error:
+            raise self._failed("writing", error) from error
         for record in records:
             if isinstance(record, LogEntry):
                 self._last_index = record.index
@@ -258,5 +262,8 @@ class WriteAheadLog:
         try:
             yield
         except OSError as error:
-            self._failure = f"{action} the log failed: {error}; the node must stop"
-            raise StorageError(self._failure) from error
+            raise self._failed(action, error) from error
+
+    def _failed(self, action: str, error: OSError) -> StorageError:
+        self._failure = f"{action} the log failed: {error}; the node must stop"
+        return StorageError(self._failure)

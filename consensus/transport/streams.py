@@ -94,7 +94,7 @@ async def send_snapshot(
     Raises:
         SnapshotRefused: the receiver refused it, or received damaged data.
     """
-    writer.write(pack(wire.Envelope(term=term, snapshot=header)))
+    _write(writer, wire.Envelope(term=term, snapshot=header))
     answer = await _in_time(read_envelope(reader), "it gave no answer")
     if answer.WhichOneof("body") != "snapshot_offset":
         raise SnapshotRefused(answer.welcome.refusal or "no reason was given")
@@ -107,14 +107,14 @@ async def send_snapshot(
         begins, size = size, size + len(chunk)
         new = chunk[max(0, received - begins) :]
         if new or clock() >= sent + KEEPALIVE_S:
-            writer.write(pack(wire.Envelope(snapshot_chunk=new)))
+            _write(writer, wire.Envelope(snapshot_chunk=new))
             sent = clock()
         pause_s = min(PAUSE_RATIO * (clock() - began), PAUSE_MAX_S)
         await _in_time(writer.drain(), "it accepted no data")
         began = clock()
         await asyncio.sleep(0 if began > first + PAUSING_MAX_S or is_urgent() else pause_s)
         began = clock()
-    writer.write(pack(wire.Envelope(snapshot_end=wire.SnapshotEnd(size=size, checksum=checksum))))
+    _write(writer, wire.Envelope(snapshot_end=wire.SnapshotEnd(size=size, checksum=checksum)))
     answer = await _in_time(read_envelope(reader), "it did not confirm the snapshot")
     if answer.WhichOneof("body") != "welcome" or answer.welcome.refusal:
         raise SnapshotRefused(answer.welcome.refusal or "no reason was given")
@@ -134,7 +134,7 @@ async def receive_snapshot(
         await _receive(reader, writer, begin)
     except ConsensusError as error:
         refusal = str(error)
-    writer.write(pack(wire.Envelope(welcome=wire.Welcome(refusal=refusal))))
+    _write(writer, wire.Envelope(welcome=wire.Welcome(refusal=refusal)))
     await _in_time(writer.drain(), "it did not accept the answer")
 
 
@@ -149,7 +149,7 @@ async def _receive(
     sink = begin(first.term, first.snapshot)
     try:
         await _in_time(sink.drain(), STALLED_DISK)
-        writer.write(pack(wire.Envelope(snapshot_offset=sink.offset)))
+        _write(writer, wire.Envelope(snapshot_offset=sink.offset))
         while True:
             envelope = await _in_time(read_envelope(reader), "it sent nothing")
             match envelope.WhichOneof("body"):
@@ -177,6 +177,12 @@ async def read_envelope(
             raise BadFrame("the peer speaks TLS, and this member does not")
         raise BadFrame(f"a frame of {length} bytes; at most {bytes_max} are allowed here")
     return unpack(await reader.readexactly(length), checksum)
+
+
+def _write(writer: asyncio.StreamWriter, envelope: wire.Envelope) -> None:
+    if writer.is_closing():  # uvloop would raise RuntimeError
+        raise ConnectionResetError("the connection has ended")
+    writer.write(pack(envelope))
 
 
 def _bounded(chunks: Iterable[bytes]) -> Iterator[bytes]:

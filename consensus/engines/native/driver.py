@@ -59,7 +59,7 @@ class Driver:
 
     Args:
         send: queues a message; never blocks.
-        flush: sends the queued messages; called before a sync and at the end of ``process_events``.
+        flush: sends the queued messages.
 
     Raises:
         DataDamaged: the data cannot be used, and the other members cannot help.
@@ -197,6 +197,10 @@ class Driver:
     def has_delayed(self) -> bool:
         """Whether ``release_delayed`` must be called after ``DELAY_S``."""
         return self._batcher.has_delayed or self._commit_notifier.has_delayed
+
+    @property
+    def has_delayed_proposals(self) -> bool:
+        return self._batcher.has_delayed
 
     def release_delayed(self) -> None:
         """Let the next ``process_events`` send the delayed proposals and commit updates."""
@@ -341,10 +345,11 @@ class Driver:
             failpoints.hit("send.after")
 
     def _handle_ready(self, ready: Ready) -> None:
-        self._send_all(self._commit_notifier.delay_updates(ready.messages))
+        if ready.messages:
+            self._send_all(self._commit_notifier.delay_updates(ready.messages))
+            self._flush()  # the other members write and sync at the same time
         if ready.snapshot is not None:
             self._install_snapshot(ready.snapshot)
-        self._flush()  # the other members write and sync at the same time
         writer = self.log_writer
         if ready.must_sync:
             writer.add(ready)

@@ -98,8 +98,7 @@ class NativeEngine(Engine):
         """Pass proposals to the driver; all of this turn of the loop share a write."""
         member = self._member
         if member is not None and not member.driver.closed:
-            member.driver.submit(proposals)
-            member.wake()
+            member.propose(proposals)
 
     async def read_index(self, timeout_s: float) -> int:
         """Confirm a read with a round of heartbeats; repeat it while the leader changes."""

@@ -59,9 +59,12 @@ class LogWriter:
     def add(self, ready: Ready) -> None:
         """Queue the entries and the hard state of the newest ``Ready``."""
         records: list[Record] = list(ready.entries)
-        if ready.hard_state is not None or self._core.commit_index > self._commit_index:
-            records.append(ready.hard_state or self._core.hard_state)
-            self._commit_index = self._core.commit_index
+        core = self._core
+        # A commit index that came without entries is added once in a tick.
+        is_due = core.now_ticks > self._started_tick and core.commit_index > self._commit_index
+        if ready.hard_state is not None or is_due:
+            records.append(ready.hard_state or core.hard_state)
+            self._commit_index = core.commit_index
         self._add_records(records)
         self._next.ready_number = ready.number
         for entry in ready.entries:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import random
 import time
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Sequence
 from concurrent.futures import Future
 from typing import Final
 
@@ -32,7 +32,7 @@ from consensus.engines.native.startup.repair import repair_instructions
 from consensus.errors import ConsensusError, DataDamaged, Removed, Stopped, StorageError
 from consensus.raft.configuration import InvalidConfiguration
 from consensus.raft.invariants import InvariantViolated, LogRolledBack
-from consensus.raft.messages import AnyMessage, InstallSnapshot, Propose
+from consensus.raft.messages import AnyMessage, AppendEntriesResponse, InstallSnapshot, Propose
 from consensus.runtime import forksafety
 from consensus.runtime.logs import get_logger
 from consensus.runtime.stats import Durations, EngineStats
@@ -45,7 +45,7 @@ from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import EntryPacker, from_wire, to_wire
 from consensus.transport.streams import SnapshotSink
 from consensus.transport.tcp import TcpTransport
-from consensus.types import EngineStatus, NodeId, Role
+from consensus.types import EngineStatus, NodeId, Proposal, Role
 
 log = get_logger(__name__)
 
@@ -238,7 +238,11 @@ class RunningMember:
             except (InvariantViolated, InvalidConfiguration) as error:
                 self._halt(f"invalid message from {sender}: {error}")
                 return
-            self.wake()
+            core = self.driver.core
+            if not isinstance(message, AppendEntriesResponse) or not core.is_leader:
+                self.wake()
+            elif core.has_ready:  # not after the acknowledgement of a committed entry
+                self._process_now_if(core.log.persisted_index == core.commit_index)
             return
         match envelope.WhichOneof("body"):
             case "ask":
@@ -281,6 +285,18 @@ class RunningMember:
         if self._policy.fixed_members:
             header.configuration = self._config.driver.bootstrap.encode()
         return self._snapshots.receive(sender, term, header)
+
+    def propose(self, proposals: Sequence[Proposal]) -> None:
+        """Pass on the proposals that the node has collected in one turn of the loop."""
+        self.driver.submit(proposals)
+        self._process_now_if(len(proposals) == 1)
+
+    def _process_now_if(self, is_idle: bool) -> None:
+        """Save a turn of the loop, which releases the GIL, if no other event can share the work."""
+        if is_idle and self._process_handle is None and not self.driver.has_delayed_proposals:
+            self._process_events()
+        else:
+            self.wake()
 
     def wake(self) -> None:
         """Call ``Driver.process_events`` at the end of this turn of the loop."""

@@ -209,8 +209,8 @@ CORE_BUGS = (
     Mutant(
         "early commit before the leader has synced",
         early_commit.notify_early_commit,
-        "state.log.persisted_index",
-        "state.log.last_index",
+        "match_index[state.node_id] = state.log.persisted_index",
+        "match_index[state.node_id] = state.log.last_index",
         test_early_commit.test_an_early_commit_covers_only_finished_syncs,
     ),
     Mutant(
@@ -364,8 +364,8 @@ CORE_BUGS = (
     Mutant(
         "a leader with a stalled disk keeps its leadership",
         leader.tick,
-        "_transfer_to_healthy_voter(state)",
-        "pass",
+        "if state.disk_stalled or state.machine_stalled:",
+        "if state.machine_stalled:",
         test_disks.test_leader_with_a_stalled_disk_transfers_leadership,
     ),
     Mutant(

@@ -89,10 +89,7 @@ class Peers:
         if self._followed is not core.log.configurations[-1]:
             self._followed = core.log.configurations[-1]
             self._update_connections()
-        elif (
-            core.config.reusable_ids
-            and self._followed_commit < self._followed[0] <= core.commit_index
-        ):
+        elif self._followed_commit < self._followed[0] <= core.commit_index:
             self._followed_commit = core.commit_index
             self._update_connections()
         if self._removal is None and self.was_removed(core.node_id):

@@ -26,7 +26,7 @@ from consensus.types import NodeId
 KEPT_ELECTION_TIMEOUTS: Final = 60
 """Election timeouts for which a snapshot is kept after its transfer was interrupted."""
 
-HELD_COMMANDS_MAX: Final = 50_000
+HELD_COMMANDS_MAX: Final = 500_000
 """Commands that the log keeps, at most, for members that receive a snapshot."""
 
 KEPT_SHARE: Final = 2 / 3

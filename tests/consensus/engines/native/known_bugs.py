@@ -24,9 +24,8 @@ ENGINE_BUGS = (
     Mutant(
         "messages that depend on a sync are sent before it",
         Driver._handle_ready,
-        "self._news.pass_on(ready.messages))\n    if ready.snapshot",
-        "self._news.pass_on((*ready.messages, *ready.messages_after_persist)))\n"
-        "    if ready.snapshot",
+        "and not writer.hold(ready.messages_after_persist):",
+        ":",
         test_recovery.test_entries_are_synced_before_they_are_acknowledged,
     ),
     Mutant(
@@ -161,15 +160,15 @@ ENGINE_BUGS = (
     Mutant(
         "queued entries count as synced",
         LogWriter.finish,
-        "self._current.ready_number",
-        "max(self._current.ready_number, self._next.ready_number)",
+        "(self._current.ready_number)",
+        "(max(self._current.ready_number, self._next.ready_number))",
         test_slow_disk.test_acknowledgements_wait_for_their_own_sync,
     ),
     Mutant(
         "a failed sync is acknowledged",
         LogWriter.finish,
-        "self.future.result()",
-        "pass",
+        "self.future.result()\n    self.future = None",
+        "self.future = None",
         test_slow_disk.test_nothing_is_acknowledged_or_written_after_a_failed_batch,
     ),
     Mutant(

@@ -337,3 +337,13 @@ def test_refused_log_is_closed() -> None:
     with pytest.raises(StorageError):
         Member(log_files=files)
     assert files.open_files == 0
+
+
+@pytest.mark.parametrize("preferred", [False, True])
+def test_complete_log_is_applied_unless_the_snapshot_is_preferred(preferred: bool) -> None:
+    member = Member()
+    member.append((0, 0), command(1, 1, "log"), term=1, commit=1)
+    writer = member.driver.snapshots.writer(StoredMeta(SnapshotMeta(1, 1, ABC), 1, 0, preferred))
+    writer.write(b'["snapshot"]')
+    writer.finish()
+    assert member.again().host.commands == ["snapshot" if preferred else "log"]
