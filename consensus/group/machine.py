@@ -19,7 +19,7 @@ from consensus.machines.adapter import ReplaceState
 from consensus.machines.calls import decode_call
 from consensus.machines.codec import ValueCodec
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.results import dump_result, load_result
+from consensus.machines.results import load_result
 from consensus.machines.router import Router
 from consensus.statemachine import SLICE_S, StateMachine, StateSnapshot, Step, Steps, run_steps
 from consensus.types import Entry, Position
@@ -120,10 +120,10 @@ class GroupMachine(StateMachine):
                 deadline_s = monotonic() + SLICE_S
             codec = self._codecs.get(name, _PLAIN_CODEC)
             outcomes = yield from self._apply_run(name, run)
-            for (_, index, _, _), result in zip(run, outcomes, strict=True):
+            indexes = [entry[1] for entry in run]
+            for index, result in zip(indexes, outcomes, strict=True):
                 results[index - first] = result
-                if records.needs_result(index):
-                    records.keep(index, dump_result(result, codec))
+            records.keep_results(indexes, outcomes, codec)
         for index, name, command, original in repetitions:
             if type(original) is int:
                 original = load_result(records.result(original), self._decoder(name, command))

@@ -11,7 +11,7 @@ import json
 import zlib
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator
-from itertools import islice
+from itertools import islice, repeat
 from typing import Any, Final
 
 import attrs
@@ -20,7 +20,8 @@ from consensus.errors import InvalidCommand
 from consensus.group import headers
 from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
 from consensus.machines.calls import decode_call
-from consensus.machines.results import ErrorResult, refusal_result, unknown_result
+from consensus.machines.codec import ValueCodec
+from consensus.machines.results import ErrorResult, dump_result, refusal_result, unknown_result
 from consensus.statemachine import StateSnapshot, Steps
 
 # These four are part of the log's meaning: all members of all releases must have the same.
@@ -50,6 +51,7 @@ class CallRecords:
 
     def __init__(self) -> None:
         self._callers: OrderedDict[bytes, _Caller] = OrderedDict()
+        self._last_caller = b""
         self._numbered = 0
         self._keys: OrderedDict[str, tuple[int, int, int]] = OrderedDict()
         """Index, time and checksum of the call, by key."""
@@ -70,9 +72,9 @@ class CallRecords:
             caller = self._callers[name] = _Caller(self._evicted_caller_ms)
             if len(self._callers) > CALLERS_MAX:
                 self._evict_caller()
-        else:
+        elif name != self._last_caller:
             self._callers.move_to_end(name)
-        caller.used_ms = clock_ms
+        self._last_caller, caller.used_ms = name, clock_ms
         if finished > caller.finished:
             self._finish(caller, finished)
         if sequence in caller.indexes:
@@ -110,20 +112,18 @@ class CallRecords:
             self._drop_results([evicted])
         return index
 
-    def needs_result(self, index: int) -> bool:
-        """Return whether the command at ``index`` has a record."""
-        return index in self._results
-
-    def keep(self, index: int, result: str | None) -> None:
-        """Keep the encoded result of a call. Beyond the limit, the oldest ones are dropped."""
-        if result:
-            self._results[index] = result
-            self._result_bytes += len(result)
-            if self._result_bytes > RESULT_BYTES_MAX:
-                for oldest in list(self._results):
-                    self._drop_results([oldest])
-                    if self._result_bytes <= RESULT_BYTES_MAX * 0.9:
-                        break
+    def keep_results(self, indexes: list[int], results: list[Any], codec: ValueCodec) -> None:
+        """Keep the results of the commands that have a record; drop old ones beyond the limit."""
+        kept = self._results
+        for index, result in zip(indexes, results, strict=True):
+            if index in kept:
+                kept[index] = text = dump_result(result, codec) or ""
+                self._result_bytes += len(text)
+        if self._result_bytes > RESULT_BYTES_MAX:
+            for oldest in list(kept):
+                self._drop_results([oldest])
+                if self._result_bytes <= RESULT_BYTES_MAX * 0.9:
+                    break
 
     def result(self, index: int) -> str | None:
         """Return the encoded result of the command at ``index``, if it is kept."""
@@ -145,8 +145,7 @@ class CallRecords:
         self._drop_results(caller.indexes.values())
 
     def _drop_results(self, indexes: Iterable[int]) -> None:
-        for index in indexes:
-            self._result_bytes -= len(self._results.pop(index, ""))
+        self._result_bytes -= sum(map(len, map(self._results.pop, indexes, repeat(""))))
 
     def snapshot(self) -> StateSnapshot:
         """Return a frozen copy for ``load_steps``."""
@@ -183,8 +182,8 @@ class CallRecords:
             case "keys":
                 self._keys.update(items)
             case "results":
-                for index, result in items:
-                    self.keep(index, result)
+                self._results.update(items)
+                self._result_bytes += sum(len(result) for _, result in items)
 
 
 def _lines(kind: str, table: dict[Any, Any]) -> Iterator[Any]:

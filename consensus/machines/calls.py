@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Hashable, Mapping
 from typing import Any, Final
 
 import attrs
@@ -30,6 +30,7 @@ caller, which differs between members; this one is far below it."""
 
 CHECKED: Final = "checked"
 
+_START: Final = '{"args":{'
 _ENCODER: Final = json.JSONEncoder(sort_keys=True, separators=(",", ":"))
 _quote: Final = json.encoder.encode_basestring_ascii
 _scan: Final = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
@@ -134,6 +135,21 @@ def decode_call(data: bytes) -> Call:
         if checked and type(defaults := call.get("defaults")) is dict:
             decoded.defaults = defaults
     return decoded
+
+
+def split_call(data: bytes) -> tuple[dict[str, Any], Hashable]:
+    """Return the arguments of a call without tags, and its form; None for other data.
+
+    Calls of equal form differ only in the values of their arguments, not in their types.
+    """
+    try:
+        text = data.decode()
+        if text.startswith(_START) and not (len(text) > CALL_DEPTH_MAX and _nests_too_deep(text)):
+            arguments, end = _scan(text, len(_START) - 1)
+            return arguments, (text[end:], *arguments, *map(type, arguments.values()))
+    except (ValueError, StopIteration):
+        pass
+    return {}, None
 
 
 def _nests_too_deep(text: str) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -118,6 +119,13 @@ class MachineSet(StateMachine, adapter=SetAdapter):
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
         replace_states = yield from self.router.prepare_restore(chunks, position)
         replace_states()
+
+    def state_hash(self) -> bytes:
+        adapters = self.router.adapters
+        if not any(each.overrides("state_hash") for each in adapters.values()):
+            return super().state_hash()
+        hashes = [adapters[name].state_hash() for name in sorted(adapters)]
+        return hashlib.sha256(b"".join(hashes)).digest()
 
     def close(self) -> None:
         self.router.close()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import traceback
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from contextvars import Context
 from time import perf_counter
 from typing import Any, ClassVar, Final
@@ -14,8 +14,8 @@ import attrs
 
 from consensus.errors import ConsensusError, InvalidCommand, Refused
 from consensus.machines import checking
-from consensus.machines.calls import Call, decode_call
-from consensus.machines.codec import Level, NeedsUpgrade
+from consensus.machines.calls import Call, decode_call, split_call
+from consensus.machines.codec import SCALARS, Level, NeedsUpgrade
 from consensus.machines.exceptions import depends_on_member
 from consensus.machines.results import (
     ErrorResult,
@@ -39,6 +39,7 @@ log = get_logger("consensus.methods")
 
 UNSTORABLE: Final = "unstorable state"
 """Topic of the problem."""
+_FORMS_MAX: Final = 1000
 _CHECK_CALLS_MAX: Final = 4096
 """A sample of the state is checked after 1, 2, 4, ... calls of a command, and then this often."""
 
@@ -64,6 +65,8 @@ class MethodAdapter(StateAdapter):
         self.stats: defaultdict[str, CommandStats] = defaultdict(CommandStats)
         self._unstorable = self._reported = ""
         self._checking = False
+        self._forms: dict[Hashable, tuple[Method, Call]] = {}
+        """Logged calls that match their method as they are; see ``split_call``."""
 
     @property
     def takes_only_calls(self) -> bool:
@@ -149,10 +152,10 @@ class MethodAdapter(StateAdapter):
             self.publish(entry.index, running.events)
         return result
 
-    def apply_call(self, entry: Entry) -> Any:
-        """Do the work of ``MethodMachine.apply``."""
+    def _resolve_logged(self, command: bytes, form: Hashable) -> Any:
+        """Return the method, call and arguments of a logged command, or its refusal."""
         try:
-            call = decode_call(entry.command)
+            call = decode_call(command)
         except InvalidCommand as error:
             return refusal_result(str(error))
         if call.tagged_text and not call.checked and self.context is not None:
@@ -162,10 +165,24 @@ class MethodAdapter(StateAdapter):
             method, arguments = self.table.resolve(call, "command")
         except InvalidCommand as error:
             return refuse_logged_call(call, str(error), self.table, self.context or NodeContext())
-        if self._unfrozen:
-            self.freeze_snapshots()
         if self.context is None and not call.checked:
             call.atomic = method.atomic
+        is_plain = form and call.checked and arguments.keys() == call.arguments.keys()
+        if is_plain and len(self._forms) < _FORMS_MAX:
+            self._forms[form] = method, attrs.evolve(call, arguments={})
+        return method, call, arguments
+
+    def apply_call(self, entry: Entry) -> Any:
+        """Do the work of ``MethodMachine.apply``."""
+        arguments, form = split_call(entry.command)
+        if known := self._forms.get(form):
+            method, call = known
+        elif type(resolved := self._resolve_logged(entry.command, form)) is tuple:
+            method, call, arguments = resolved
+        else:
+            return resolved
+        if self._unfrozen:
+            self.freeze_snapshots()
         began_s = perf_counter()
         outer = RUNNING.get()  # the class's own ``apply`` may have set variables for the command
         if type(outer) is RunningCommand and outer.machine is self.machine and outer.entry is entry:
@@ -197,7 +214,7 @@ class MethodAdapter(StateAdapter):
             result = self.invoke(running.machine, method.body, arguments, call.atomic)
             if call.encode_result:
                 return encoded_result(result, self.table.codec)
-            return copy_result(result)
+            return result if type(result) in SCALARS else copy_result(result)
         except KeyboardInterrupt:
             raise
         except BaseException as error:
@@ -248,7 +265,7 @@ class MethodAdapter(StateAdapter):
     def _check_state_after(self, method: Method, call: Call) -> ErrorResult | None:
         stats = self.stats[method.name]
         reason, self._unstorable = self._unstorable, ""
-        context = self.context
+        context, known = self.context, "" if reason else self._reported
         if context is not None and not context.stores_results:
             try:
                 # The cost of a class's own methods may grow with the state.
@@ -261,8 +278,9 @@ class MethodAdapter(StateAdapter):
             if reason:
                 self._reported = reason
                 context.report(UNSTORABLE, unstorable_problem(type(self.machine).__name__, reason))
-            # Untyped calls of a single machine succeed: such a program can run from its log.
-            if reason and (context.in_set or (call.encode_result and call.encode_exception)):
+            # A single machine can run from its log, so only one typed call fails.
+            is_typed = call.encode_result and call.encode_exception
+            if reason and (context.in_set or (is_typed and reason != known)):
                 message = f"{method.name} was applied, but the state cannot be stored: {reason}"
                 return failure_result(TypeError(message))
         stats.check_at = stats.calls + min(stats.calls, _CHECK_CALLS_MAX)

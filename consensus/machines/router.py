@@ -48,6 +48,7 @@ class Router:
         """Whether a set has written a part of the log."""
         self.former_name = ""
         """The name of that machine in snapshots that it has written alone."""
+        self._names: dict[bytes, str] = {}
         self.skipped: frozenset[str] = frozenset()
         self.used: set[str] = set()
         """Machines that have applied a command. A member may lack the others."""
@@ -84,8 +85,13 @@ class Router:
 
     def route_logged(self, command: bytes) -> tuple[str, bytes]:
         """Return the machine of a logged command, which this member may lack, and its part."""
+        prefix, _, inner = command.partition(b" ")
+        if name := self._names.get(prefix):
+            return name, inner
         name, inner = self._split(command)
         if name in self.adapters or name in self.skipped:
+            if not self.single and not self.unnamed:
+                self._names[prefix] = name
             return name, inner
         if name and (not self.unnamed or b'"checked":true' in inner):
             return name, inner

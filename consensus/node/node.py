@@ -47,7 +47,7 @@ from consensus.machines.query_threads import PendingAnswer
 from consensus.node.applier import Applier
 from consensus.node.attachment import Attachment
 from consensus.node.leadership import LeaderRetry
-from consensus.node.proposals import ProposalQueue, TimeoutGroup
+from consensus.node.proposals import ProposalQueue
 from consensus.node.reads import LinearizableReads
 from consensus.runtime import failpoints, forksafety
 from consensus.runtime.clock import Clock, SteadyClock, SystemClock
@@ -304,16 +304,19 @@ class Node:
         proposals = self._proposals
         room = PROPOSALS_PENDING_MAX - len(proposals.pending) - len(self._leader_retry.waiting)
         futures: list[asyncio.Future[Applied]] = [asyncio.Future(loop=self._loop) for _ in commands]
-        added: list[tuple[int, TimeoutGroup]] = []
+        accepted: list[bytes] = []
+        waiting = []
         for command, future in zip(admitted, futures, strict=True):
             if not isinstance(command, bytes):
                 future.set_exception(command)
             elif len(command) > self._command_bytes_max:
                 future.set_exception(self._too_large(command))
-            elif len(added) >= room:
+            elif len(accepted) >= room:
                 future.set_exception(_queue_full())
             else:
-                added.append(proposals.add(command, timeout_s, future))
+                accepted.append(command)
+                waiting.append(future)
+        added = proposals.add_all(accepted, timeout_s, waiting) if accepted else None
         outcomes: list[Applied | ConsensusError] = []
         try:
             for future in futures:
@@ -322,8 +325,8 @@ class Node:
                 except ConsensusError as error:
                     outcomes.append(error)
         finally:
-            for sequence, timeout in added:
-                proposals.remove(sequence, timeout)
+            if added is not None:
+                proposals.remove_all(*added)
         return outcomes
 
     async def _propose_setup(self, command: bytes) -> None:

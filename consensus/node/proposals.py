@@ -84,6 +84,26 @@ class ProposalQueue:
         timeout.sequences.append(sequence)
         return sequence, timeout
 
+    def add_all(
+        self, commands: Sequence[bytes], timeout_s: float, applied: list[asyncio.Future[Applied]]
+    ) -> tuple[range, TimeoutGroup]:
+        """Do the work of ``add`` for at least one command; see ``remove_all``."""
+        first, timeout = self.add(commands[0], timeout_s, applied[0])
+        sequences = range(first, first + len(commands))
+        if len(commands) > 1:
+            self._sequence = sequences[-1]
+            self._unsent.update(zip(sequences, commands, strict=True))
+            self.pending.update(zip(sequences, applied, strict=True))
+            timeout.sequences += sequences[1:]
+        return sequences, timeout
+
+    def remove_all(self, sequences: range, timeout: TimeoutGroup) -> None:
+        """Forget the proposals of ``add_all``."""
+        for sequence in sequences[1:]:
+            del self.pending[sequence]
+        timeout.finished += len(sequences) - 1
+        self.remove(sequences[0], timeout)
+
     def remove(self, sequence: int, timeout: TimeoutGroup) -> None:
         """Forget a proposal; cancel the deadline after the last one of its group."""
         del self.pending[sequence]
