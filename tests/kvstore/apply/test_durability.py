@@ -68,6 +68,9 @@ from pathlib import Path
 from tests.kvstore.apply.driver import Driver
 driver = Driver(Path({str(tmp_path / "disk" / "machine")!r}))
 driver.put(b"a")
+if driver.index == 2:  # as in a server
+    driver.machine.persistence.background = True
+    driver.machine.commit()
 print(driver.machine.position().index, flush=True)
 input()
 """
