@@ -51,6 +51,7 @@ class _Observed:
     """The last observed state of one member."""
 
     term: int = 0
+    synced_term: int = 0
     incarnation: int = 0
     commit_index: int = 0
     led_term: int = 0
@@ -149,7 +150,9 @@ class InvariantChecker:
         before = self._observed.get(node)
         if before is None:
             before = self._observed[node] = _Observed()
-        if core.term < before.term and incarnation == before.incarnation:
+        if incarnation != before.incarnation:
+            before.term = before.synced_term
+        if core.term < before.term:
             raise Violation(f"{node} went back from term {before.term} to {core.term}")
         if incarnation != before.incarnation:
             before.commit_index = 0
@@ -163,6 +166,8 @@ class InvariantChecker:
         if core.role is Role.LEADER:
             self._check_leader(node, core, before)
         self._check_commit(node, core)
+        if not core.writes:
+            before.synced_term = core.term
         before.term, before.incarnation = core.term, incarnation
         before.commit_index = core.commit_index
 
@@ -226,6 +231,7 @@ class InvariantChecker:
         """Forget a member's votes after ``term``: it lost its data, and no other has seen them."""
         for key in [key for key in self._votes if key[0] == node and key[1] > term]:
             del self._votes[key]
+        self._observed.pop(node, None)
 
     def check_restart(self, node: NodeId, core: Core, before: Vote) -> None:
         """Check that a member's term and vote survived its crash.

@@ -13,7 +13,7 @@ import attrs
 
 from consensus.engine import COMMAND_BYTES_LIMIT, EngineHost
 from consensus.engines.native.config import EngineConfig, Services
-from consensus.engines.native.driver import Driver
+from consensus.engines.native.driver import Driver, ReadDone
 from consensus.errors import CommandTooLarge, ConsensusError, NotLeader, ReadFailed, Stopped
 from consensus.raft.core import Core
 from consensus.runtime.deadlines import Deadlines
@@ -41,6 +41,7 @@ class Reads:
     _driver: Driver
     _services: Services
     _deadlines: Deadlines = attrs.field(factory=Deadlines, init=False)
+    _as_leader: set[ReadDone] = attrs.field(factory=set, init=False)
 
     async def read_index(self, timeout_s: float) -> int:
         """Return an applied command index that is safe to read at; see ``Engine.read_index``."""
@@ -62,6 +63,8 @@ class Reads:
             if not future.done():
                 future.set_result(command_index)
 
+        if self._driver.core.is_leader:
+            self._as_leader.add(done)
         self._driver.read_index(done)
         self._services.wake()
         deadline = self._deadlines.add(timeout_s, partial(done, None))
@@ -70,11 +73,17 @@ class Reads:
             expired = not deadline.pending
         finally:
             deadline.cancel()
+            self._as_leader.discard(done)
         if expired:
             self._driver.cancel_read(done)
         elif command_index is None:
             await asyncio.sleep(min(timeout_s, RETRY_TICKS * self._config.tick_s))
         return command_index
+
+    def leadership_lost(self) -> None:
+        """End the requests of a leader: with a stalled disk it does not apply their index."""
+        for done in self._as_leader:
+            done(None)
 
 
 @attrs.define(eq=False)
@@ -144,6 +153,8 @@ class LeaderRequests:
     def leader_changed(self, leader: NodeId | None) -> None:
         """Fail the requests to earlier leaders."""
         self._fail(NotLeader(leader), except_to=leader)
+        if not self._core.is_leader:
+            self._reads.leadership_lost()
 
     def stop(self) -> None:
         """Fail all requests, because this member stops."""

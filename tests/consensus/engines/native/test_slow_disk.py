@@ -11,7 +11,7 @@ from concurrent.futures import Future
 import pytest
 
 from consensus.engines.native import log_writer
-from consensus.errors import StorageError
+from consensus.errors import NotLeader, StorageError
 from consensus.raft.messages import Heartbeat, HeartbeatResponse
 from consensus.storage.jobs import complete, run_now
 from consensus.types import Consistency
@@ -127,6 +127,11 @@ async def test_group_serves_while_the_leaders_disk_stalls(tmp_path):
         stalled.engine.member.store(lambda: resume.wait(4 * PATIENCE_S))
         try:
             write = asyncio.ensure_future(other.propose(b"during the stall"))
+            core = stalled.engine.member.driver.core
+            await wait_until(lambda: core.commit_index > core.applied_index, PATIENCE_S, "a commit")
+            if core.is_leader:  # a keepalive must go to the successor without a timeout
+                with pytest.raises(NotLeader):
+                    await asyncio.wait_for(stalled.engine.ask_leader(b"", 1000), PATIENCE_S)
             await wait_until(lambda: members.leader() not in ("", name), PATIENCE_S, "a successor")
             await asyncio.gather(write, return_exceptions=True)
             await members.propose(3)
