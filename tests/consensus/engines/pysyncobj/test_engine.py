@@ -482,7 +482,7 @@ async def test_a_full_disk_stops_the_member(
             reason = await asyncio.wait_for(node.wait_halted(), 10.0)
         assert "No space left" in reason
         assert machine.commands == [b"fits"]
-        assert node.status().engine.role is Role.FOLLOWER
+        await wait_until(lambda: node.status().engine.role is Role.FOLLOWER)
 
 
 # -- settings -------------------------------------------------------------------------------------
