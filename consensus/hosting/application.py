@@ -135,7 +135,7 @@ class ClientApplication(MonitoringApplication):
 
     async def _query(self, request: Any) -> dict[str, Any]:
         query = decode_command(request)
-        result = await self._node.query(query, _consistency(request), _timeout_s(request))
+        result = await self._runner.link.query(query, _consistency(request), _timeout_s(request))
         return {"outcome": ANSWERED, "result": encode_result(result)}
 
     async def _change_members(self, request: Any) -> dict[str, Any]:
@@ -160,7 +160,7 @@ class ClientApplication(MonitoringApplication):
             raise QueueFull(f"this member is sending {BACKUPS_MAX} backups already")
         self._backups += 1
         try:
-            async with aclosing(backup_blocks(self._node, consistency, timeout_s)) as blocks:
+            async with aclosing(backup_blocks(self._runner, consistency, timeout_s)) as blocks:
                 async for block in blocks:
                     yield block
         finally:

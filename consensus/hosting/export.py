@@ -9,7 +9,9 @@ import json
 from collections.abc import AsyncGenerator
 from typing import Final
 
+from consensus.errors import ReadFailed
 from consensus.hosting.backup import BackupInfo, encode_backup
+from consensus.hosting.runner import Runner
 from consensus.machines.machine_record import FILE_NAME
 from consensus.node.node import Node
 from consensus.storage.directory import stored_group
@@ -19,11 +21,14 @@ BLOCK_BYTES: Final = 512 * 1024
 
 
 async def backup_blocks(
-    node: Node, consistency: Consistency, timeout_s: float
+    runner: Runner, consistency: Consistency, timeout_s: float
 ) -> AsyncGenerator[bytes, None]:
     """Yield the content of a backup file. The member applies commands meanwhile."""
     if consistency is Consistency.LINEARIZABLE:
-        await node.read_index(timeout_s)
+        await runner.wait_ready(timeout_s)
+    elif runner.is_catching_up:
+        raise ReadFailed("this member has not received the state yet: use another one")
+    node = runner.node
     position, snapshot = await node.take_snapshot()
     try:
         block = bytearray()

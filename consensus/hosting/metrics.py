@@ -11,6 +11,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.registry import Collector
 
 from consensus.hosting.runner import Runner
+from consensus.machines.adapter import adapter_of
 from consensus.runtime.stats import EngineStats
 from consensus.types import Role
 
@@ -68,6 +69,7 @@ def _member(runner: Runner) -> Iterator[Metric]:
 def _commands(runner: Runner) -> Iterator[Metric]:
     group = runner.node.group
     stats = group.command_stats() if group is not None else {}
+    only_name = adapter_of(runner.node.machine).default_name
     for column, (name, text) in enumerate(
         (
             ("commands", "Commands that this member has applied."),
@@ -76,8 +78,8 @@ def _commands(runner: Runner) -> Iterator[Metric]:
         )
     ):
         family = CounterMetricFamily(f"raftyard_{name}", text, labels=["machine", "command"])
-        for labels, values in sorted(stats.items()):
-            family.add_metric(labels, values[column])
+        for (machine, command), values in sorted(stats.items()):
+            family.add_metric([machine or only_name, command], values[column])
         yield family
 
 

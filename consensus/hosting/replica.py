@@ -307,7 +307,7 @@ class Replica:
         """
         host = self._started()
         timeout_s = timeout_s or self._options.timeout_s
-        blocks = backup_blocks(host.runner.node, Consistency(consistency), timeout_s)
+        blocks = backup_blocks(host.runner, Consistency(consistency), timeout_s)
         try:
             with BackupWriter(path) as writer:
                 while (block := host.thread.run(_next_block(blocks))) is not None:

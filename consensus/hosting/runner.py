@@ -179,7 +179,7 @@ class Runner:
     async def wait_ready(self, timeout_s: float) -> None:
         """Wait until this member has joined and caught up; raise ``ReadFailed`` otherwise."""
         ends_s = time.monotonic() + timeout_s
-        while self.is_live and (self._launcher.is_joining or self.node.wants_restart):
+        while self.is_live and self.is_catching_up:
             if time.monotonic() >= ends_s:
                 reason = "; ".join(self._launcher.problems.values()) or "it is catching up"
                 raise ReadFailed(f"not ready after {timeout_s:g} s: {reason}")
@@ -187,6 +187,11 @@ class Runner:
         if self._failure and self.node.wants_restart:
             raise Halted(self._failure)
         await self.node.read_index(max(POLL_S, round(ends_s - time.monotonic(), 2)))
+
+    @property
+    def is_catching_up(self) -> bool:
+        """Whether the member joins or is rebuilt, so that its state may be empty."""
+        return self._launcher.is_joining or self.link.restarting or self.node.wants_restart
 
     @property
     def is_live(self) -> bool:
@@ -265,7 +270,19 @@ class Runner:
             await self._node_tasks.stop()
             await node.stop()
             raise
-        self.link.node, self.link.restarting, self._last_status = node, False, None
+        self.link.node, self._last_status = node, None
+        if self.link.restarting:
+            self._node_tasks.start("catching up", self._resume_calls)
+
+    async def _resume_calls(self) -> None:
+        """Wait for the end of a rebuild, so that no query sees the discarded state."""
+        with contextlib.suppress(Halted, Stopped):
+            while self.link.restarting:
+                try:
+                    await self.node.read_index()
+                    self.link.restarting = False
+                except ReadFailed:
+                    await asyncio.sleep(POLL_S)
 
     async def _stop_node(self) -> None:
         if self._last_status is None:

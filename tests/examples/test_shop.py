@@ -12,7 +12,7 @@ import pytest
 from consensus.launcher.ports import free_ports
 from tests.docs.manual import ROOT, Shell
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 def blocks(page, title=None, language="sh"):

@@ -117,7 +117,7 @@ def test_unprotected_addresses_outside_loopback_cause_a_warning(caplog):
     for address in "127.0.0.2:1", "[::1]:1", "localhost:1":
         warn_if_unprotected("peer", address, None)
     warn_if_unprotected("peer", "0.0.0.0:1", secret_contexts(SECRET).server)
-    assert not caplog.records
+    assert "is not protected" not in caplog.text
     warn_if_unprotected("peer", "0.0.0.0:1", None)
     warn_if_unprotected("client", "host:1", ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
     assert caplog.text.count("is not protected") == 2

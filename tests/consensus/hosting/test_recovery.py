@@ -5,7 +5,15 @@ import socket
 
 import pytest
 
-from consensus import BadTransferTarget, ConfigError, GroupUnhealthy, ProposalDropped, ReadFailed
+from consensus import (
+    BadTransferTarget,
+    ConfigError,
+    Consistency,
+    GroupUnhealthy,
+    ProposalDropped,
+    ReadFailed,
+    with_options,
+)
 from consensus.client import SyncClient
 from consensus.hosting import joining
 from consensus.hosting.record import HostRecord
@@ -159,6 +167,22 @@ def test_a_member_with_damaged_data_rebuilds_itself(hosts):
     hosts["b"]._started().read(lambda runner: runner.node.rebuild("A page is damaged."))
     assert hosts.notes["b"].add("two") == 2
     assert "raftyard_rebuilds_total 1.0" in hosts["b"].metrics()
+
+
+def test_the_discarded_state_is_neither_read_nor_saved(hosts, tmp_path):
+    members = addresses("abc")
+    hosts.start_all(members).add("one")
+    hosts.stop("a", "c")
+    hosts["b"]._started().read(lambda runner: runner.node.rebuild("A page is damaged."))
+    wait_until_sync(lambda: not hosts["b"].status().halted, 30)
+    local = with_options(hosts.notes["b"], consistency=Consistency.SERIALIZABLE)
+    with pytest.raises(ReadFailed):
+        with_options(local, timeout_s=0.1).all()
+    with pytest.raises(ReadFailed):
+        hosts["b"].backup(tmp_path / "backup", consistency=Consistency.SERIALIZABLE)
+    for name in "ac":
+        hosts.start(name, members)
+    assert local.all() == ["one"]
 
 
 def test_a_handshake_that_outlasts_a_rebuild_does_not_reach_the_old_engine(hosts):
