@@ -14,7 +14,7 @@ from tests.consensus.calls.ledger import Booking, Ledger, Overdrawn
 
 
 @contextlib.asynccontextmanager
-async def losing_responses(address, markers):
+async def losing_responses(address, markers, reconnects=True):
     """Yield a relay that disconnects instead of delivering the next marker, which it removes."""
     handlers = []
 
@@ -28,6 +28,8 @@ async def losing_responses(address, markers):
 
     async def relay(reader, writer):
         handlers.append(asyncio.current_task())
+        if not reconnects:
+            server.close()
         from_member, to_member = await asyncio.open_connection(*split_address(address))
         await asyncio.gather(copy(reader, to_member, []), copy(from_member, writer, markers))
 
@@ -55,8 +57,8 @@ async def test_raw_commands_are_not_repeated(member):
 
 @pytest.mark.slow
 async def test_a_call_that_may_be_applied_never_counts_as_dropped(member):
-    lost = [b"$encoded", *[b"HTTP"] * 10_000]
-    async with losing_responses(member.address, lost) as relay, Client(relay) as client:
+    losing = losing_responses(member.address, [b"$encoded"], reconnects=False)
+    async with losing as relay, Client(relay) as client:
         await observe(client).get_async()
         with pytest.raises(OutcomeUnknown):
             await proxy(client, Ledger, timeout_s=1).book.aio("a")

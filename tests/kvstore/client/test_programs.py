@@ -1,4 +1,4 @@
-"""The blocking client in programs that gevent has patched, as ``gunicorn -k gevent`` does."""
+"""The blocking client under gevent, in signal handlers and without a main thread."""
 
 import subprocess
 import sys
@@ -34,3 +34,31 @@ def test_a_waiting_greenlet_lets_the_others_call(server, start):
     done = subprocess.run(command, capture_output=True, text=True, timeout=90)
     assert (done.returncode, done.stdout) == (0, "v\n"), done.stderr
     assert "Traceback" not in done.stderr
+
+
+INTERRUPTED = """
+import signal, threading
+handled = []
+def handle(*_):
+    handled.append(client.get("/a"))
+    if len(handled) < 100:
+        signal.setitimer(signal.ITIMER_REAL, 0.001)
+signal.signal(signal.SIGALRM, handle)
+handle()
+while len(handled) < 100:
+    client.get("/a")
+
+def work():
+    threading.main_thread().join()
+    with Client(sys.argv[1].replace("127.0.0.1", "localhost"), timeout_s=30) as late:
+        client.put("/a", "v")
+        print(late.get("/a").value.decode())
+threading.Thread(target=work).start()
+"""
+
+
+@pytest.mark.slow
+def test_calls_in_signal_handlers_and_after_the_main_thread(server):
+    command = [sys.executable, "-c", CREATE + INTERRUPTED, server.endpoint]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=90)
+    assert (done.returncode, done.stdout) == (0, "v\n"), done.stderr

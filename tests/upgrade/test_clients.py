@@ -1,0 +1,47 @@
+"""Clients of one release with members of another."""
+
+import subprocess
+import sys
+
+import attrs
+import pytest
+
+from consensus.launcher.cluster import Cluster, Program
+from tests.upgrade.releases import PRESENT
+
+CLIENT = """
+import asyncio, sys
+import consensus
+from consensus import Handle, Refused
+from consensus.client import Client, SyncClient
+from statemachines import Counter
+
+async def main():
+    async with Client(sys.argv[1:]) as client:
+        counter = Handle(client, Counter, timeout_s=50)
+        results = await asyncio.gather(*(counter.add(amount=1) for _ in range(5)))
+        assert sorted(results) == [1, 2, 3, 4, 5]
+        try:
+            await counter.add(amount=2**70)
+        except Refused:
+            print(await counter.read())
+
+asyncio.run(main())
+with SyncClient(sys.argv[1:]) as client:
+    print(client.propose(Counter.encode("add", amount=1), 50).result)
+    if hasattr(consensus, "proxy"):
+        assert consensus.proxy(client, Counter, timeout_s=50).add(1) == 7
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("older", ["client", "member"])
+def test_calls(old, older, tmp_path):
+    client, member = (old, PRESENT) if older == "client" else (PRESENT, old)
+    program = attrs.evolve(
+        Program.serve("statemachines:Counter", member.tree), ready_path="/status"
+    )
+    with Cluster(program, tmp_path, size=1) as cluster:
+        command = [sys.executable, "-c", CLIENT, *cluster.endpoints]
+        done = subprocess.run(command, cwd=client.tree, capture_output=True, text=True, timeout=90)
+    assert done.stdout.split() == ["5", "6"] and not done.returncode, done.stderr
