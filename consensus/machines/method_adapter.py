@@ -257,7 +257,7 @@ class MethodAdapter(StateAdapter):
 
     def state_is_unstorable(self, reason: str) -> None:
         """Let the next command tell its caller what a pass over the whole state has newly found."""
-        if reason != self._reported:
+        if bool(reason) != bool(self._reported):
             self._unstorable = self._reported = reason
             for stats in self.stats.values():
                 stats.check_at = 0
