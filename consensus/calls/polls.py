@@ -110,22 +110,25 @@ async def _next_events(node: Node, poll: Poll) -> PollResult:
 async def _changed_status(node: Node, poll: Poll) -> PollResult:
     """The cursor is the last status."""
 
-    async def engine_changed() -> None:
+    async def engine_changed() -> dict[str, Any]:
         async for _ in node.watch_status():
-            if await _describe(node, poll.cursor) != poll.cursor:
-                return
+            if (seen := await _describe(node, poll.cursor)) != poll.cursor:
+                return seen  # it may change back before this task has ended
+        raise Stopped("the node was stopped")
 
-    if await _describe(node, poll.cursor) == poll.cursor:
-        waits = [asyncio.create_task(engine_changed()), asyncio.create_task(node.wait_halted())]
-        try:
-            await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            for task in waits:
-                task.cancel()
-            await asyncio.gather(*waits, return_exceptions=True)
     status = await _describe(node, poll.cursor)
     if status == poll.cursor:
-        raise Halted(status["halted"]) if status["halted"] else Stopped("the node was stopped")
+        if status["halted"]:
+            raise Halted(status["halted"])
+        changed = asyncio.create_task(engine_changed())
+        halted = asyncio.create_task(node.wait_halted())
+        try:
+            await asyncio.wait([changed, halted], return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            changed.cancel()
+            halted.cancel()
+            await asyncio.gather(changed, halted, return_exceptions=True)
+        status = await _describe(node, poll.cursor) if node.is_halted() else changed.result()
     return [status], status
 
 

@@ -3,12 +3,14 @@
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 
+import attrs
 import pytest
 
 from consensus import (
     EventsCompacted,
     Halted,
     InvalidCommand,
+    Node,
     ReadFailed,
     Stopped,
     SyncClient,
@@ -16,6 +18,7 @@ from consensus import (
     observe,
     proxy,
 )
+from consensus.engines.local import LocalEngine
 from consensus.launcher.ports import free_addresses
 from tests.consensus.calls.ledger import Ledger
 from tests.waiting import wait_until_sync
@@ -116,3 +119,15 @@ def test_mistakes_are_named(caller, ledger):
         events(proxy(caller, Ledger, "legder"))
     with SyncClient(free_addresses(1)) as nobody, pytest.raises(ReadFailed, match="reached"):
         events(proxy(nobody, Ledger, timeout_s=0.05))
+
+
+async def test_a_status_that_changes_back_at_once_does_not_end_the_stream(monkeypatch):
+    async def lose_and_find_the_leader():
+        leaderless = attrs.evolve(node.engine.status(), leader=None)
+        monkeypatch.setattr(node.engine, "status", lambda: leaderless)
+        asyncio.get_running_loop().call_soon(monkeypatch.undo)
+        yield leaderless
+
+    async with Node(Ledger(), LocalEngine("a")) as node, observe(node) as statuses:
+        monkeypatch.setattr(node, "watch_status", lose_and_find_the_leader)
+        assert [(await anext(statuses)).leader for _ in range(3)] == ["a", None, "a"]
