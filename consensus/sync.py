@@ -14,6 +14,7 @@ from consensus.calls.callers import AwaitableCaller as AwaitableCaller
 from consensus.calls.callers import BlockingCaller as BlockingCaller
 from consensus.engine import Engine
 from consensus.errors import Stopped
+from consensus.hosting.exposure import check_peer_port
 from consensus.hosting.health import HEALTH_TIMEOUT_S, Health
 from consensus.hosting.runner import Launcher, Runner
 from consensus.hosting.threaded import RunnerThread
@@ -48,6 +49,7 @@ class SyncNode(BlockingCaller):
         switch_interval_s: float | None = None,
     ) -> None:
         check_switch_interval(switch_interval_s)
+        check_peer_port(engine)
         runner = Runner(machine, Launcher(engine), skip_calls=skip_calls, checking=checking)
         self._host = RunnerThread(runner, f"node {engine.node_id}", switch_interval_s)
         self._caller = runner.node

@@ -54,11 +54,6 @@ def peer_tls(settings: MemberSettings) -> dict[str, Any]:
         if server or client:
             raise ConfigError("members use either a secret or certificates, not both")
         server, client, _ = secret_contexts(settings.secret)
-    elif (server is None) != (client is None) and not settings.options.get("network"):
-        raise ConfigError(
-            "pass both tls_server= and tls_client=, or neither: all connections between members "
-            "use TLS, or none does"
-        )
     return {"tls_server": server, "tls_client": client}
 
 

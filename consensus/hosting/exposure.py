@@ -5,10 +5,28 @@ from __future__ import annotations
 import ipaddress
 import ssl
 
+from consensus.engine import Engine
+from consensus.engines.native import NativeEngine
+from consensus.errors import ConfigError
 from consensus.runtime.addresses import split_address
 from consensus.runtime.logs import get_logger
 
 log = get_logger(__name__)
+
+
+def check_peer_port(engine: Engine) -> None:
+    """Refuse TLS in only one direction, and warn if the peer port is not protected."""
+    if not isinstance(engine, NativeEngine):
+        return  # PySyncObj's engine refuses such a port itself
+    config = engine._config.transport
+    if config.network or config.shared_port or "://" in config.listen:
+        return
+    if (config.tls_server is None) != (config.tls_client is None):
+        raise ConfigError(
+            "pass both tls_server= and tls_client=, or neither: all connections between members "
+            "use TLS, or none does"
+        )
+    warn_if_unprotected("peer", config.listen, config.tls_server)
 
 
 def warn_if_unprotected(port: str, address: str, tls: ssl.SSLContext | None) -> None:

@@ -12,8 +12,8 @@ from consensus.engine import Engine
 from consensus.engines.native import NativeEngine
 from consensus.errors import ConfigError, Halted, Stopped
 from consensus.hosting import addresses, joining
-from consensus.hosting.engines import create_engine, native_engine, peer_tls
-from consensus.hosting.exposure import warn_if_unprotected
+from consensus.hosting.engines import create_engine, native_engine
+from consensus.hosting.exposure import check_peer_port
 from consensus.hosting.record import HostRecord
 from consensus.hosting.recovery import should_force
 from consensus.hosting.restore import restore_once
@@ -35,6 +35,7 @@ def create_launcher(settings: MemberSettings) -> Launcher:
     """Return the launcher of a member; raise ``ConfigError`` for wrong settings."""
     engine = create_engine(settings)
     if isinstance(engine, NativeEngine):
+        check_peer_port(engine)
         return _NativeLauncher(settings, engine)
     return Launcher(engine)
 
@@ -92,8 +93,6 @@ class _NativeLauncher(Launcher):
         record.moved = addresses.find_moved(settings, record, logged, forced=self._forces)
         record.addresses = dict(settings.members)
         self._save()
-        if not (settings.options.get("network") or settings.options.get("shared_port")):
-            warn_if_unprotected("peer", settings.listen, peer_tls(settings)["tls_server"])
         if record.moved:
             self.engine.redirect(record.moved)
             if is_alone and logged != record.moved:

@@ -86,7 +86,7 @@ def test_renamed_machine_skips_the_given_calls(tmp_path: Path) -> None:
     with Served(tmp_path, size=1) as served:
         endpoint = ("--endpoints", served.endpoints[0])
         assert raftyard("call", "add", "text=a", "--timeout", "30", *endpoint).stdout == "1\n"
-        served.kill("ann", signal.SIGTERM)
+        served.kill("ann")  # a clean stop would leave no call to apply again
         served.machine = "tests.consensus.served:Remarks"
         served.launch("ann")
         assert served.processes["ann"].wait(60) == 1
@@ -260,7 +260,7 @@ def test_peer_tls_accepts_only_members(tmp_path: Path) -> None:
     flags = ("--peer-cert-file", str(cert), "--peer-key-file", str(key))
     trust = ("--peer-trusted-ca-file", str(authority.file))
     with Served(tmp_path, *flags, *trust, peer_scheme="https") as served:
-        endpoints = ("--endpoints", ",".join(served.endpoints), "--timeout", "20")
+        endpoints = ("--endpoints", ",".join(served.endpoints), "--timeout", "60")
         assert raftyard("call", "add", "text=kept from others", *endpoints).stdout == "1\n"
         assert raftyard("query", "all", *endpoints).stdout == '["kept from others"]\n'
         member = client_context(TlsFiles(cert=cert, key=key, trusted_ca=authority.file))

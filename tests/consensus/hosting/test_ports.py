@@ -8,9 +8,11 @@ from prometheus_client import CollectorRegistry
 
 from consensus import ConfigError, ConsensusError, Refused, Replica, proxy
 from consensus.client import SyncClient
+from consensus.engines.native import NativeEngine
 from consensus.hosting.exposure import warn_if_unprotected
 from consensus.launcher.ports import free_addresses
 from consensus.runtime.secret import secret_contexts
+from consensus.sync import SyncNode
 from tests.consensus.hosting.hosts import SECRET, addresses
 from tests.consensus.served import Notes, StrictNotes
 from tests.consensus.shop import Shop
@@ -118,7 +120,7 @@ def test_unprotected_addresses_outside_loopback_cause_a_warning(caplog):
         warn_if_unprotected("peer", address, None)
     warn_if_unprotected("peer", "0.0.0.0:1", secret_contexts(SECRET).server)
     assert "is not protected" not in caplog.text
-    warn_if_unprotected("peer", "0.0.0.0:1", None)
+    Replica("127.0.0.1:1", listen="0.0.0.0:1")
     warn_if_unprotected("client", "host:1", ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER))
     assert caplog.text.count("is not protected") == 2
 
@@ -138,6 +140,12 @@ def test_unprotected_addresses_outside_loopback_cause_a_warning(caplog):
 def test_wrong_options_are_named(options, reason):
     with pytest.raises(ConfigError, match=reason):
         Replica("127.0.0.1:1", **options)
+
+
+def test_a_blocking_node_refuses_tls_in_one_direction(tmp_path):
+    engine = NativeEngine("a", addresses("a"), tmp_path, tls_client=secret_contexts(SECRET).client)
+    with pytest.raises(ConfigError, match="or none does"):
+        SyncNode(Notes(), engine)
 
 
 def test_a_port_in_use_leaves_no_data(hosts, http):
