@@ -48,6 +48,9 @@ COMPACTION_SHARE: Final = 0.25
 COMPACTION_SLICE_MAX_S: Final = 0.02
 """In a busy event loop, a slice of compaction takes that share of the time since the last one."""
 
+COMPACTION_WAIT_S: Final = 0.1
+"""Longest time that compaction waits for a commit, during which it costs twice as much."""
+
 SLOW_APPLY_S: Final = 0.1
 
 DEFAULT_MIN_LEASE_TTL_S: Final = 2
@@ -243,6 +246,8 @@ class KVStateMachine(StateMachine):
 
     def _compact_slice(self) -> None:
         paused_s = 0 if self._compacted_s is None else time.monotonic() - self._compacted_s
+        if self.store.backend.committing is not None and 0 < paused_s < COMPACTION_WAIT_S:
+            return
         duration_s = min(max(paused_s * COMPACTION_SHARE, SLICE_S), COMPACTION_SLICE_MAX_S)
         self.persistence.before_change()
         with lmdb_errors(self.store.path):

@@ -68,7 +68,7 @@ def _compact_batch(store: Store, end: bytes) -> bool:
             main, _ = revision_of(name)
             if main < state.compact_revision:
                 removed.append(name)
-                tombstones[KeyValue.FromString(payload_of(record)).key] = name
+                tombstones[_key_of(payload_of(record))] = name
     # From the end, because LMDB moves the later rows of a page to close the gap.
     store.remove_records(sorted(removed, reverse=True))
     if tombstones:
@@ -78,6 +78,11 @@ def _compact_batch(store: Store, end: bytes) -> bool:
         state.compaction_main, state.compaction_sub = main, sub + 1
         store.mark_dirty()
     return more
+
+
+def _key_of(payload: bytes) -> bytes:
+    """Return the first field of a KeyValue, without a parser if its length takes one byte."""
+    return payload[2 : 2 + payload[1]] if payload[1] < 0x80 else KeyValue.FromString(payload).key
 
 
 def _remove_keys(store: Store, tombstones: dict[bytes, bytes]) -> None:

@@ -11,6 +11,7 @@ import pytest
 from consensus.errors import StorageError
 from consensus.types import Position
 from kvstore.mvcc import reader
+from kvstore.mvcc.compaction import compact_slice
 from kvstore.mvcc.reader import run_to_end
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.mvccpb_pb2 import Event
@@ -80,7 +81,7 @@ def test_compaction_frees_pages_and_continues_after_a_restart(tmp_path: Path) ->
     driver.machine.commit()
     before = driver.machine.db_size_in_use
     driver.compact(driver.machine.store.current_revision)
-    driver.machine.tick()
+    compact_slice(driver.machine.store, 0)
     assert driver.machine.compacting
     driver.reopen()
     assert driver.machine.compacting, "the pending removal is remembered"
