@@ -24,6 +24,7 @@ from consensus.types import Entry
 from kvstore.apply.machine import KVStateMachine
 from kvstore.etcdsnapshot.bbolt_writer import Writer
 from kvstore.etcdsnapshot.exporting import export_pages
+from kvstore.mvcc.snapshot import StoreSnapshot
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command
 from kvstore.server.runner import GC_THRESHOLDS
@@ -34,13 +35,13 @@ RANDOM_PUTS: Final = 20_000
 LEASE: Final = 1
 
 
-def apply_steps(machine: KVStateMachine, command: Command) -> Iterator[None]:
+def apply_steps(machine: KVStateMachine, command: Command) -> Iterator[object]:
     """Apply a command as the next entry."""
     index = machine.store.state.position.index + 1
     yield from machine.apply_steps([Entry(1, index, 0, command.SerializeToString())])
 
 
-def load_steps(machine: KVStateMachine, keys: int, leased: int) -> Iterator[None]:
+def load_steps(machine: KVStateMachine, keys: int, leased: int) -> Iterator[object]:
     """Put keys in transactions; the last ``leased`` of them have a lease."""
     yield from apply_steps(machine, Command(lease_grant=pb.LeaseGrantRequest(ID=LEASE, TTL=60)))
     for first in range(0, keys, TXN_PUTS):
@@ -50,24 +51,24 @@ def load_steps(machine: KVStateMachine, keys: int, leased: int) -> Iterator[None
             put.key, put.value = key_of(number).encode(), bytes(VALUE_BYTES)
             put.lease = LEASE if number >= keys - leased else 0
         yield from apply_steps(machine, command)
-        yield
+        yield None
 
 
-def random_put_steps(machine: KVStateMachine, keys: int) -> Iterator[None]:
+def random_put_steps(machine: KVStateMachine, keys: int) -> Iterator[object]:
     """Put random keys of the first ones; in a large store, each changes another page."""
     for number in random.choices(range(keys), k=min(keys, RANDOM_PUTS)):
         put = pb.PutRequest(key=key_of(number).encode(), value=bytes(VALUE_BYTES))
         yield from apply_steps(machine, Command(put=put))
-        yield
+        yield None
 
 
-def compaction_steps(machine: KVStateMachine) -> Iterator[None]:
+def compaction_steps(machine: KVStateMachine) -> Iterator[object]:
     """Compact the whole history."""
     request = pb.CompactionRequest(revision=machine.store.current_revision)
     yield from apply_steps(machine, Command(compaction=request))
     while machine.compacting:
         machine.tick()
-        yield
+        yield None
 
 
 def operations(machine: KVStateMachine, keys: int) -> Iterator[tuple[str, Iterable[object]]]:
@@ -80,7 +81,7 @@ def operations(machine: KVStateMachine, keys: int) -> Iterator[tuple[str, Iterab
         f"read {deleted:,} keys",
         machine.query_steps(pb.RangeRequest(key=start, range_end=end), []),
     )
-    snapshot = machine.snapshot()
+    snapshot = StoreSnapshot(machine.store)
     yield "snapshot for a member", snapshot.chunks()
     yield "snapshot for a client", export_pages(snapshot, Writer())
     snapshot.release()
