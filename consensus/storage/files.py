@@ -9,15 +9,16 @@ from __future__ import annotations
 
 import abc
 import os
-import threading
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from consensus.runtime import forksafety
 from consensus.runtime.stats import Durations
+from consensus.runtime.threads import start_thread
 from consensus.storage.durable import preallocate, sync_data, sync_directory, sync_file
 
 LARGE_FILE_BYTES: Final = 16 * 1024 * 1024
@@ -104,7 +105,7 @@ def freed_in_thread(path: Path) -> Iterator[None]:
         yield
     finally:
         if descriptor is not None:
-            threading.Thread(target=os.close, args=(descriptor,), name="free-file").start()
+            start_thread(partial(os.close, descriptor), "free-file")
 
 
 class RealFile(File):

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-import queue
 import threading
 import time
+from _queue import SimpleQueue  # gevent replaces the class in ``queue``
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Final
 
 from consensus.runtime import forksafety
+from consensus.runtime.threads import start_thread, unpatched
 
 Job = Callable[[], object]
 
@@ -68,12 +69,13 @@ class DiskThread:
     """A thread that runs jobs in order. Unlike an executor, it outlives the main thread."""
 
     def __init__(self, name: str) -> None:
-        self._jobs: queue.SimpleQueue[tuple[list[Future[None]], Job, threading.Lock | None] | None]
-        self._jobs = queue.SimpleQueue()
+        self._jobs: SimpleQueue[tuple[list[Future[None]], Job, threading.Lock | None] | None]
+        self._jobs = SimpleQueue()
+        self._new_lock = unpatched("_thread", "allocate_lock")
         self._slow_jobs = 0
         self._stopped: Future[None] | None = None
         forksafety.notify_in_children(self)
-        threading.Thread(target=self._run_jobs, name=name, daemon=True).start()
+        start_thread(self._run_jobs, name)
 
     def submit(self, job: Job) -> Future[None]:
         """Queue a job, and return at once."""
@@ -88,7 +90,7 @@ class DiskThread:
         each time. The wait also saves the caller a wakeup through its event loop.
         """
         futures: list[Future[None]] = []  # both threads may append one; the first is the job's
-        finished = threading.Lock()
+        finished = self._new_lock()
         finished.acquire()
         self._jobs.put((futures, job, finished))
         if not finished.acquire(True, FAST_JOB_S if self._slow_jobs < SLOW_JOBS else START_S):
