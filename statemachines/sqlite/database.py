@@ -60,7 +60,7 @@ class Database(SqliteMachine):
         return results
 
     @query
-    def query(
+    def query(  # type: ignore[override]
         self, sql: str, parameters: Parameters | None = None, named: bool = False
     ) -> list[Any]:
         """Return the rows of a statement that only reads: tuples, or dictionaries if ``named``."""

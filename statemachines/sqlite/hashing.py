@@ -15,18 +15,14 @@ from statemachines.sqlite.tables import BATCHES
 _MARSHAL_VERSION: Final = 2
 """The last version whose output depends on values only."""
 _SHADOW_CONTENT: Final = ("_content", "_docsize", "_rowid")
-"""The other tables of a full-text or R*Tree index depend on where transactions ended."""
-_SCHEMA: Final = """
-    SELECT type, name, sql FROM sqlite_master WHERE name NOT GLOB 'sqlite_*'
-    UNION ALL SELECT '', user_version, application_id
-    FROM pragma_user_version, pragma_application_id
-    ORDER BY 1, 2
-"""
+"""The other tables of a full-text or R*Tree index depend on the version of SQLite."""
+_SCHEMA: Final = "SELECT type, name, sql FROM sqlite_master WHERE name NOT GLOB 'sqlite_*'"
 
 
 def hash_tables(connection: sqlite3.Connection) -> dict[str, bytes]:
     """Return a hash of the schema and of each table."""
-    selects = {"sqlite_schema": _SCHEMA}
+    selects = {"sqlite_schema": f"{_SCHEMA} ORDER BY type, name"}
+    selects |= {f"sqlite_{name}": f"PRAGMA {name}" for name in ("user_version", "application_id")}
     for _, name, kind, _, without_rowid, *_ in connection.execute(
         "PRAGMA main.table_list"
     ).fetchall():

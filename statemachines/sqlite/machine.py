@@ -18,7 +18,7 @@ from consensus.machines.durable import DurableMethodMachine, RolledBack
 from consensus.statemachine import Hashes, Step, Steps, run_steps
 from statemachines.sqlite.connection import Connection
 from statemachines.sqlite.directory import Directory
-from statemachines.sqlite.errors import storage_errors
+from statemachines.sqlite.errors import is_statement_error, storage_errors
 from statemachines.sqlite.hashing import combined
 from statemachines.sqlite.migrations import Migrations, command_name
 from statemachines.sqlite.scopes import CURRENT, CommandScope, QueryScope
@@ -130,10 +130,13 @@ class SqliteMachine(DurableMethodMachine):
         if not store.writer.in_transaction:
             raise RolledBack
         with storage_errors(store.path):
-            store.writer.store_batch(position, outcomes, obsolete_index)
+            can_fail = store.writer.must_commit
             try:
+                store.writer.store_batch(position, outcomes, obsolete_index)
                 store.writer.run("COMMIT")
-            except sqlite3.IntegrityError as error:  # of a deferred foreign key
+            except sqlite3.Error as error:
+                if not (can_fail and is_statement_error(error)):
+                    raise
                 migrations.failed(error)
                 raise RolledBack(error) from None
             store.committed(position, migrated=bool(migrations.running))

@@ -6,6 +6,7 @@ import sqlite3
 from typing import Final
 
 RESERVED_PREFIX: Final = "_raftyard"
+RESERVED: Final = f"names that begin with {RESERVED_PREFIX} are reserved"
 
 _SCHEMA_PRAGMAS: Final = frozenset(
     {
@@ -70,7 +71,7 @@ def refusal(action: int, first: str, second: str, database: str | None, *, write
         return ""  # DROP TABLE drops the table's guards; others are restored after the statement
     if first.startswith(RESERVED_PREFIX) or second.startswith(RESERVED_PREFIX):
         may_read = not writes and action == sqlite3.SQLITE_READ
-        return "" if may_read else f"names that begin with {RESERVED_PREFIX} are reserved"
+        return "" if may_read else RESERVED
     table = second if action == sqlite3.SQLITE_CREATE_VTABLE else first
     if writes and table in _LOCAL_TABLES:
         return f"{table} differs between members: use it in a query"

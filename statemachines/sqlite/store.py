@@ -180,9 +180,11 @@ class Store:
         with storage_errors(self.path), contextlib.ExitStack() as on_error:
             connection = on_error.enter_context(contextlib.closing(connect(self.path)))
             connection.execute("BEGIN")
-            sizes = connection.execute(
-                "SELECT * FROM pragma_page_size, pragma_page_count"
-            ).fetchone()
+            connection.execute("SELECT 1 FROM sqlite_master LIMIT 1").fetchall()
+            sizes = [
+                connection.execute(f"PRAGMA page_{each}").fetchone()[0]
+                for each in ("size", "count")
+            ]
             self._add_user()
             on_error.pop_all()
         self._long_reads.add(connection)

@@ -10,8 +10,9 @@ from typing import Any, Final
 from consensus import Position
 from consensus.errors import StorageError
 from statemachines.sqlite import guards, tables
-from statemachines.sqlite.errors import code_of, storage_error
+from statemachines.sqlite.errors import code_of, is_statement_error, storage_error, storage_errors
 from statemachines.sqlite.functions import reads_clock, replicate_functions
+from statemachines.sqlite.rules import RESERVED, RESERVED_PREFIX
 from statemachines.sqlite.session import ROW_BYTES_MAX, Session, Settings
 from statemachines.sqlite.syntax import first_word
 
@@ -57,7 +58,7 @@ class Writer(Session):
     def __init__(self, path: Path, settings: Settings) -> None:
         super().__init__(path, settings)
         self._steps = 0
-        self._defers_constraints = False
+        self._commit_can_fail = False
         self._schema_changed = True
         self._statistics_changed = False
         self._obsolete_index = 0
@@ -82,16 +83,17 @@ class Writer(Session):
     def must_commit(self) -> bool:
         """Whether no other command can follow in this transaction.
 
-        SQLite has rolled it back, or checks deferred constraints only when it is committed.
+        SQLite has rolled it back, or the commit can fail because of this command: it checks deferred
+        foreign keys, and writes full-text indexes.
         """
-        return self._defers_constraints or not self._raw.in_transaction
+        return self._commit_can_fail or not self._raw.in_transaction
 
     def begin(self) -> None:
         self.is_interrupted = False
         self.run("BEGIN IMMEDIATE")
         if self._schema_changed:
-            self._defers_constraints, self._schema_changed = (
-                self._finds_deferred_constraints(),
+            self._commit_can_fail, self._schema_changed = (
+                self._finds_deferred_work(),
                 False,
             )
 
@@ -133,6 +135,10 @@ class Writer(Session):
             if self._statistics_changed:
                 self._reload_schema()
         except sqlite3.Error as error:
+            if self._commit_can_fail and is_statement_error(error):
+                with storage_errors(self.path):
+                    self.rollback()
+                raise
             raise storage_error(error, self.path) from error
 
     def execute(self, sql: str, parameters: Any, many: bool) -> sqlite3.Cursor:
@@ -144,6 +150,8 @@ class Writer(Session):
         self._statistics_changed |= word == "analyze" or "sqlite_stat" in text
         checked = guards.installed_guards(self.run)
         if word == "alter":
+            if RESERVED_PREFIX in text:  # the authorizer does not see new names
+                self._refuse(RESERVED)
             guards.remove_clock_guards(self.run)
         try:
             return super().execute(sql, parameters, many)
@@ -171,13 +179,15 @@ class Writer(Session):
         try:
             if checked is not None:
                 guards.update_guards(self.run, checked)
-            self._defers_constraints |= self._finds_deferred_constraints()
+            self._commit_can_fail |= self._finds_deferred_work()
             guards.check_sequences(self.run)
         except (sqlite3.Error, MemoryError) as error:
             self.failure = self.explain(error)
             raise self.failure from None
 
-    def _finds_deferred_constraints(self) -> bool:
+    def _finds_deferred_work(self) -> bool:
+        if self.run("SELECT 1 FROM sqlite_master WHERE sql LIKE 'CREATE VIRTUAL%'"):
+            return True
         return self.settings.foreign_keys and bool(
             self.run("PRAGMA defer_foreign_keys")[0][0]
             or self.run("SELECT 1 FROM sqlite_master WHERE sql LIKE '%initially%deferred%'")

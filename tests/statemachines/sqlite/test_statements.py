@@ -200,3 +200,16 @@ def test_virtual_tables_do_not_depend_on_batches(drive):
         other.execute(sql)
     assert one.machine.state_hash() == other.machine.state_hash()
     assert one.machine.query("SELECT f.rowid, low FROM f('word3'), r WHERE id = 1") == [(4, 1)]
+
+
+@pytest.mark.parametrize("mistake", ["DROP TABLE f_data", "DELETE FROM f_data", "DROP TABLE f_idx"])
+def test_wrong_use_of_a_full_text_index_stops_no_member(drive, mistake):
+    driver, insert = drive(), "INSERT INTO f VALUES ('word')"
+    calls = [
+        ["CREATE VIRTUAL TABLE f USING fts5 (text)"],
+        [insert, mistake, insert],
+        [insert],
+        ["SELECT 1"],
+    ]
+    *_, last = driver.apply([("batch", {"statements": statements}) for statements in calls])
+    assert last[0]["rows"] == [(1,)]
