@@ -17,6 +17,7 @@ from consensus.statemachine import StateSnapshot, Step
 
 FORMAT: Final = "MachineSet"
 FRAME_BYTES: Final = 32 * 1024
+FRAME_BYTES_MAX: Final = 252 * 1024
 _LENGTH: Final = struct.Struct("<I")
 _MAGIC: Final = f'["{FORMAT}", '.encode()
 
@@ -31,6 +32,10 @@ class Section(NamedTuple):
     @property
     def is_machine(self) -> bool:
         return not self.name.startswith("$")
+
+
+class FileSnapshot(StateSnapshot):
+    """A snapshot whose chunks are read without encoding them, so its frames can be larger."""
 
 
 class FramedSnapshot(StateSnapshot):
@@ -48,12 +53,15 @@ class FramedSnapshot(StateSnapshot):
         yield _frame(json.dumps([FORMAT, version, list(self._sections), self._used]).encode())
         for snapshot in self._sections.values():
             # Frames have a fixed size, so that equal states have equal bytes on all members.
-            buffer = bytearray()
+            buffer, size = (
+                bytearray(),
+                FRAME_BYTES_MAX if isinstance(snapshot, FileSnapshot) else FRAME_BYTES,
+            )
             for chunk in snapshot.chunks():
                 buffer += chunk
-                while len(buffer) >= FRAME_BYTES:
-                    yield _frame(buffer[:FRAME_BYTES])
-                    del buffer[:FRAME_BYTES]
+                while len(buffer) >= size:
+                    yield _frame(buffer[:size])
+                    del buffer[:size]
             yield (_frame(buffer) if buffer else b"") + _frame(b"")
 
     def release(self) -> None:

@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
-from consensus import StateSnapshot
 from consensus.errors import SnapshotFailed
+from consensus.machines.frames import FileSnapshot
 from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX
 
 _WAL_HEADER_BYTES: Final = 32
@@ -44,7 +44,7 @@ class Files:
             os.close(descriptor)
 
 
-class PageSnapshot(StateSnapshot):
+class PageSnapshot(FileSnapshot):
     """The database as of a read transaction that began after the last commit.
 
     Args:

@@ -83,8 +83,8 @@ class Writer(Session):
     def must_commit(self) -> bool:
         """Whether no other command can follow in this transaction.
 
-        SQLite has rolled it back, or the commit can fail because of this command: it checks deferred
-        foreign keys, and writes full-text indexes.
+        SQLite has rolled it back, or the commit can fail because of this command: it checks
+        deferred foreign keys, and writes full-text indexes.
         """
         return self._commit_can_fail or not self._raw.in_transaction
 
