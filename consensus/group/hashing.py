@@ -90,10 +90,13 @@ class Hasher:
         self.due_ms, self._begun = _NEVER, (index, results)
         for result in results.values():
             if isinstance(result, Future):
-                result.add_done_callback(partial(self._add_time_since, time.monotonic()))
+                result.add_done_callback(
+                    partial(self._add_time_since, time.monotonic(), time.process_time())
+                )
 
-    def _add_time_since(self, began_s: float, _: object) -> None:
-        self.seconds += time.monotonic() - began_s
+    def _add_time_since(self, began_s: float, cpu_s: float, _: object) -> None:
+        """Add the time of another thread, without what it has waited for other processes."""
+        self.seconds += min(time.monotonic() - began_s, time.process_time() - cpu_s)
 
     async def finish(self) -> tuple[int, StateHashes] | None:
         """Return the index and the hashes of ``begin_steps``, if it has run."""

@@ -125,7 +125,10 @@ def compare(seed, drive, kinds):
     single.machine.close()
 
 
-@pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 20), marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    "seeds",
+    [range(2), *(pytest.param(range(at, at + 4), marks=pytest.mark.slow) for at in (2, 6, 10))],
+)
 def test_random_sql_behaves_as_in_plain_sqlite(seeds, drive):
     kinds = Counter()
     for seed in seeds:

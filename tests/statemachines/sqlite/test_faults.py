@@ -1,4 +1,4 @@
-"""The bank workload of ``chaos``: its checker, and a run with faults."""
+"""The checker of the workload ``sql-bank``."""
 
 import pytest
 
