@@ -61,7 +61,7 @@ def _print(result: Any) -> None:
     if isinstance(result, bytes):
         sys.stdout.buffer.write(result + b"\n")
         return
-    if isinstance(result, dict) and result.keys() == {"refused"}:
+    if isinstance(result, dict) and result.keys() - {"$exception"} == {"refused"}:
         fail(f"refused: {result['refused']}")
     click.echo(json.dumps(result, ensure_ascii=False, default=repr))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import os
 from collections.abc import AsyncGenerator, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import Any, Final
 
 import attrs
@@ -19,13 +19,14 @@ from consensus.calls.wire import (
     decode_command,
     encode_result,
 )
-from consensus.errors import FeatureUnavailable, QueueFull, Removed, Stopped
+from consensus.errors import CommandFailed, FeatureUnavailable, QueueFull, Refused, Removed, Stopped
 from consensus.group import headers
 from consensus.hosting.export import backup_blocks
 from consensus.hosting.leader import transfer_leadership
 from consensus.hosting.monitoring import MonitoringApplication
 from consensus.hosting.routing import Response
 from consensus.hosting.runner import Runner
+from consensus.machines.results import ErrorResult, raise_error
 from consensus.node.node import PROPOSE_TIMEOUT_S, Node
 from consensus.runtime.logs import get_logger
 from consensus.types import Consistency, NodeStatus
@@ -118,6 +119,9 @@ class ClientApplication(MonitoringApplication):
         if (key := request.get("idempotency_key")) is not None:
             command = await self._with_key(key, command)
         applied = await self._node.propose(command, timeout_s, leader_timeout_s=LEADER_TIMEOUT_S)
+        if key is not None and type(applied.result) is ErrorResult:
+            with suppress(Refused, CommandFailed):
+                raise_error(applied.result)  # OutcomeUnknown if the first result was not kept
         result = encode_result(applied.result)
         return {
             "outcome": APPLIED,

@@ -80,6 +80,8 @@ def test_a_request_with_an_idempotency_key_is_applied_once(hosts, http):
     call = {"method": "add", "args": {"text": "more"}}
     answers = [http.post("/propose", json=call | {"idempotency_key": key}) for key in "xyx"]
     assert [each.json()["result"] for each in answers] == [2, 3, 2]
+    other = http.post("/propose", json={"method": "fail", "idempotency_key": "x"})
+    assert "another call" in other.json()["result"]["refused"]
 
 
 def test_wrong_requests_are_refused(hosts, http):

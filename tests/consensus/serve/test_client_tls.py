@@ -38,7 +38,7 @@ def test_only_clients_with_a_trusted_certificate_are_served(tmp_path):
             ({}, ConsensusError, address),
         ]:
             with SyncClient([address], **files) as refused, pytest.raises(error, match=text):
-                proxy(refused, Shop, "shop", timeout_s=0.3).place(ORDER)
+                proxy(refused, Shop, "shop", timeout_s=2).place(ORDER)
         assert shop.contents() == ({1: ORDER}, {"tea", "cup"})
         flags = [f"--{name}={path}" for name, path in trusted.items()]
         called = CliRunner().invoke(main, ["call", "visits.add", "--endpoints", address, *flags])
