@@ -12,6 +12,7 @@ from typing import Self
 
 from consensus.calls.callers import AwaitableCaller as AwaitableCaller
 from consensus.calls.callers import BlockingCaller as BlockingCaller
+from consensus.calls.callers import Result as Result
 from consensus.engine import Engine
 from consensus.errors import Stopped
 from consensus.hosting.exposure import check_peer_port
@@ -24,7 +25,7 @@ from consensus.runtime.starvation import check_switch_interval
 from consensus.statemachine import StateMachine
 from consensus.types import NodeStatus
 
-__all__ = ["AwaitableCaller", "BlockingCaller", "SyncNode"]
+__all__ = ["AwaitableCaller", "BlockingCaller", "Result", "SyncNode"]
 
 
 class SyncNode(BlockingCaller):
