@@ -20,6 +20,8 @@ from consensus.types import Consistency
 EVENTS_PER_POLL: Final = 256
 WATCH_TIME_SHARE: Final = 0.2
 """The part of a member's time that all watches together use to repeat their queries."""
+ANSWER_S: Final = 0.0002
+"""The estimated time to send a changed result and receive the next poll."""
 
 
 class Poll(NamedTuple):
@@ -76,7 +78,8 @@ class Polls:
             result = await node.query(request, Consistency.SERIALIZABLE)
             digest = hashlib.sha256(ascii(result).encode()).hexdigest()
             if poll.waits:
-                pause_s = (time.thread_time() - began_s) / WATCH_TIME_SHARE
+                cost_s = time.thread_time() - began_s + (ANSWER_S if digest != seen else 0)
+                pause_s = cost_s / WATCH_TIME_SHARE
                 self._next_query_s = max(self._next_query_s, time.monotonic()) + pause_s
             if digest != seen:
                 return [result], [before, node.status().applied_index, digest]
