@@ -24,7 +24,7 @@ from consensus.raft.ready import Ready
 from consensus.types import Role
 
 pytestmark = pytest.mark.timeout(600)  # simulations need much CPU time
-EFFECT_SEEDS = (*range(30, 55), 60)
+EFFECT_SEEDS = (*range(30, 55), 60, 317)
 """Seeds in which every kind of fault has an effect; replace them if one has none."""
 PLANTED_SEEDS_MAX = 100
 
@@ -123,8 +123,12 @@ def _forwarded_twice(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(SeenProposals, "add", lambda self, sender, request: True)
 
 
-def _read_before_the_first_commit_of_the_term(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(reads, "_own_term_committed", lambda core: True)
+def test_read_before_the_first_commit_of_the_term_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Random options rarely give a read directly after a change of leader."""
+    monkeypatch.setattr(reads, "_own_term_committed", lambda core: True)
+    options = Options(transfer_every_s=0.1, reads_per_s=200, calls_per_s=100, sync_us=(50, 20_000))
+    with pytest.raises(Violation, match="stale read"):
+        Simulation(1, options).run(30)
 
 
 @pytest.mark.parametrize(
@@ -136,7 +140,6 @@ def _read_before_the_first_commit_of_the_term(patch: pytest.MonkeyPatch) -> None
         (_votes_for_any_log, 6),
         (_reads_without_a_round, 6),
         (_forwarded_twice, 0),
-        (_read_before_the_first_commit_of_the_term, 132),
     ],
 )
 def test_known_bugs_are_found(
