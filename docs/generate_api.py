@@ -21,7 +21,7 @@ from consensus.engine import EngineHost
 PAGE = Path(__file__).with_name("API.md")
 MODULES = (
     *("consensus", "consensus.errors", "consensus.client", "consensus.sync"),
-    *("consensus.localgroup", "consensus.testing", "statemachines"),
+    *("consensus.localgroup", "consensus.testing", "consensus.plugins", "statemachines"),
     *("consensus.engines.native", "consensus.engines.local", "consensus.engines.pysyncobj"),
     *("consensus.syncobj", "consensus.syncobj.batteries", "kvstore.client", "chaos.api"),
 )

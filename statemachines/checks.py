@@ -6,7 +6,7 @@ import json
 import math
 from typing import Any, Final
 
-from consensus.methods import Refused
+from consensus.errors import Refused
 
 NAME_BYTES_MAX: Final = 256
 """Longest name of a lock, owner, service or worker, in bytes of UTF-8."""

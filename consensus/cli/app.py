@@ -24,7 +24,7 @@ from consensus.cli.members import member
 from consensus.cli.serve import serve
 from consensus.client import Client
 from consensus.errors import ConfigError
-from consensus.methods import encode_call
+from consensus.machines.calls import encode_call
 from consensus.types import Consistency
 
 

@@ -15,8 +15,7 @@ from pathlib import Path
 from typing import Any, BinaryIO, Final
 
 from consensus import Position
-from consensus.statemachine import Step, Steps
-from consensus.storage.durable import sync_data, sync_directory
+from consensus.plugins import Step, Steps, sync_data, sync_directory
 from statemachines.sqlite import tables
 from statemachines.sqlite.errors import storage_errors
 from statemachines.sqlite.session import Settings, connect

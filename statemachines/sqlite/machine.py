@@ -14,8 +14,7 @@ from typing import Any, ClassVar, Final, Self, cast
 
 from consensus import Position, StateSnapshot, command
 from consensus.errors import StorageError
-from consensus.machines.durable import DurableMethodMachine, RolledBack
-from consensus.statemachine import Hashes, Step, Steps, run_steps
+from consensus.plugins import DurableMethodMachine, Hashes, RolledBack, Step, Steps, run_steps
 from statemachines.sqlite.connection import Connection
 from statemachines.sqlite.directory import Directory
 from statemachines.sqlite.errors import is_statement_error, storage_errors

@@ -11,7 +11,7 @@ import sqlite3
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from consensus.machines.calls import encode_call
+from consensus.plugins import encode_call
 from statemachines.sqlite import tables
 from statemachines.sqlite.connection import Connection
 from statemachines.sqlite.errors import storage_errors

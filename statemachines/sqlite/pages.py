@@ -14,8 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from consensus.errors import SnapshotFailed
-from consensus.machines.frames import FileSnapshot
-from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX
+from consensus.plugins import SNAPSHOT_CHUNK_BYTES_MAX, FileSnapshot
 
 _WAL_HEADER_BYTES: Final = 32
 _FRAME_HEADER_BYTES: Final = 24

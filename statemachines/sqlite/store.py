@@ -11,8 +11,7 @@ from typing import Any, Final, TypeVar
 
 from consensus import Position, StateSnapshot
 from consensus.errors import DataDamaged, ReadFailed, StorageError
-from consensus.runtime.threads import Flag, start_thread, unpatched
-from consensus.storage.durable import sync_data, sync_directory
+from consensus.plugins import Flag, start_thread, sync_data, sync_directory, unpatched
 from statemachines.sqlite import tables
 from statemachines.sqlite.errors import storage_errors
 from statemachines.sqlite.hashing import hash_tables

@@ -13,9 +13,15 @@ from itertools import chain
 from pathlib import Path
 
 from consensus.errors import StorageError
-from consensus.group.snapshots import machine_states
-from consensus.hosting.backup import BackupInfo, BackupWriter, encode_backup, open_backup
-from consensus.storage.durable import sync_directory, sync_file
+from consensus.plugins import (
+    BackupInfo,
+    BackupWriter,
+    encode_backup,
+    machine_states,
+    open_backup,
+    sync_directory,
+    sync_file,
+)
 from statemachines.sqlite import guards, tables
 from statemachines.sqlite.database import Database
 from statemachines.sqlite.directory import MAGIC

@@ -1,3 +1,0 @@
-"""Former location of ``codec.classes``."""
-
-from consensus.machines.codec.classes import ClassTable as ClassTable

@@ -1,0 +1,36 @@
+"""What a machine with its own storage needs besides ``DurableMethodMachine``.
+
+``statemachines.sqlite`` is an example: it imports only ``consensus``, its errors and this module.
+"""
+
+from consensus.group.snapshots import machine_states
+from consensus.hosting.backup import BackupInfo, BackupWriter, encode_backup, open_backup
+from consensus.machines.calls import encode_call
+from consensus.machines.durable import DurableMethodMachine, RolledBack
+from consensus.machines.frames import FileSnapshot
+from consensus.runtime.threads import Flag, start_thread, unpatched
+from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX, Hashes, Step, Steps, run_steps
+from consensus.storage.durable import sync_data, sync_directory, sync_file
+
+__all__ = [
+    "SNAPSHOT_CHUNK_BYTES_MAX",
+    "BackupInfo",
+    "BackupWriter",
+    "DurableMethodMachine",
+    "FileSnapshot",
+    "Flag",
+    "Hashes",
+    "RolledBack",
+    "Step",
+    "Steps",
+    "encode_backup",
+    "encode_call",
+    "machine_states",
+    "open_backup",
+    "run_steps",
+    "start_thread",
+    "sync_data",
+    "sync_directory",
+    "sync_file",
+    "unpatched",
+]
