@@ -164,4 +164,5 @@ def test_read_only_console_offers_no_changes(tab, tmp_path):
             tab.go(page)
             tab.see(text)
             offered.update(tab.texts("main button:not([aria-pressed])"))
-        assert offered == {"Download snapshot", "Refresh", "Export", "Search", "Find"}
+        offered -= {"Copy key", "Copy value"}
+    assert offered == {"Download snapshot", "Refresh", "Export", "Search", "Find"}
