@@ -102,8 +102,14 @@ class TickLoop:
 @contextlib.contextmanager
 def _without_running_loop() -> Iterator[None]:
     outer = asyncio._get_running_loop()
+    # Recent releases of Python allow one current task for each thread, not for each loop.
+    task = asyncio.current_task() if outer else None
+    if task:
+        asyncio._leave_task(task.get_loop(), task)
     asyncio._set_running_loop(None)
     try:
         yield
     finally:
         asyncio._set_running_loop(outer)
+        if task:
+            asyncio._enter_task(task.get_loop(), task)
