@@ -12,6 +12,10 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 DAY = timedelta(days=1)
+SIGNING = x509.KeyUsage(
+    *[False] * 5, key_cert_sign=True, crl_sign=True, encipher_only=False, decipher_only=False
+)
+"""Since Python 3.13, default contexts require this of an authority, and key identifiers."""
 
 
 class Authority:
@@ -30,9 +34,15 @@ class Authority:
         self._directory = directory
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._name = _name_of(name)
+        self._identifier = x509.AuthorityKeyIdentifier.from_issuer_public_key(
+            self._key.public_key()
+        )
         certificate = (
             _builder(self._name, (parent or self)._name, self._key.public_key())
             .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
+            .add_extension(SIGNING, critical=True)
+            .add_extension(x509.SubjectKeyIdentifier.from_public_key(self._key.public_key()), False)
+            .add_extension((parent or self)._identifier, critical=False)
             .sign((parent or self)._key, hashes.SHA256())
         )
         self.file = directory / f"{name}.pem"
@@ -54,6 +64,7 @@ class Authority:
             _builder(_name_of(name), self._name, key.public_key(), expired)
             .add_extension(x509.SubjectAlternativeName(list(map(_host, hosts))), critical=False)
             .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
+            .add_extension(self._identifier, critical=False)
             .sign(self._key, hashes.SHA256())
         )
         encryption: serialization.KeySerializationEncryption = serialization.NoEncryption()

@@ -61,7 +61,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, Path
     ("statement", "unused"),
     [
         ("import consensus", {"asyncio", "attrs"}),
-        ("from consensus import Replica", {"click", "structlog", "consensus.engines.native"}),
+        ("from consensus import Replica", {"click", "structlog"}),
     ],
 )
 def test_library(statement: str, unused: set[str]) -> None:

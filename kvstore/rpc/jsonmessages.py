@@ -83,6 +83,9 @@ def check_values(value: dict[str, Any], message: Message) -> None:
     another key. Together with unknown fields it ignores unknown enum names, so that a comparison
     with a misspelt operator would succeed.
 
+    The texts are changed to the URL-safe alphabet, because ``json_format`` decodes them with a
+    function in which Python 3.15 deprecates the other one.
+
     Raises:
         ValueError: a value is invalid, in the words of etcd.
     """
@@ -101,6 +104,8 @@ def check_values(value: dict[str, Any], message: Message) -> None:
                     _check_enum(item, field.enum_type)
                 elif isinstance(item, str) and field.type == FieldDescriptor.TYPE_BYTES:
                     _check_base64(item)
+                    if item is content:  # requests have no repeated bytes
+                        value[name] = item.replace("+", "-").replace("/", "_")
 
 
 @cache
