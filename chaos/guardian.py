@@ -115,6 +115,10 @@ def _has_token(pid: int, token: str) -> bool:
 def _kill(pid: int, token: str) -> None:
     """Kill a process; the pidfd excludes a new process with the same pid."""
     with contextlib.suppress(OSError):
+        if not (hasattr(os, "pidfd_open") and hasattr(signal, "pidfd_send_signal")):
+            if _has_token(pid, token):  # a Python that was built for old kernels, as conda's is
+                os.kill(pid, signal.SIGKILL)
+            return
         handle = os.pidfd_open(pid)
         try:
             if _has_token(pid, token):
