@@ -18,6 +18,7 @@ from consensus.machines.calls import decode_call
 from consensus.machines.codec import SCALARS
 from consensus.machines.method_machine import MethodMachine
 from consensus.machines.results import ErrorResult, decode_result
+from consensus.machines.running import RUNNING, RunningCommand
 from consensus.machines.signatures import Method
 from consensus.types import Consistency
 
@@ -92,6 +93,8 @@ class MachineChannel(Channel):
         return await self.invoke_async(method, (), arguments, options)
 
     def invoke(self, method: Method, args: Values, named: Arguments, options: CallOptions) -> Any:
+        if type(RUNNING.get()) is RunningCommand:
+            raise RuntimeError("commands cannot call a proxy: every member would make the call")
         request, checked = self.encode(method, args, named, options)
         dispatcher = self.dispatcher()
         if method.mark.kind == "query":

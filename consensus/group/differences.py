@@ -43,12 +43,18 @@ def _differing(
 ) -> list[tuple[str, str]]:
     differing = []
     for machine in sorted(hashes[one].keys() & hashes[other].keys()):
+        if _fields(programs[one], machine) != _fields(programs[other], machine):
+            continue  # the same records have other hashes until both run one release
         ours, theirs = hashes[one][machine], hashes[other][machine]
         # Another release of the machine may have other attributes.
         same_release = programs[one].get(machine) == programs[other].get(machine)
         parts = ours.keys() | theirs.keys() if same_release else ours.keys() & theirs.keys()
         differing += [(machine, k) for k in sorted(parts) if ours.get(k) != theirs.get(k)]
     return differing
+
+
+def _fields(program: Program, machine: str) -> dict[str, list[str] | None]:
+    return {name: shape.get("fields") for name, shape in program[machine]["classes"].items()}
 
 
 def _describe(hashes: Mapping[NodeId, StateHashes], index: int, machine: str, part: str) -> str:

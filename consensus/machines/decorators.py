@@ -84,6 +84,10 @@ def _decorate(mark: MethodMark, function: Function | None) -> Any:
         def method(self: Any, /, *args: Any, **options: Any) -> Any:
             running = RUNNING.get()
             if running and running.machine is self and (running.may_change or mark.kind == "query"):
+                if mark.atomic and not running.is_atomic:
+                    raise TypeError(
+                        f"{function.__name__} is atomic, so a command that calls it must be too"
+                    )
                 return function(self, *args, **options)
             return _call_directly(self, mark, function, lambda _: function(self, *args, **options))
 
@@ -102,7 +106,13 @@ def _call_directly(machine: Any, mark: MethodMark, function: Function, call: Fun
     if adapter.context is not None:
         if mark.kind == "command":
             raise _direct_command_error(machine, function)
-        if RUNNING.get() is not None:
+        running = RUNNING.get()
+        if running is not None and (adapter.is_durable or adapter_of(running.machine).is_durable):
+            raise RuntimeError(
+                "a machine cannot read another one if either is on disk: they apply their "
+                "commands at different times. Pass the value as an argument"
+            )
+        if running is not None:
             return copy_result(call(machine))
         return adapter.run_query(lambda: copy_result(call(machine)))
     atomic = mark.is_atomic(type(machine))
@@ -111,6 +121,7 @@ def _call_directly(machine: Any, mark: MethodMark, function: Function, call: Fun
     if mark.kind == "query":
         return adapter.run_query(lambda: call(machine))
     running = RunningCommand(machine, direct_entry())
+    running.is_atomic = atomic
     result = Context().run(running.run, adapter.invoke_directly, call, atomic)
     if test := UNIT_TEST.get():
         test.events += map(adapter.table.codec.loads, running.events)

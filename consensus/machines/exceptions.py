@@ -16,6 +16,7 @@ import sys
 from collections.abc import Iterator, Mapping
 from types import ModuleType, TracebackType
 from typing import Any, Final
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from consensus.errors import CommandFailed, ConsensusError, Refused, StorageError
 from consensus.machines.code import is_own_code, own_functions, referenced_values
@@ -40,6 +41,8 @@ def depends_on_member(error: BaseException, machine: type, ordinary: tuple[type,
     seen = set()
     while cause is not None and id(cause) not in seen:
         seen.add(id(cause))
+        if isinstance(cause, ZoneInfoNotFoundError):  # its cause is a failed import
+            return not _has_time_zones()
         modules = {kind.__module__.partition(".")[0] for kind in type(cause).__mro__}
         of_storage = modules & _STORAGE_MODULES and not isinstance(cause, ordinary)
         if isinstance(cause, _ALWAYS_OF_ONE_MEMBER) or of_storage:
@@ -50,12 +53,22 @@ def depends_on_member(error: BaseException, machine: type, ordinary: tuple[type,
     return False
 
 
+def _has_time_zones() -> bool:
+    with contextlib.suppress(ZoneInfoNotFoundError):
+        return bool(ZoneInfo("Europe/Berlin"))
+    return False
+
+
 def is_system_error(error: BaseException, machine: type) -> bool:
     """Return whether the system raised an error, and not a ``raise`` in the program's code."""
     if not isinstance(error, _OF_THE_SYSTEM):
         return False
     if getattr(error, "errno", None) in _RESOURCE_ERRNOS:
         return True
+    # The standard library also reports some invalid arguments as an OSError.
+    is_invalid = type(error) is OSError and error.errno in (None, errno.EOVERFLOW)
+    if is_invalid or type(error).__name__ == "BadGzipFile":
+        return False
     last: TracebackType | None = error.__traceback__
     if last is None:  # created as the cause of another exception
         return False

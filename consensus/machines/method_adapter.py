@@ -209,7 +209,7 @@ class MethodAdapter(StateAdapter):
     ) -> Any:
         """Run a command of ``running.machine`` and return its result, also for an exception."""
         RUNNING.set(running)
-        events = len(running.events)
+        events, running.is_atomic = len(running.events), method.atomic
         try:
             result = self.invoke(running.machine, method.body, arguments, call.atomic)
             if call.encode_result:

@@ -100,7 +100,13 @@ def failure_result(error: BaseException) -> ErrorResult:
 
 def exception_result(error: BaseException, table: MethodTable) -> ErrorResult:
     """Return the result of a method that raised ``error``, with the exception's class."""
-    result = refusal_result(str(error)) if isinstance(error, Refused) else failure_result(error)
+    if not isinstance(error, Refused):
+        result = failure_result(error)
+    else:
+        try:
+            result = refusal_result(str(error))
+        except Exception:  # its __str__ fails
+            result = refusal_result(type(error).__name__)
     if type(error) is not Refused:
         result.exception = describe_exception(error, table)
     return result

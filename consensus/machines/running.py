@@ -29,6 +29,9 @@ COMMAND_EVENT_BYTES_MAX: Final = 8 * 1024 * 1024
 class RunningCall:
     """A query of ``machine``, or the loading of its state if ``may_change``."""
 
+    is_atomic = True
+    """False in a command that is not declared as atomic."""
+
     def __init__(self, machine: Any, clock_ms: Callable[[], int], may_change: bool = False) -> None:
         self.machine = machine
         self.may_change = may_change

@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 import json
 from collections.abc import Mapping
-from typing import Any, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 from consensus.machines.codec import ClassTable, registry
 from consensus.machines.codec.records import UNSET, fields_of
@@ -15,6 +15,7 @@ class Shape(TypedDict):
     allowed: list[Any] | None
     """The values of an enumeration, or the fields of a record; None if there can be others."""
     required: list[str]
+    fields: NotRequired[list[str]]
 
 
 def shapes_of(classes: ClassTable) -> dict[str, Shape]:
@@ -32,7 +33,8 @@ def _shape(kind: type) -> Shape:
     required = [name for name, default in fields.items() if default is None]
     optional = getattr(kind, "_field_defaults", ())
     allowed = None if kind.__dictoffset__ else list(fields)
-    return Shape(allowed=allowed, required=[name for name in required if name not in optional])
+    required = [name for name in required if name not in optional]
+    return Shape(allowed=allowed, required=required, fields=list(fields))
 
 
 def missing_shape(text: str, shapes: Mapping[str, Shape]) -> str:

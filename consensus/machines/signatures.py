@@ -18,6 +18,7 @@ import attrs
 from consensus.errors import InvalidCommand
 from consensus.machines.calls import Call, encode_call
 from consensus.machines.codec import ClassTable, InvalidValue, ValueCodec
+from consensus.machines.codec.sharing import is_mutable
 
 MARK: Final = "_raftyard_method"
 """Attribute of a decorated method that holds its ``MethodMark``."""
@@ -196,8 +197,8 @@ class Method:
             if name not in self.by_name or logged_name in arguments:
                 continue
             # An unchanged default keeps its identity, unless the command could modify it.
-            is_mutable = isinstance(self.signature.parameters[name].default, list | dict | set)
-            if is_mutable or text != self._default_text(name):
+            default = self.signature.parameters[name].default
+            if is_mutable(default, self.codec) or text != self._default_text(name):
                 with contextlib.suppress(InvalidValue, ValueError, AttributeError):
                     arguments[logged_name] = self.codec.loads(text)
         return arguments

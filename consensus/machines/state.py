@@ -49,6 +49,8 @@ class _Places(NamedTuple):
     """Class attributes that each instance gets a copy of."""
     in_class: dict[str, Any]
     """Class attributes that stay in the class, with their first values."""
+    iterators: dict[str, Any]
+    """Class attributes that change with each use. They are state, and cannot be stored."""
 
 
 class StateCopy(NamedTuple):
@@ -64,7 +66,7 @@ def _find_places(kind: type) -> _Places:
     members = {
         name: value for base in reversed(own_bases(kind)) for name, value in vars(base).items()
     }
-    copied, in_class = [], {}
+    copied, in_class, iterators = [], {}, {}
     for name, value in members.items():
         if name.startswith(_NOT_STATE) or name in slots:
             continue
@@ -72,13 +74,17 @@ def _find_places(kind: type) -> _Places:
             declared.discard(name)  # a property
         elif hasattr(type(value), "__get__"):
             continue
+        elif hasattr(type(value), "__next__") and not hasattr(type(value), "write"):
+            iterators[name] = value
         elif name not in usage.through_class:
             if is_mutable(value, codec):
                 copied.append(name)
+            elif name in usage.assigned:  # perhaps through a variable that holds the class
+                in_class[name] = value
         elif name in usage.assigned or is_mutable(value, codec):
             in_class[name] = value
     declared = {name for name in declared if not name.startswith(_NOT_STATE)}
-    return _Places(slots, declared, copied, _copy_supported(in_class))
+    return _Places(slots, declared, copied, _copy_supported(in_class), iterators)
 
 
 _places_of: Final[Callable[[type], _Places]] = functools.cache(_find_places)
@@ -107,7 +113,7 @@ def get_state(machine: Any) -> dict[str, Any]:
             with contextlib.suppress(TypeError):  # a constant need not be storable
                 codec.dumps(own[name])
                 state.setdefault(UNCHANGED, {})[name] = own[name]
-    return state
+    return {**places.iterators, **state}
 
 
 def set_state(machine: Any, state: Mapping[str, Any], fresh_machine: Any) -> None:

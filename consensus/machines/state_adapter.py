@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextvars
 import functools
 import inspect
+from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -170,7 +171,16 @@ class StateAdapter(Adapter):
                 "before 0.2.0 did not store attributes in slots"
             )
             self.context.report("lost slots", problem if lost else "")
+        types = {name: type(value) for name, value in vars(self.machine).items()}
         self.change_state(self.hook("load_state"), state)
+        if self.context and self.overrides("load_state"):
+            for name, value in vars(self.machine).items():
+                if type(value) is dict and types.get(name) in (defaultdict, Counter, OrderedDict):
+                    self.context.report(
+                        f"type of {name}",
+                        f"{type(self.machine).__name__}.{name} is a dict after a restore: "
+                        f"load_state must convert it to a {types[name].__name__}",
+                    )
 
     def attribute_hashes(self) -> Steps[Hashes]:
         """Do the work of ``MethodMachine.hash_steps``."""

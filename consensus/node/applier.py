@@ -25,7 +25,7 @@ from consensus.machines.unknown_calls import UnknownCall
 from consensus.node.proposals import ProposalQueue
 from consensus.runtime.clock import SteadyClock
 from consensus.runtime.logs import get_logger, without_message
-from consensus.runtime.steps import call_when_done
+from consensus.runtime.steps import call_when_done, is_waiting
 from consensus.statemachine import SLICE_S, StateMachine, StateSnapshot, Step, Steps, T, freeze
 from consensus.types import Committed, Entry, Position
 
@@ -340,6 +340,12 @@ class Applier:
 
         Pending proposals fail with ``OutcomeUnknown``: the snapshot may contain them.
         """
+        if self._applying and self._awaited is not None:  # another thread may be committing it
+            self._deferred.clear()
+            while self._applying and not self._failed:
+                yield self._awaited
+                if self._applying and not is_waiting(self._awaited):
+                    self._step()
         self._clear_deferred()
         self._restoring = True
         try:

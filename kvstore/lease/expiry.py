@@ -9,7 +9,8 @@ with its term, which is refused if the entry is of another term. It follows that
 * A deposed leader cannot expire leases (etcd issue 15247): its proposal fails or is refused. Before
   each proposal it also confirms its leadership, and checks the deadlines again.
 * While this process is interrupted (SIGSTOP, swapping), clients cannot renew leases. All
-  deadlines are therefore extended by that time.
+  deadlines are therefore extended by that time. The same holds while linearizable reads are
+  blocked, as by a stalled disk, because renewals may then be blocked too.
 * A lease past its deadline cannot be renewed. A keepalive waits until the revoke is applied, so
   that no client gets a positive response for a lease that is then revoked.
 """
@@ -17,6 +18,7 @@ with its term, which is refused if the entry is of another term. It follows that
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import heapq
 import math
 import time
@@ -49,6 +51,8 @@ REVOKE_TIMEOUT_S: Final = 5.0
 class _Lease:
     ttl_s: int
     deadline_s: float
+    is_expiring: bool = False
+    """Whether its revocation was proposed."""
 
 
 class LeaseExpiry:
@@ -208,14 +212,33 @@ class LeaseExpiry:
             except ConsensusError as error:
                 log.warning("expired leases could not be revoked yet", error=str(error))
 
+    async def extend_while_blocked(self) -> None:
+        """Extend all deadlines for as long as a linearizable read is blocked, until cancelled."""
+
+        async def read() -> None:
+            with contextlib.suppress(ConsensusError):
+                await self._confirm()
+
+        while True:
+            await asyncio.sleep(TICK_S / 2)
+            if self._leases:
+                async with asyncio.TaskGroup() as tasks:
+                    reading = tasks.create_task(read())
+                    while (await asyncio.wait([reading], timeout=TICK_S))[1]:
+                        self._postpone(TICK_S)
+
+    def _postpone(self, seconds: float) -> None:
+        for lease in self._leases.values():
+            if not lease.is_expiring:
+                lease.deadline_s += seconds
+        self._rebuild_heap()
+
     async def tick(self) -> None:
         """Extend deadlines after an interruption of this process, and revoke expired leases."""
         late_s = self._clock() - self._ticked_s - TICK_S
         if self._term and late_s >= self._election_timeout_s:
             log.warning("this process was interrupted; extending all leases", seconds=late_s)
-            for lease in self._leases.values():
-                lease.deadline_s += late_s
-            self._rebuild_heap()
+            self._postpone(late_s)
         try:
             await self._revoke_expired()
         finally:
@@ -229,6 +252,8 @@ class LeaseExpiry:
         ids = self._expired()
         if term != self._term or not ids:
             return
+        for lease_id in ids:
+            self._leases[lease_id].is_expiring = True
         command = Command(lease_expire=LeaseExpire(ids=ids, term=term))
         applied = await self._propose(command.SerializeToString())
         if isinstance(applied.result, Status):

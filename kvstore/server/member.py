@@ -128,6 +128,7 @@ class Server:
         self.machine.persistence.use_background()
         start = self.tasks.start
         start("status updates", self._follow_status, failures_max=ESSENTIAL_FAILURES_MAX)
+        start("lease extension", self.leases.extend_while_blocked)
         start("lease expiry", self.leases.run, failures_max=ESSENTIAL_FAILURES_MAX)
         start("certificate renewal", self._certificates.run)
         # A commit that failed cannot be repeated.

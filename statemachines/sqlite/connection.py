@@ -103,6 +103,7 @@ class Cursor:
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
+        self.row_factory = connection.row_factory
 
     def execute(self, sql: str, parameters: Parameters = ()) -> Self:
         return self._run(sql, parameters, many=False)
@@ -140,7 +141,7 @@ class Cursor:
         if self.description is not None:
             unfinished = connection._unfinished
             unfinished[-2:] = [*(each for each in unfinished[-2:] if each()), weakref.ref(raw)]
-            self._rows = _read_rows(raw, connection)
+            self._rows = _read_rows(raw, connection, self.row_factory)
             if session.writes and "returning" in sql.lower():
                 # Constraints are checked, and savepoints possible, only after the last row.
                 self._rows = iter(self.fetchall())
@@ -148,8 +149,8 @@ class Cursor:
         return self
 
 
-def _read_rows(raw: sqlite3.Cursor, connection: Connection) -> Iterator[Any]:
-    session, factory = connection._usable_session(), connection.row_factory
+def _read_rows(raw: sqlite3.Cursor, connection: Connection, factory: Any) -> Iterator[Any]:
+    session = connection._usable_session()
     remaining = session.settings.result_bytes_max
     try:
         for row in raw:

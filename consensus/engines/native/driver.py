@@ -318,6 +318,10 @@ class Driver:
             self.restore_step = next(self._restore, None)
         return self.restoring
 
+    def abandon_restore(self) -> None:
+        """Let an unfinished restore clean up now; at exit it could start no thread."""
+        self._restore = None
+
     def _freeze(self) -> tuple[StoredMeta, StateSnapshot]:
         if self.restoring:
             raise ReadFailed("this member's own machine is still being restored")

@@ -201,6 +201,8 @@ class RunningMember:
         await self.transport.stop()
         for stopped in (self._log_thread.stop(), self._snapshot_thread.stop()):
             await wait_step(stopped)
+        await wait_step(self.driver.restore_step)
+        self.driver.abandon_restore()
 
     def status(self) -> EngineStatus:
         """Return the current status, or the last one of a member that has halted."""

@@ -51,6 +51,10 @@ def hash_steps(
     Raises:
         TypeError: the state cannot be stored.
     """
+    if not attributes and type(state) is dict:  # perhaps derived from the attributes
+        ignored = caches_of(codec.classes.machine) | {UNSET, UNCHANGED}
+        if any(name in state for name in ignored):
+            state = {name: value for name, value in state.items() if name not in ignored}
     parts = {WHOLE_STATE: state}
     if attributes and isinstance(state, dict) and codec.are_names(state):
         names = state.keys() - caches_of(codec.classes.machine) - {UNSET, UNCHANGED}

@@ -2,6 +2,7 @@
 
 import asyncio
 import collections
+import dataclasses
 import threading
 import uuid
 
@@ -80,6 +81,23 @@ async def test_an_attribute_of_a_new_release_is_no_difference(start):
 
     a, b = await start("a", MachineSet(shop=Orders())), await start("b", MachineSet(shop=Newer()))
     await proxy(a, Orders, "shop").add.aio()
+    await wait_until(lambda: a.group.monitor.differences.compared_index == 1)
+    assert not a.status().problems + b.status().problems
+
+
+async def test_a_new_field_of_a_record_is_no_difference(start):
+    def release(*fields):
+        class Shop(Orders):
+            Order = dataclasses.make_dataclass("Order", fields)
+
+            @command
+            def add(self):
+                self.orders["a"].append(self.Order())
+
+        return Shop()
+
+    a, b = await start("a", release()), await start("b", release(("note", str, "")))
+    await a.propose(Orders.encode("add"))
     await wait_until(lambda: a.group.monitor.differences.compared_index == 1)
     assert not a.status().problems + b.status().problems
 

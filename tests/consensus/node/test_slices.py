@@ -70,6 +70,17 @@ async def test_a_snapshot_waits_for_the_running_batch_and_precedes_the_next():
         assert [applied.index for applied in await asyncio.gather(*calls)] == [1, 2, 3]
 
 
+async def test_a_restore_lets_a_batch_in_another_thread_finish():
+    async with Node(machine := Threaded(), LocalEngine()) as node:
+        position, snapshot = node.snapshot()
+        call = asyncio.create_task(node.propose(b"x"))
+        await wait_until(lambda: bool(machine.waiting))
+        steps = node.restore_steps(position, snapshot.chunks())
+        next(steps).set_result(None)
+        list(steps)
+        assert (await call).index == 1
+
+
 async def test_a_query_in_another_thread_has_a_timeout():
     async with Node(Threaded(), LocalEngine()) as node:
         with pytest.raises(ReadFailed, match="did not end"):

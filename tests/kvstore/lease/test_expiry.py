@@ -132,6 +132,24 @@ async def test_a_lease_expires_after_its_ttl(cluster: Cluster) -> None:
     assert len(cluster.proposed) == 1
 
 
+async def test_deadlines_move_while_reads_are_blocked(cluster, monkeypatch):
+    async def is_extended():
+        return (await cluster.remaining(8)).remaining_ms > 8_100
+
+    cluster.lead()
+    cluster.grant(7, 2)
+    cluster.grant(8, 10)
+    cluster.propose_error = ProposalDropped()
+    with pytest.raises(ProposalDropped):
+        await cluster.pass_time(2)
+    monkeypatch.setattr("kvstore.lease.expiry.TICK_S", 0.02)
+    monkeypatch.setattr(cluster.expiry, "_confirm", asyncio.Event().wait)
+    task = asyncio.create_task(cluster.expiry.extend_while_blocked())
+    await wait_until(is_extended)
+    task.cancel()
+    assert (await cluster.remaining(7)).remaining_ms == 0, "its revocation was proposed"
+
+
 async def test_a_keepalive_renews_the_full_ttl(cluster: Cluster) -> None:
     cluster.lead()
     cluster.grant(7, 10)
