@@ -29,7 +29,7 @@ class EpollPoller:
 
     def fileno(self) -> int:
         """Return the descriptor that is readable while any socket is ready."""
-        return self._epoll.fileno()
+        return int(self._epoll.fileno())
 
     def subscribe(self, descr: int, callback: Callback, eventMask: int) -> None:
         """Have ``poll`` call ``callback(descr, events)`` for the events in ``eventMask``."""

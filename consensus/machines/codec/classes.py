@@ -6,6 +6,7 @@ as ``__main__`` on one member only. Names are looked up here; data never causes 
 
 from __future__ import annotations
 
+import abc
 import inspect
 import sys
 import typing
@@ -15,7 +16,7 @@ from typing import Any, Final
 from consensus.machines.codec.models import generic_origin, is_model
 from consensus.machines.codec.records import is_value_class
 
-_FRAMEWORK_PACKAGES: Final = ("consensus", "abc", "builtins", "typing")
+_FRAMEWORK_PACKAGES: Final = ("consensus", "builtins", "typing")
 
 
 def own_bases(machine: type) -> list[type]:
@@ -24,6 +25,7 @@ def own_bases(machine: type) -> list[type]:
         base
         for base in machine.__mro__
         if base.__module__.partition(".")[0] not in _FRAMEWORK_PACKAGES
+        and base is not abc.ABC  # a class that ``type()`` creates has that module too
     ]
 
 

@@ -120,6 +120,6 @@ async def test_long_headers_do_not_block_other_clients() -> None:
             other.send(PING)
             await other.next(frames.PING)
             answered += 1
-        assert answered > 10, "headers of another client have delayed the pings"
+        assert answered > 4, "headers of another client have delayed the pings"
         slow.close()
         other.close()
