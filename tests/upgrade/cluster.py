@@ -86,7 +86,8 @@ class MixedKvstore(KvstoreTarget):
     def launch(self, member: str, layout: Layout) -> Launch:
         """See ``Target``; passwords are hashed at the least cost."""
         launch = super().launch(member, layout)
-        command = (*launch.command, "--bcrypt-cost", "4")
+        at = launch.command.index("--workers")  # the first release lacks the flag
+        command = (*launch.command[:at], *launch.command[at + 2 :], "--bcrypt-cost", "4")
         return _in_tree(attrs.evolve(launch, command=command), self.release)
 
 
