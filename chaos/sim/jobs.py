@@ -56,4 +56,11 @@ class SimulatedJobs:
         if self._queue and self._queue[0][0] is future:
             _, job = self._queue.popleft()
             self.schedule()
-            self._finish(partial(complete, future, job))
+            self._finish(partial(self._complete, future, job))
+
+    def _complete(self, future: Future[None], job: Job) -> None:
+        try:
+            complete(future, job)
+        except SimulatedCrash:
+            self._queue.clear()  # no later job has begun
+            raise

@@ -27,6 +27,7 @@ from consensus import (
 from consensus.engines.local import LocalEngine
 from consensus.engines.native import NativeEngine
 from consensus.errors import SnapshotFailed
+from consensus.group.snapshots import machine_states
 from consensus.machines.codec import JsonSnapshot, read_steps
 from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX
 from consensus.types import Entry
@@ -237,7 +238,7 @@ async def test_commands_wait_while_the_state_is_frozen_and_the_loop_does_not() -
         assert node.status().applied_index == 1, "the state is not frozen yet"
         assert [len(tags) for tags in await asyncio.gather(*marking)] == [3, 4, *[3] * 8]
         assert await store.marked() == 10
-        assert b"".join(frozen.chunks()) == expected
+        assert [b"".join(state) for _, state in machine_states(frozen.chunks())] == [expected]
 
 
 @pytest.mark.slow

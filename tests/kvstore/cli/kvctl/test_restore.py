@@ -34,6 +34,7 @@ def saved(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Path, Path
         here = {"ETCDCTL_ENDPOINTS": server.endpoint}
         for number in range(CHANGES):
             kvctl(("put", f"/k/{number % 7}", str(number)), here)
+        assert kvctl(("defrag",), here).status == 0  # the file has the puts afterwards
         kvctl(("del", "/k/0"), here)
         assert kvctl(("snapshot", "save", str(backup)), here).status == 0
         revision = revision_of(server)
