@@ -183,8 +183,11 @@ class MethodMachine(StateMachine, adapter=MethodAdapter):
             replace_state()
 
     def state_hash(self) -> bytes:
-        """Return a hash of the snapshot."""
-        return cast(bytes, run_steps(digest_steps(_adapter(self).snapshot())))
+        """Return a hash of the snapshot, in which an object in several places counts as copies."""
+        adapter = _adapter(self)
+        is_own = adapter.overrides("snapshot")
+        snapshot = adapter.snapshot() if is_own else adapter.json_snapshot(share=False)
+        return cast(bytes, run_steps(digest_steps(snapshot)))
 
     def hash_steps(self) -> Steps[Hashes]:
         """Return a hash of each attribute."""

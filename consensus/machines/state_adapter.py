@@ -120,15 +120,16 @@ class StateAdapter(Adapter):
         converts_base_types = self.overrides("restore", "load_state")
         return self.table.compatible_codec if converts_base_types else self.table.codec
 
-    def json_snapshot(self) -> StateSnapshot:
+    def json_snapshot(self, *, share: bool = True) -> StateSnapshot:
         """Do the work of ``MethodMachine.snapshot``."""
         codec = self._state_codec().at_level(self.level())
+        share = share and not self.overrides("restore")
         snapshot = JsonSnapshot(
             type(self.machine).__name__,
             self.hook("dump_state")(),
             codec,
             attributes=not self.overrides("dump_state"),
-            share=not self.overrides("restore") and (codec.exact or codec.level > Level.TAGGED_1),
+            share=share and (codec.exact or codec.level > Level.TAGGED_1),
         )
         steps = snapshot.freeze_steps()
         while snapshot.is_small:

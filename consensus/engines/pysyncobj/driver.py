@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import hashlib
 import secrets
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -84,6 +84,7 @@ class Driver:
         self._next_barrier: asyncio.Future[int] | None = None
         self._last_tick_s = self._loop.time()
         self._backlogged = False
+        self._held: list[Callable[[], None]] | None = None
         self._had_leader = False
         self._last_state: object = None
         self.running = True
@@ -269,6 +270,25 @@ class Driver:
             self._loop.call_soon(self._send_barrier)
         return await asyncio.shield(self._next_barrier)
 
+    @contextlib.contextmanager
+    def holding_frames(self) -> Iterator[None]:
+        """Append nothing during a transfer of leadership, for at most an election timeout.
+
+        Otherwise the target's log would be behind again when it campaigns (thesis, section 3.10).
+        """
+        self._held = self._held or []
+        timer = self._loop.call_later(self._config.election_max_s, self._release_frames)
+        try:
+            yield
+        finally:
+            timer.cancel()
+            self._release_frames()
+
+    def _release_frames(self) -> None:
+        held, self._held = self._held, None
+        for send in held or ():
+            send()
+
     def _send_barrier(self) -> None:
         barrier, self._next_barrier = self._next_barrier, None
         self._send_frame((), barrier)
@@ -277,6 +297,9 @@ class Driver:
         self, proposals: tuple[Proposal, ...], barrier: asyncio.Future[int] | None
     ) -> None:
         """Send a frame to the leader, once."""
+        if self._held is not None:
+            self._held.append(partial(self._send_frame, proposals, barrier))
+            return
         self._frame_number += 1
         key = FrameKey(self._member, self._incarnation, self._frame_number)
         raft = self.raft
@@ -307,7 +330,9 @@ class Driver:
 
     def _on_message(self, node: PeerNode, message: Message) -> None:
         kind = message["type"]
-        if kind == PROPOSE:
+        if kind == PROPOSE and self._held is not None:
+            self._held.append(partial(self._on_message, node, message))
+        elif kind == PROPOSE and self.running:
             if self.raft.is_leader and self.raft.term == message["term"]:
                 self._append(message["frame"], lambda _reason: None)
             else:
@@ -364,6 +389,7 @@ class Driver:
         if not self.running:
             return
         self.running = False
+        self._release_frames()
         self._timer.cancel()
         for handle in (self._next_tick, self._next_delivery):
             if handle is not None:

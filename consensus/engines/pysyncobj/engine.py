@@ -249,15 +249,16 @@ class PySyncObjEngine(Engine):
         if node is None:
             raise BadTransferTarget(f"{target!r} is not another member of this cluster")
         try:
-            async with asyncio.timeout(timeout_s):
-                while (leader := driver.raft.leader) != node:
-                    changed = self._status_changed
-                    if driver.raft.is_leader:
-                        driver.raft.transferLeadership(node)
-                    elif leader is not None:
-                        raise NotLeader(leader.name)
-                    await _wait_up_to(self._config.heartbeat_s, changed)
-                    driver = self._running_driver()
+            with driver.holding_frames():
+                async with asyncio.timeout(timeout_s):
+                    while (leader := driver.raft.leader) != node:
+                        changed = self._status_changed
+                        if driver.raft.is_leader:
+                            driver.raft.transferLeadership(node)
+                        elif leader is not None:
+                            raise NotLeader(leader.name)
+                        await _wait_up_to(self._config.heartbeat_s, changed)
+                        driver = self._running_driver()
         except TimeoutError:
             raise NotLeader(
                 self.status().leader, f"{target} did not take over in {timeout_s:g} s"
