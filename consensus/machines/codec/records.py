@@ -23,6 +23,7 @@ UNSET: Final = "__unset__"
 UNCHANGED: Final = "__unchanged__"
 """Key of a machine's unchanged class attributes to which other attributes may refer."""
 
+_UNREADABLE: Final = object()
 _HASH_CACHE: Final = "_attrs_cached_hash"
 _NOT_STATE: Final = (_HASH_CACHE, "__orig_class__")
 _CONSTANT_FACTORIES: Final = (list, dict, set, tuple, frozenset, deque, Counter, OrderedDict)
@@ -36,6 +37,8 @@ class Layout:
     """Each with the function that returns its default."""
     other_slots: Mapping[str, Any]
     caches: frozenset[str]
+    managed: frozenset[str]
+    """Attributes that are assigned through a property or another descriptor of the program."""
     is_model: bool
     is_frozen: bool
     """Whether instances are immutable and compared by value."""
@@ -122,9 +125,16 @@ def _layout_of(kind: Any) -> Layout:
         or (is_model and kind.model_config.get("frozen", False))
     )
     slots = {name: slot for name, slot in slots_of(kind).items() if name not in fields}
-    return Layout(
-        fields, slots, caches_of(kind), is_model, frozen and kind.__eq__ is not object.__eq__
+    members = {name: each for base in reversed(kind.__mro__) for name, each in vars(base).items()}
+    managed = frozenset(
+        name
+        for name, member in members.items()
+        if hasattr(type(member), "__set__")
+        and type(member) is not types.MemberDescriptorType
+        and not name.startswith("__")
     )
+    is_frozen = frozen and kind.__eq__ is not object.__eq__
+    return Layout(fields, slots, caches_of(kind), managed, is_model, is_frozen)
 
 
 layout_of: Final[Callable[[type], Layout]] = functools.cache(_layout_of)
@@ -181,10 +191,10 @@ def fill(record: Any, content: dict[str, Any]) -> Any:
         if name.startswith("__"):
             raise TypeError(f"{kind.__name__} has no field {name!r}")
         try:
-            object.__setattr__(record, name, value)
+            if name not in layout.managed:
+                object.__setattr__(record, name, value)
         except AttributeError:
-            if not isinstance(getattr(kind, name, None), property):  # a computed field
-                raise TypeError(f"{kind.__name__} has no field {name!r}") from None
+            raise TypeError(f"{kind.__name__} has no field {name!r}") from None
     for name, default in layout.fields.items():
         if name not in content and name not in unset:
             if default is None:
@@ -193,7 +203,36 @@ def fill(record: Any, content: dict[str, Any]) -> Any:
                     "that is constant or an empty collection"
                 )
             object.__setattr__(record, name, default())
+    if layout.managed:
+        for name in content:
+            if name in layout.managed:
+                _fill_managed(record, name, content[name], name in layout.fields)
     return record
+
+
+def _fill_managed(record: Any, name: str, value: Any, is_field: bool) -> None:
+    """Restore an attribute behind a descriptor without its setter, which has run for the original.
+
+    The descriptor may keep the value under that name in ``__dict__``, in another attribute, which
+    is restored already, or elsewhere.
+    """
+    before = _read(record, name)
+    if type(record).__dictoffset__:
+        vars(record)[name] = value
+        after = _read(record, name)
+        if not is_field or (after is not before and (before is _UNREADABLE or after != before)):
+            return
+        del vars(record)[name]
+    if before is _UNREADABLE or (before is not value and before != value):
+        with contextlib.suppress(AttributeError):  # a computed field
+            object.__setattr__(record, name, value)
+
+
+def _read(record: Any, name: str) -> Any:
+    try:
+        return getattr(record, name)
+    except Exception:
+        return _UNREADABLE
 
 
 def _default(value: Any, factory: Any) -> Default:

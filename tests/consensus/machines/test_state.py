@@ -1,5 +1,6 @@
 """A restored machine equals the original, and goes on as the original does."""
 
+import dataclasses
 import random
 import threading
 from collections import defaultdict
@@ -103,6 +104,34 @@ class Slotted(MethodMachine):
 
 def test_converters_do_not_run_again():
     assert restored(Slotted(2)).cents == 200
+
+
+class Cents:
+    def __get__(self, record, owner):
+        return 0 if record is None else vars(record).get("price", 0)
+
+    def __set__(self, record, euros):
+        vars(record)["price"] = 100 * euros
+
+
+def test_setters_of_fields_do_not_run_again():
+    def set_debt(self, debt):
+        assert debt <= self.limit
+        self._debt = debt
+
+    class Bank(MethodMachine):
+        @dataclasses.dataclass
+        class Loan:
+            limit: int
+            debt: int = property(lambda self: self._debt, set_debt)
+            price: int = Cents()
+
+    bank, other = Bank(), Bank()
+    bank.loan = Bank.Loan(9, 5, 2)
+    bank.loan.limit = 0
+    other.restore(b"".join(bank.snapshot().chunks()))
+    for loan in other.loan, copy_state(bank).attributes["loan"]:
+        assert vars(loan) == {"limit": 0, "_debt": 5, "price": 200}
 
 
 def test_a_snapshot_without_slots_is_recognised():
