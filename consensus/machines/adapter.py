@@ -43,6 +43,10 @@ class Adapter(StateMachine):
         self.machine = machine
         self.context: NodeContext | None = None
         """Set by the node to which the machine belongs."""
+        self.is_running = False
+        """Whether that node has started and not ended."""
+        self.needs_log = False
+        """Whether the log has data that a snapshot would lack."""
         self._initial_state: list[bytes] | None = None
 
     def for_copy(self, machine: Any) -> Adapter:
@@ -107,7 +111,7 @@ class Adapter(StateMachine):
             snapshot.release()
 
     def remember_initial_state(self) -> None:
-        """Let ``discard`` return a machine in memory to its current state."""
+        """Let ``reset`` return a machine in memory to its current state."""
         if self._initial_state is None and not self.is_durable:
             with contextlib.suppress(Exception):  # ``check_state`` reports it
                 snapshot = self._trial_snapshot()
@@ -116,6 +120,11 @@ class Adapter(StateMachine):
                     self._initial_state = list(snapshot.chunks())
                 finally:
                     snapshot.release()
+
+    def reset(self) -> None:
+        """Return to the state of ``remember_initial_state``."""
+        if self._initial_state is not None:
+            run_steps(self.restore_steps(self._initial_state, Position()))
 
     def _trial_snapshot(self) -> StateSnapshot:
         """Return a snapshot that no other member has to read."""
@@ -182,8 +191,7 @@ class Adapter(StateMachine):
 
     def discard(self) -> None:
         self.hook("discard")()
-        if self._initial_state is not None:
-            run_steps(self.restore_steps(self._initial_state, Position()))
+        self.reset()
 
     def state_hash(self) -> bytes:
         digest: bytes = self.hook("state_hash")()

@@ -262,7 +262,13 @@ class MethodAdapter(StateAdapter):
             for stats in self.stats.values():
                 stats.check_at = 0
 
+    def report_unstorable(self, reason: str) -> None:
+        if self.context is not None and not self.context.stores_results:
+            self.state_is_unstorable(reason)
+            self.context.report(UNSTORABLE, unstorable_problem(type(self.machine).__name__, reason))
+
     def _check_state_after(self, method: Method, call: Call) -> ErrorResult | None:
+        self.check_outside_variables()
         stats = self.stats[method.name]
         reason, self._unstorable = self._unstorable, ""
         context, known = self.context, "" if reason else self._reported

@@ -234,6 +234,7 @@ class MethodTable:
         classes = ClassTable(machine)
         self.codec = ValueCodec(classes)
         self.compatible_codec = ValueCodec(classes, exact=False)
+        self.lenient_codec = ValueCodec(classes, exact=False, keeps_supported=True)
         self._json_only = json_only
         self._machine = machine.__name__
         self._methods = {

@@ -153,6 +153,25 @@ def changed_class_attributes(machine: Any) -> list[str]:
     return [name for name, first in first_values.items() if not is_same(getattr(kind, name), first)]
 
 
+def attributes_in_class(kind: type) -> set[str]:
+    """Return the class attributes that are stored, or refused, although they stay in the class."""
+    places = _places_of(kind)
+    return {*places.in_class, *places.iterators}
+
+
+def renamed_attributes(machine: Any, state: Any) -> tuple[list[str], list[str]]:
+    """Return the stored attributes that the class never names, and the new ones of the class."""
+    if not isinstance(state, dict):
+        return [], []
+    kind = type(machine)
+    places = _places_of(kind)
+    initial = places.declared.union(_initial_names.get(id(machine), ()))
+    used = {*initial, *usage_of(kind).named, *dir(kind), UNSET, UNCHANGED}
+    unused = [name for name in state if name.removeprefix(_CLASS_PREFIX) not in used]
+    new = initial.union(places.copied) - {*state, *state.get(UNSET, ())}
+    return sorted(unused), sorted(new)
+
+
 def lost_slots(machine: Any, state: Any) -> list[str]:
     """Return the machine's slots if ``state`` is from a release that did not store slots."""
     places = _places_of(type(machine))

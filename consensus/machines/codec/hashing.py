@@ -61,7 +61,8 @@ def hash_steps(
         parts = {name: state[name] for name in sorted(names)}
         if len(parts) > _ATTRIBUTES_MAX:
             parts = {WHOLE_STATE: parts}
-    hasher = _Hasher(ValueCodec(codec.classes, exact=codec.exact, canonical=True))
+    options: dict[str, Any] = {"exact": codec.exact, "keeps_supported": codec.keeps_supported}
+    hasher = _Hasher(ValueCodec(codec.classes, canonical=True, **options))
     hashes = {}
     for name, value in parts.items():
         with in_state(f".{name}"):
@@ -148,9 +149,13 @@ class _Hasher:
                 facts += map(self._codec.factory_name, objects)
         elif has_children(kind, self._codec):
             facts = names
+            if kind not in registry.BY_TYPE:
+                self._codec.classes.name_of(kind)  # raises the same error as a snapshot
         elif kind is UUID:
             facts = [each.int for each in objects]
         elif kind is datetime:
+            for zone in {type(each.tzinfo): each.tzinfo for each in objects}.values():
+                self._codec.text(zone)  # raises the same error as a snapshot
             facts = [f"{each.isoformat()} {each.fold} {each.tzinfo}" for each in objects]
         return f"{self._name(kind)}{self._codec.container_text(facts, None, '')}".encode()
 

@@ -29,36 +29,40 @@ class Usage(NamedTuple):
     """Other methods use them as in ``Shop.name``, ``cls.name`` or ``type(self).name``."""
     assigned: set[str]
     """Other methods assign them to some object."""
+    named: set[str]
+    """Other methods use them on some object."""
 
 
 def _usage_of(machine: type) -> Usage:
-    usage = Usage(set(), set(), set())
+    usage = Usage(set(), set(), set(), set())
     bases = own_bases(machine)
     classes = {"cls", "klass", "__class__", *(base.__name__ for base in bases)}
     methods = []
     for base in bases:
         for name, member in vars(base).items():
-            for function in _functions(member):
+            for function in functions_of(member):
                 if name not in _CONSTRUCTORS:
                     methods.append(function)
                     continue
                 usage.initialized.update(
                     attribute
-                    for operation, attribute, before in _names(function.__code__)
+                    for operation, attribute, before in names_in(function.__code__)
                     if operation == "STORE_ATTR" and before[1:] == function.__code__.co_varnames[:1]
                 )
     for function in methods:  # grows with the functions of the module that they call
-        for operation, name, before in _names(function.__code__):
+        for operation, name, before in names_in(function.__code__):
             if operation == "LOAD_GLOBAL":
                 methods += [
                     called
-                    for called in _functions(function.__globals__.get(name))
+                    for called in functions_of(function.__globals__.get(name))
                     if called.__globals__ is function.__globals__ and called not in methods
                 ]
             elif operation.endswith("_ATTR") and (
                 before[1] in classes or before == ("type", "self")
             ):
                 usage.through_class.add(name)
+            if operation.endswith(("_ATTR", "_METHOD")):
+                usage.named.add(name)
             if operation == "STORE_ATTR":
                 usage.assigned.add(name)
     return usage
@@ -67,21 +71,22 @@ def _usage_of(machine: type) -> Usage:
 usage_of: Final[Callable[[type], Usage]] = functools.cache(_usage_of)
 
 
-def _functions(member: Any) -> list[types.FunctionType]:
+def functions_of(member: Any) -> list[types.FunctionType]:
+    """Return the undecorated functions of a method or property; none for other values."""
     if type(member) is property:
-        return _functions(member.fget) + _functions(member.fset)
+        return functions_of(member.fget) + functions_of(member.fset)
     if type(member) in (types.FunctionType, classmethod, staticmethod):
         member = inspect.unwrap(member)
     return [member] if type(member) is types.FunctionType else []
 
 
-def _names(code: types.CodeType) -> Iterator[tuple[str, str, tuple[str, str]]]:
+def names_in(code: types.CodeType) -> Iterator[tuple[str, str, tuple[str, str]]]:
     """Yield each operation on a name, with the name and the two names before it."""
     before = ("", "")
     for instruction in dis.get_instructions(code):
         argument = instruction.argval
         if isinstance(argument, types.CodeType):
-            yield from _names(argument)
+            yield from names_in(argument)
         elif instruction.opname.startswith(("LOAD_", "STORE_")):
             for name in argument if type(argument) is tuple else [argument]:
                 name = name if type(name) is str else ""

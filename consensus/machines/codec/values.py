@@ -111,6 +111,7 @@ class ValueCodec:
         classes: the machine's records and enumerations.
         exact: False writes subclasses of JSON's types, such as ``defaultdict`` and ``IntEnum``, as
             their base types, which members of every release can read.
+        keeps_supported: without ``exact``, only unsupported subclasses become their base types.
         level: below ``TAGGED_2``, writing a value of that level raises ``NeedsUpgrade``.
         canonical: for hashes; attributes are sorted, and cached properties are left out.
     """
@@ -120,11 +121,14 @@ class ValueCodec:
         classes: ClassTable | None = None,
         *,
         exact: bool = True,
+        keeps_supported: bool = False,
         level: Level = Level.TAGGED_2,
         canonical: bool = False,
     ) -> None:
         self.classes = classes or ClassTable()
         self.exact = exact
+        self.keeps_supported = keeps_supported
+        self._stored_types: dict[type, type] = {}
         self.level = level
         self.canonical = canonical
         self._decoder = json.JSONDecoder(object_pairs_hook=self.object_of)
@@ -177,11 +181,18 @@ class ValueCodec:
 
     def stored_type(self, kind: type) -> type:
         """Return the type as which instances of ``kind`` are written."""
-        if not self.exact and kind not in SCALARS and kind not in registry.BY_TYPE:
-            for base in (dict, list, str, int, float):
-                if issubclass(kind, base):
-                    return base
-        return kind
+        if self.exact or kind in SCALARS or kind in registry.BY_TYPE:
+            return kind
+        if kind not in self._stored_types:
+            bases = (base for base in (dict, list, str, int, float) if issubclass(kind, base))
+            is_kept = self.keeps_supported and (kind in CONVERSIONS or self._is_known_enum(kind))
+            self._stored_types[kind] = kind if is_kept else next(bases, kind)
+        return self._stored_types[kind]
+
+    def _is_known_enum(self, kind: type) -> bool:
+        with contextlib.suppress(TypeError):
+            return issubclass(kind, enum.Enum) and bool(self.classes.name_of(kind))
+        return False
 
     def are_names(self, keys: Any) -> bool:
         """Return whether all keys are text, as in a JSON object."""
@@ -291,7 +302,9 @@ class ValueCodec:
 
     def _split(self, value: Any, kind: type) -> tuple[str, Any]:
         if kind is defaultdict and value.default_factory not in FIRST_FACTORIES.values():
-            return "factory", [self.factory_name(value), dict(value)]
+            if factory := self.factory_name(value):
+                return "factory", [factory, dict(value)]
+            kind = dict
         if is_fixed_zone(kind):
             offset, name = value.utcoffset(None), own_name(value)
             return ("timezone", offset) if name is None else ("zone", [offset, name])
@@ -318,8 +331,15 @@ class ValueCodec:
         )
 
     def factory_name(self, value: defaultdict[Any, Any]) -> str:
-        """Return the stored name of a dictionary's factory."""
-        factory: Any = value.default_factory
+        """Return the stored name of a dictionary's factory; "" if it is stored as a ``dict``."""
+        try:
+            return self._factory_name(value.default_factory)
+        except TypeError:
+            if self.exact:
+                raise
+            return ""
+
+    def _factory_name(self, factory: Any) -> str:
         for name, known in FACTORIES.items():
             if factory is known:
                 return name

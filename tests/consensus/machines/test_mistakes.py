@@ -3,6 +3,7 @@
 import collections
 import dataclasses
 import datetime
+import enum
 import functools
 import gzip
 import itertools
@@ -95,7 +96,7 @@ def test_state_in_the_class_is_stored_or_reported():
 
 class Words(MethodMachine):
     def __init__(self):
-        self.counts = collections.defaultdict(int)
+        self.counts = collections.defaultdict(lambda: 1)
 
     @functools.cached_property
     def alphabet(self):
@@ -118,6 +119,23 @@ async def test_a_load_state_that_loses_a_type_is_reported():
         position, snapshot = node.snapshot()
         run_steps(node.restore_steps(position, snapshot.chunks()))
         assert "Words.counts is a dict after a restore" in node.status().problems[0]
+
+
+class Status(enum.StrEnum):
+    PAID = "paid"
+
+
+def test_an_own_load_state_receives_supported_types_exactly():
+    one, other = Words(), Words()
+    supported = {Status.PAID: [Status.PAID, collections.Counter("a"), collections.defaultdict(set)]}
+    one.counts = [
+        supported,
+        one.counts,
+        type("Name", (str,), {})("a"),
+        enum.IntEnum("Local", "A").A,
+    ]
+    other.restore(b"".join(one.snapshot().chunks()))
+    assert repr(other.counts) == repr([supported, {}, "a", 1])
 
 
 def test_a_command_on_disk_can_neither_read_nor_call_another_machine(tmp_path):
