@@ -43,7 +43,7 @@ def _differing(
 ) -> list[tuple[str, str]]:
     differing = []
     for machine in sorted(hashes[one].keys() & hashes[other].keys()):
-        if _fields(programs[one], machine) != _fields(programs[other], machine):
+        if not hash_equally(*(layouts_of(programs[each], machine) for each in (one, other))):
             continue  # the same records have other hashes until both run one release
         ours, theirs = hashes[one][machine], hashes[other][machine]
         # Another release of the machine may have other attributes.
@@ -53,8 +53,17 @@ def _differing(
     return differing
 
 
-def _fields(program: Program, machine: str) -> dict[str, list[str] | None]:
-    return {name: shape.get("fields") for name, shape in program[machine]["classes"].items()}
+def layouts_of(program: Program, machine: str) -> dict[str, list[str]]:
+    """Return what hashes contain of each class of a machine: its real name and its fields."""
+    return {
+        name: [shape.get("alias_of", name), *shape.get("fields", ())]
+        for name, shape in program[machine]["classes"].items()
+    }
+
+
+def hash_equally(one: Mapping[str, list[str]], other: Mapping[str, list[str]]) -> bool:
+    """Return whether releases with these results of ``layouts_of`` hash equal states equally."""
+    return all(one[name] == other[name] for name in one.keys() & other.keys())
 
 
 def _describe(hashes: Mapping[NodeId, StateHashes], index: int, machine: str, part: str) -> str:

@@ -7,13 +7,14 @@ import contextlib
 import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
+from concurrent.futures import Future
 from functools import partial
 from typing import Any, Final
 
 import attrs
 
 from consensus.engine import Engine
-from consensus.errors import ConsensusError, InvalidCommand, SnapshotFailed, Stopped
+from consensus.errors import ConfigError, ConsensusError, InvalidCommand, SnapshotFailed, Stopped
 from consensus.group import members
 from consensus.group.durable import DurableGroupMachine
 from consensus.group.events import Event, position_after
@@ -23,8 +24,9 @@ from consensus.group.monitor import Monitor
 from consensus.group.opening import open_router, write_record
 from consensus.group.problems import Problems
 from consensus.group.programs import describe_program
+from consensus.group.replay import ReplayCheck
 from consensus.group.setup import Setup
-from consensus.machines.adapter import adapter_of
+from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.durable import DurableAdapter
 from consensus.machines.machine_record import MachineRecord
 from consensus.machines.machine_set import MachineSet
@@ -62,6 +64,7 @@ class Group:
     Methods take the name of a machine in its set, or "" if there is only one.
 
     Raises:
+        ConfigError: a machine belongs to another running member.
         StorageError: the data directory belongs to other machines.
     """
 
@@ -81,16 +84,30 @@ class Group:
         previous = self._table.load(engine.data_directory)
         self._saved: object = None
         self._files = ThreadPool("files", 1)
-        self.monitor = Monitor(router, self._table, previous, problems, context.clock_ms)
+        self._replay = ReplayCheck(engine.data_directory, self._table.own["program"], problems)
+        self._saving_hashes: Future[None] | None = None
+        self.monitor = Monitor(
+            router, self._table, previous, problems, self._replay, context.clock_ms
+        )
         self.exchange = Exchange(engine, router, self._table, self._table_changed)
         self.setup = Setup(router, self.exchange, lambda: self.upgraded)
         kind = DurableGroupMachine if adapter_of(machine).is_durable else GroupMachine
-        self.machine = kind(router, self.monitor.hasher, lambda: self.upgraded, self._applied)
+        self.machine = kind(
+            router, self.monitor.hasher, self._replay, lambda: self.upgraded, self._applied
+        )
         self._changed_at: dict[str, int] = {}
         self._changes: defaultdict[str, asyncio.Event] = defaultdict(asyncio.Event)
         self._failure: ConsensusError | None = None
         self._tasks: list[asyncio.Task[None]] = []
+        self._running: list[Adapter] = []
         for name, adapter in router.adapters.items():
+            if adapter.is_running:
+                raise ConfigError(
+                    f"this {type(adapter.machine).__name__} object belongs to another running "
+                    "member: give each member a new one"
+                )
+            if adapter.context is not None and record.machine and not adapter.is_durable:
+                adapter.reset()  # it has applied this log before
             alone = name == router.unnamed and not record.is_set
             own = attrs.evolve(
                 context,
@@ -176,7 +193,10 @@ class Group:
         write_record(self._router, self._record)
         if self._failure is not None:
             return
-        self.monitor.started(self._engine.status().log_index)
+        self._running = list(self._router.adapters.values())
+        for adapter in self._running:
+            adapter.is_running = True
+        self._replay.started(self._engine.status().log_index)
         self.exchange.update()
         works: list[Callable[[], Awaitable[None]]] = [
             self.exchange.run,
@@ -192,6 +212,8 @@ class Group:
     def fail(self, error: ConsensusError) -> None:
         """End the background work, and raise ``error`` in callers of ``wait_changed``."""
         self._failure = self._failure or error
+        while self._running:
+            self._running.pop().is_running = False
         self.exchange.close()
         self.setup.close()
         for task in self._tasks:
@@ -203,6 +225,10 @@ class Group:
         """Let the next start apply none of the commands that were applied so far."""
         if isinstance(self.machine, DurableGroupMachine):
             await self.machine.checkpoint(between_batches, self._files)
+        elif self._replay.can_be_undone(self.machine.applied_index) or any(
+            each.needs_log for each in self._router.adapters.values()
+        ):
+            log.warning("the state was not saved because of a problem; the log is kept")
         # Plain JSON would lose types that the log has.
         elif self.machine.applied_index > self.machine.restored_index and (
             self._engine.supports_tagged_values()
@@ -258,8 +284,18 @@ class Group:
             if self._clock_ms() >= hasher.due_ms + IDLE_HASH_DELAY_MS:
                 with contextlib.suppress(SnapshotFailed):
                     await between_batches(self.machine.begin_hashing())
-            if self.monitor.update_report(await hasher.finish()):
+            hashes = await hasher.finish()
+            if self.monitor.update_report(hashes):
                 self.exchange.request()
+                if hashes is not None:
+                    self._save_hashes(*hashes)
+
+    def _save_hashes(self, index: int, hashes: members.StateHashes) -> None:
+        adapters, clock_ms = self._router.adapters, self.monitor.hasher.hashed_clock_ms
+        hashes = {name: parts for name, parts in hashes.items() if not adapters[name].is_durable}
+        is_busy = self._saving_hashes is not None and not self._saving_hashes.done()
+        if hashes and not is_busy and self._engine.data_directory is not None:
+            self._saving_hashes = self._files.submit(self._replay.save, index, clock_ms, hashes)
 
     async def _write_checkpoints(self, between_batches: BetweenBatches) -> None:
         cost_s = 0.0

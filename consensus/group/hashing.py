@@ -9,6 +9,7 @@ hashing takes at most ``CPU_SHARE`` of the process's CPU time.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
@@ -66,6 +67,8 @@ class Hasher:
         """Total cost."""
         self._interval_ms = INTERVAL_MS_MIN
         self._begun: tuple[int, dict[str, Hashes]] | None = None
+        self.hashed_clock_ms = 0
+        """The timestamp of the last command before ``begin_steps``."""
         self._measured = time.monotonic(), time.process_time(), 0.0
 
     def schedule(self) -> None:
@@ -73,7 +76,7 @@ class Hasher:
         if self._begun is None:
             self.due_ms = (self._clock_ms() // self._interval_ms + 1) * self._interval_ms
 
-    def begin_steps(self, index: int) -> Steps[None]:
+    def begin_steps(self, index: int, clock_ms: int) -> Steps[None]:
         """Do the part of the work during which the state at ``index`` must not change."""
         if self._begun is not None:
             return
@@ -87,7 +90,7 @@ class Hasher:
         except BaseException:
             _release(results)
             raise
-        self.due_ms, self._begun = _NEVER, (index, results)
+        self.due_ms, self._begun, self.hashed_clock_ms = _NEVER, (index, results), clock_ms
         for result in results.values():
             if isinstance(result, Future):
                 result.add_done_callback(
@@ -107,7 +110,7 @@ class Hasher:
         for name in list(results):
             try:
                 parts = await self._resolve(results.pop(name))
-                hashes[name] = {part: digest[:12].hex() for part, digest in parts.items()}
+                hashes[name] = _texts(parts)
                 self._storable(name, "")
             except DataDamaged:
                 raise
@@ -120,6 +123,20 @@ class Hasher:
         self._measured = now
         self.schedule()
         return index, hashes
+
+    def memory_steps(self) -> Steps[StateHashes]:
+        """Return the hashes of the machines in memory. Commands wait until the last step."""
+        hashes: StateHashes = {}
+        for name, adapter in self._adapters.items():
+            if not adapter.is_durable:
+                with contextlib.suppress(Exception):  # ``finish`` reports it
+                    result = yield from adapter.hash_steps()
+                    if isinstance(result, StateSnapshot):
+                        result = {"": (yield from digest_steps(result))}
+                    elif isinstance(result, Future):
+                        yield result
+                    hashes[name] = _texts(result.result() if isinstance(result, Future) else result)
+        return hashes
 
     def close(self) -> None:
         if self._begun is not None:
@@ -161,6 +178,10 @@ class Hasher:
             self._storable(name, str(error))
         else:
             log.info("a state was not hashed", machine=name, error=type(error).__name__)
+
+
+def _texts(parts: Mapping[str, bytes]) -> dict[str, str]:
+    return {part: digest[:12].hex() for part, digest in parts.items()}
 
 
 def _release(results: dict[str, Hashes]) -> None:

@@ -14,6 +14,7 @@ from consensus.group import headers
 from consensus.group.events import EventHistory, position_after
 from consensus.group.hashing import Hasher
 from consensus.group.records import CallRecords
+from consensus.group.replay import ReplayCheck
 from consensus.group.snapshots import CALLS, EVENTS
 from consensus.machines.adapter import ReplaceState
 from consensus.machines.calls import decode_call
@@ -28,6 +29,7 @@ PART_ENTRIES: Final = 1000
 """A longer batch is applied in parts, because routing it would take too long for one step."""
 
 _new: Final = tuple.__new__
+_index_of: Final = itemgetter(1)
 _clock_of: Final = itemgetter(2)
 _PLAIN_CODEC: Final = ValueCodec()
 
@@ -41,6 +43,7 @@ class GroupMachine(StateMachine):
     Args:
         router: the user's machines.
         hasher: hashes them when that is due.
+        replay: compares them with the state before the restart.
         upgraded: whether all members can read the framework's sections of a snapshot.
         applied: called with a machine's name and commands after they were applied, and without
             commands after its state was replaced.
@@ -50,11 +53,13 @@ class GroupMachine(StateMachine):
         self,
         router: Router,
         hasher: Hasher,
+        replay: ReplayCheck,
         upgraded: Callable[[], bool],
         applied: Callable[[str, Sequence[Entry]], None],
     ) -> None:
         self._router = router
         self._hasher = hasher
+        self._replay = replay
         self._upgraded = upgraded
         self._notify = applied
         self._durable = {name for name, each in router.adapters.items() if each.is_durable}
@@ -66,6 +71,7 @@ class GroupMachine(StateMachine):
         self.records = CallRecords()
         self.events = EventHistory()
         self.applied_index = 0
+        self._applied_ms = 0
         self.restored_index = 0
         self.was_used = False
         """Whether there was a command or query since the last hash."""
@@ -82,7 +88,9 @@ class GroupMachine(StateMachine):
         return run_steps(self.apply_steps([entry]))[0]
 
     def apply_steps(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
-        if len(entries) <= PART_ENTRIES and entries[-1].clock_ms < self._hasher.due_ms:
+        _, index, clock_ms, _ = entries[-1]
+        is_due = clock_ms >= self._hasher.due_ms or index >= self._replay.index
+        if len(entries) <= PART_ENTRIES and not is_due:
             return self._apply_part(entries)
         return self._apply_parts(entries)
 
@@ -94,14 +102,20 @@ class GroupMachine(StateMachine):
             before = bisect.bisect_left(part, self._hasher.due_ms, key=_clock_of)
             if not before:
                 yield from self.begin_hashing()
+            part = part[:before] or part
+            before = bisect.bisect_right(part, self._replay.index, key=_index_of)
             results += yield from self._apply_part(part[:before] or part)
+            if self.applied_index == self._replay.index:
+                self._replay.compare(self._applied_ms, (yield from self._hasher.memory_steps()))
+            elif self.applied_index > self._replay.index:
+                self._replay.cancel()
         return results
 
     def begin_hashing(self) -> Steps[None]:
         """Let the hasher begin with the current state."""
         if self.applied_index and self.was_used and self.is_consistent():
             self.was_used = False
-            yield from self._hasher.begin_steps(self.applied_index)
+            yield from self._hasher.begin_steps(self.applied_index, self._applied_ms)
         else:
             self._hasher.schedule()
 
@@ -128,7 +142,8 @@ class GroupMachine(StateMachine):
             if type(original) is int:
                 original = load_result(records.result(original), self._decoder(name, command))
             results[index - first] = original
-        self.applied_index, self.was_used = entries[-1].index, True
+        _, self.applied_index, self._applied_ms, _ = entries[-1]
+        self.was_used = True
         for name, run in runs:
             self._notify(name, run)
         return results
@@ -193,12 +208,16 @@ class GroupMachine(StateMachine):
             chunks, position, readers
         )
         replace_states()
+        self._applied_ms = position.clock_ms
+        if position.index >= self._replay.index:
+            self._replay.cancel()
         self._replaced(records, events, position.index)
 
     def discard(self) -> None:
         for adapter in self._router.adapters.values():
             adapter.discard()
         self._router.used = set()
+        self._replay.cancel()
         self._replaced(CallRecords(), EventHistory(), 0)
 
     def _replaced(self, records: CallRecords, events: EventHistory, index: int) -> None:

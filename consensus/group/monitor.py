@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final
@@ -18,7 +17,8 @@ from consensus.group.differences import (
 from consensus.group.hashing import Hasher
 from consensus.group.members import MemberTable, StateHashes
 from consensus.group.problems import Problems
-from consensus.group.programs import Program, changed_commands
+from consensus.group.programs import Program, changed_classes, changed_commands
+from consensus.group.replay import ReplayCheck
 from consensus.machines.calls import decode_call
 from consensus.machines.method_adapter import UNSTORABLE, MethodAdapter, unstorable_problem
 from consensus.machines.router import Router
@@ -37,6 +37,7 @@ class Monitor:
         table: MemberTable,
         previous: Program,
         problems: Problems,
+        replay: ReplayCheck,
         clock_ms: Callable[[], int],
     ) -> None:
         self._router = router
@@ -46,9 +47,10 @@ class Monitor:
         self.differences = StateDifferences()
         self.changed_commands = set(changed_commands(previous, table.own["program"]))
         self._previous = previous
-        self._replay_end = math.inf
+        self.replay = replay
         self._traced: deque[tuple[int, str, int, int]] = deque(maxlen=TRACED_COMMANDS)
         self._has_new_trace = False
+        problems.replace("class", dict(changed_classes(previous, table.own["program"])))
 
     @property
     def replayed_changes(self) -> bool:
@@ -58,14 +60,10 @@ class Monitor:
     def report(self, machine: str, topic: str, problem: str) -> None:
         self._problems.report(f"{topic} of {machine}", problem)
 
-    def started(self, log_index: int) -> None:
-        """Set the index up to which the log is from before this start."""
-        self._replay_end = log_index
-
     def check_replay(self, machine: str, entries: Sequence[Entry]) -> None:
         """Report applied commands that were logged before their code changed."""
         for entry in entries:
-            if entry.index > self._replay_end:
+            if entry.index > self.replay.log_index:
                 return
             with contextlib.suppress(InvalidCommand):
                 method = decode_call(entry.command).method
@@ -91,6 +89,8 @@ class Monitor:
         if not self._has_new_trace and (hashes is None or hashes in own["hashes"][-1:]):
             return False
         if hashes is not None:
+            if own["hashes"] and own["hashes"][-1][0] == hashes[0]:
+                self._report_changes(own["hashes"][-1][1], hashes[1])
             own["hashes"] = [*own["hashes"], hashes][-REPORTED_HASHES:]
         own["trace"] = [(index, before, after) for index, _, before, after in self._traced]
         own["version"] += 1
@@ -119,6 +119,20 @@ class Monitor:
         self._problems.replace(
             "machine", {text: text for each in adapters for text in each.problems()}
         )
+
+    def _report_changes(self, before: StateHashes, after: StateHashes) -> None:
+        """Report the differences between two hashes at the same index."""
+        for machine in before.keys() & after.keys():
+            if self._router.adapters[machine].is_durable:
+                continue
+            for part in {part for part, _ in before[machine].items() ^ after[machine].items()}:
+                self.report(
+                    machine,
+                    f"change of {part}",
+                    f"{machine}{part and '.'}{part} has changed without a command, so the change "
+                    "is not replicated and a crash loses it. A query or the program has changed "
+                    "it: use a method with @command. checking=True names such a query",
+                )
 
     def _set_storable(self, machine: str, reason: str) -> None:
         adapter = self._router.adapters[machine]

@@ -9,7 +9,7 @@ from consensus.machines.adapter import Adapter
 from consensus.machines.calls import Call
 from consensus.machines.code import fingerprint, has_changed
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.shapes import Shape, missing_shape, shapes_of
+from consensus.machines.shapes import Shape, changed_meaning, missing_shape, shapes_of
 from consensus.machines.signatures import Method, matches_types
 
 
@@ -96,6 +96,15 @@ def missing_part(program: Program, name: str, call: Call | None) -> str:
         if {*call.arguments, *(call.defaults or ())}.isdisjoint(names):
             return f"requires the argument {names[0]!r} of {name}.{call.method}"
     return call.tagged_text and missing_shape(call.tagged_text, program[name]["classes"])
+
+
+def changed_classes(before: Program, after: Program) -> Iterator[tuple[str, str]]:
+    """Yield the name of each class whose stored values mean something else now, and a problem."""
+    for machine in sorted(before.keys() & after.keys()):
+        old, new = before[machine]["classes"], after[machine]["classes"]
+        for name in sorted(old.keys() & new.keys()):
+            if problem := changed_meaning(name, old[name], new[name]):
+                yield name, problem
 
 
 def changed_commands(one: Program, other: Program) -> Iterator[tuple[str, str]]:

@@ -16,25 +16,53 @@ class Shape(TypedDict):
     """The values of an enumeration, or the fields of a record; None if there can be others."""
     required: list[str]
     fields: NotRequired[list[str]]
+    members: NotRequired[dict[str, int | str]]
+    """The value of each name of an enumeration."""
+    alias_of: NotRequired[str]
 
 
 def shapes_of(classes: ClassTable) -> dict[str, Shape]:
     """Return the shape of each class that a machine knows, by name."""
     shapes = {name: Shape(allowed=None, required=[]) for name in registry.BY_NAME}
-    return shapes | {name: _shape(kind) for name, kind in classes._collect().items()}
+    for name, kind in classes._collect().items():
+        shapes[name] = _shape(kind)
+        if name != kind.__name__:
+            shapes[name]["alias_of"] = kind.__name__
+    return shapes
 
 
 def _shape(kind: type) -> Shape:
     if issubclass(kind, enum.Enum):
         values = [member.value for member in kind]
         is_closed = not issubclass(kind, enum.Flag) and {*map(type, values)} <= {int, str}
-        return Shape(allowed=values if is_closed else None, required=[])
+        members = {each.name: each.value for each in kind if type(each.value) in (int, str)}
+        return Shape(allowed=values if is_closed else None, required=[], members=members)
     fields = fields_of(kind)
     required = [name for name, default in fields.items() if default is None]
     optional = getattr(kind, "_field_defaults", ())
     allowed = None if kind.__dictoffset__ else list(fields)
     required = [name for name in required if name not in optional]
     return Shape(allowed=allowed, required=required, fields=list(fields))
+
+
+def changed_meaning(name: str, before: Shape, after: Shape) -> str:
+    """Return how stored values of a class get another meaning without an error, or ""."""
+    values, names = after.get("members", {}), {v: k for k, v in after.get("members", {}).items()}
+    for member, value in before.get("members", {}).items():
+        if values.get(member, value) != value and value in names:
+            return (
+                f"{name}.{member} has another value than at the last start, and a stored one now "
+                f"means {name}.{names[value]}. Give it its former value, and add members at the end"
+            )
+    old, new = before.get("fields", []), after.get("fields", [])
+    removed = ", ".join(each for each in old if each not in new)
+    added = ", ".join(each for each in new if each not in old)
+    if removed and added:
+        return (
+            f"{name} had {removed} at the last start, and now has {added}. Stored records get the "
+            "defaults of new fields: if a field was renamed, give it its former name"
+        )
+    return ""
 
 
 def missing_shape(text: str, shapes: Mapping[str, Shape]) -> str:

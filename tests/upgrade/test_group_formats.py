@@ -14,6 +14,8 @@ from consensus import MethodMachine, Refused, Replica, command, context, events,
 from consensus.launcher.ports import free_addresses
 
 SAMPLE = Path(__file__).parent / "stored" / "group-2.tar.xz"
+HASHES = SAMPLE.with_name("hashes-1.json")
+"""The ``hashes.json`` of a member that has applied all of the sample."""
 
 
 class SoldOut(Refused):
@@ -60,6 +62,16 @@ def test_state_results_and_events_of_snapshot_and_log(tmp_path):
         assert tickets.read() == [first, first, second, second] and second[:2] == ("log", 10)
         assert [stream.get(10).value for _ in range(2)] == [first, second]
         assert not replica.status().problems
+
+
+def test_stored_hashes_are_compared(tmp_path):
+    subprocess.run(["tar", "xf", SAMPLE], cwd=tmp_path, check=True)
+    stored, file = HASHES.read_text(), tmp_path / "a.raftyard" / "hashes.json"
+    for text, count in (stored.replace('"sold": "', '"sold": "0'), 1), (stored, 0):
+        file.write_text(text)
+        replica, tickets = open_replica(tmp_path)
+        with replica:
+            assert len(tickets.read()) == 4 and len(replica.status().problems) == count
 
 
 if __name__ == "__main__":

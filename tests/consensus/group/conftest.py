@@ -8,14 +8,18 @@ from consensus.group import exchange, group, hashing
 
 
 @pytest.fixture
-async def start(monkeypatch):
-    """Starts a further member of one group in memory, whose checks run often."""
+def frequent_checks(monkeypatch):
     monkeypatch.setattr(group, "TICK_S", 0.01)
     monkeypatch.setattr(group, "IDLE_HASH_DELAY_MS", 10)
     monkeypatch.setattr(hashing, "INTERVAL_MS_MIN", 32)
     monkeypatch.setattr(hashing, "INTERVAL_MS_MAX", 32)
     monkeypatch.setattr(exchange, "INTERVAL_S", 0.05)
     monkeypatch.setattr(exchange, "START_S", 0)
+
+
+@pytest.fixture
+async def start(frequent_checks):
+    """Starts a further member of one group in memory, whose checks run often."""
     log = LocalLog()
     async with contextlib.AsyncExitStack() as stack:
 

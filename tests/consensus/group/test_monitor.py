@@ -3,13 +3,23 @@
 import asyncio
 import collections
 import dataclasses
+import datetime
+import functools
 import threading
 import uuid
 
 import pytest
 from structlog.testing import capture_logs
 
-from consensus import CommandFailed, MachineSet, MethodMachine, command, proxy, query
+from consensus import (
+    CommandFailed,
+    MachineSet,
+    MethodMachine,
+    command,
+    proxy,
+    query,
+)
+from consensus.errors import SnapshotFailed
 from consensus.group.hashing import interval_ms
 from statemachines import Counter
 from tests.waiting import wait_until
@@ -102,6 +112,30 @@ async def test_a_new_field_of_a_record_is_no_difference(start):
     assert not a.status().problems + b.status().problems
 
 
+async def test_a_renamed_record_class_is_no_difference_and_a_new_one_hides_none(start):
+    def release(name, *others):
+        order = dataclasses.make_dataclass(name, [])
+
+        class Shop(Orders):
+            Order = Purchase = order
+
+            @command
+            def add(self):
+                self.orders["a"].append(self.Order())
+
+        for other in others:
+            setattr(Shop, other, dataclasses.make_dataclass(other, []))
+        return Shop()
+
+    a, b = await start("a", release("Order")), await start("b", release("Purchase"))
+    await a.propose(Orders.encode("add"))
+    await wait_until(lambda: a.group.monitor.differences.compared_index == 1)
+    assert not a.status().problems + b.status().problems
+    c = await start("c", release("Order", "Gift"))
+    await a.propose(Orders.encode("create"))
+    await wait_until(has_problem("Shop.orders", a, c))
+
+
 async def test_checking_mode_names_a_call_that_differs_only_between_members(start):
     def release(environment):
         class Local(Orders):
@@ -128,6 +162,45 @@ async def test_an_unstorable_state_is_reported_to_a_caller_and_in_the_status(sta
         await shop.add.aio()
     assert has_problem("'items'", node)()
     await shop.fill.aio(before, lock=False)
+    await wait_until(lambda: not node.status().problems)
+
+
+class Zone(datetime.tzinfo):
+    def utcoffset(self, _):
+        return datetime.timedelta()
+
+
+@pytest.mark.parametrize(
+    ("value", "needs_snapshot"),
+    [
+        (dataclasses.make_dataclass("Unknown", ["name"])("a"), False),
+        (datetime.datetime(2030, 1, 1, tzinfo=Zone()), False),
+        (functools.reduce(lambda inner, _: [inner], range(400), []), True),
+    ],
+    ids=["unknown class", "time zone", "depth"],
+)
+async def test_what_only_a_snapshot_refuses_is_a_problem_until_it_is_removed(
+    start, value, needs_snapshot
+):
+    class Shop(Orders):
+        @command
+        def keep(self):
+            self.items = [*range(99), value, *range(99)]
+
+    node = await start("a", Shop())
+    shop, hasher = proxy(node, Shop), node.group.monitor.hasher
+    await shop.keep.aio()
+    if needs_snapshot:
+        with pytest.raises(SnapshotFailed):
+            list((await node.take_snapshot())[1].chunks())
+    await wait_until(has_problem("at 'items'", node))
+    with pytest.raises(CommandFailed, match="was applied, but the state cannot be stored"):
+        await shop.add.aio()
+    before = hasher.seconds
+    await shop.look.aio()
+    await wait_until(lambda: hasher.seconds > before and hasher._begun is None)
+    assert has_problem("at 'items'", node)()
+    await shop.fill.aio(0, lock=False)
     await wait_until(lambda: not node.status().problems)
 
 
