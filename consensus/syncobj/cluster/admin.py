@@ -9,11 +9,11 @@ from collections.abc import Mapping
 from typing import Any
 
 from consensus.syncobj.config import FAIL_REASON
-from consensus.syncobj.net.channel import Channel
+from consensus.syncobj.net.channel import MessageChannel
 from consensus.syncobj.transport import UtilityHandler
 
 
-async def serve_command(handlers: Mapping[str, UtilityHandler], channel: Channel) -> None:
+async def serve_command(handlers: Mapping[str, UtilityHandler], channel: MessageChannel) -> None:
     """Answer the command on a connection. The answer to an invalid one is a message."""
     command = await channel.receive()
     try:

@@ -34,7 +34,7 @@ from consensus.runtime.logs import get_logger
 from consensus.syncobj.cluster.backend import Backend, Request
 from consensus.syncobj.cluster.loop import TickLoop
 from consensus.syncobj.config import SyncObjConf
-from consensus.syncobj.net.channel import MESSAGE_BYTES_MAX, Channel
+from consensus.syncobj.net.channel import MESSAGE_BYTES_MAX, MessageChannel
 from consensus.syncobj.state.commands import HEADER, SET_VERSION, decode_command
 from consensus.syncobj.state.machine import SyncObjMachine
 
@@ -72,12 +72,12 @@ class ReaderFeed:
         self._conf = conf
         self._loop = loop
         self._ids = itertools.count()
-        self._subscribers: set[Channel] = set()
-        self._receiving_snapshot: set[Channel] = set()
+        self._subscribers: set[MessageChannel] = set()
+        self._receiving_snapshot: set[MessageChannel] = set()
         self._recent: deque[bytes] = deque()
         self._recent_bytes = 0
 
-    async def serve(self, channel: Channel) -> None:
+    async def serve(self, channel: MessageChannel) -> None:
         """Serve one node until its connection ends."""
         reader = str(next(self._ids))
         self.readers |= {reader}
@@ -119,7 +119,7 @@ class ReaderFeed:
         for channel in self._subscribers | self._receiving_snapshot:
             channel.abort()
 
-    async def _send_status(self, channel: Channel) -> None:
+    async def _send_status(self, channel: MessageChannel) -> None:
         while True:
             view = self._member.view()
             leader = view.leader if view.can_submit else None
@@ -129,7 +129,7 @@ class ReaderFeed:
             channel.send(("status", tuple(status)))
             await asyncio.sleep(self._conf.appendEntriesPeriod)
 
-    async def _subscribe(self, channel: Channel, header: bytes) -> None:
+    async def _subscribe(self, channel: MessageChannel, header: bytes) -> None:
         try:
             await self._node.read_index(self._conf.connectionTimeout)
             missing = self._commands_after(header)
@@ -155,7 +155,7 @@ class ReaderFeed:
                 return list(itertools.islice(self._recent, position, None))
         return None
 
-    async def _send_snapshot(self, channel: Channel) -> bytes:
+    async def _send_snapshot(self, channel: MessageChannel) -> bytes:
         """Send the state, and return the header that marks it among the recent commands."""
         if not self._recent:
             self._recent.append(secrets.token_bytes(HEADER.size))
@@ -175,7 +175,7 @@ class ReaderFeed:
         channel.send(("restore", header))
         return header
 
-    def _submit(self, channel: Channel, command: bytes) -> None:
+    def _submit(self, channel: MessageChannel, command: bytes) -> None:
         """Propose a command, unless the node's program is another one than this member's."""
         _, number, calls = decode_command(command)
         methods = self._machine.methods
@@ -187,5 +187,7 @@ class ReaderFeed:
                 return
         self._member.submit(command)
 
-    async def _answer(self, channel: Channel, number: int, request: Request, address: str) -> None:
+    async def _answer(
+        self, channel: MessageChannel, number: int, request: Request, address: str
+    ) -> None:
         channel.send(("answer", number, await self._member.request(request, address)))

@@ -43,7 +43,7 @@ _STATES: Final = {
 }
 
 
-class Member:
+class SyncObjMember:
     """The ``Backend`` of a node with an address. It locks its data directory at once."""
 
     def __init__(

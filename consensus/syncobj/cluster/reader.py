@@ -16,7 +16,7 @@ from consensus.syncobj.cluster.feed import MemberStatus
 from consensus.syncobj.cluster.loop import TickLoop
 from consensus.syncobj.config import FAIL_REASON, SyncObjConf
 from consensus.syncobj.errors import SyncObjException
-from consensus.syncobj.net.channel import Channel
+from consensus.syncobj.net.channel import MessageChannel
 from consensus.syncobj.net.network import Network, Purpose
 from consensus.syncobj.state.commands import HEADER
 from consensus.syncobj.state.machine import SyncObjMachine
@@ -32,7 +32,7 @@ RETRY_S: Final = 0.25
 class _Connection:
     """A connection to a member, with what has arrived on it."""
 
-    channel: Channel
+    channel: MessageChannel
     status: MemberStatus = attrs.field(factory=lambda: MemberStatus("", frozenset(), 0, None, None))
     received_s: float = attrs.field(factory=time.monotonic)
     chunks: list[bytes] = attrs.field(factory=list)
@@ -117,7 +117,7 @@ class Reader:
         failures = LogThrottle()
         while not self.failure:
             try:
-                channel = Channel(*await self._network.connect(address, Purpose.READ_ONLY))
+                channel = MessageChannel(*await self._network.connect(address, Purpose.READ_ONLY))
             except OSError as error:
                 if failures.is_due(reason := unreachable_reason(error)):
                     report = log.warning if self._source is None else log.info

@@ -21,7 +21,7 @@ from consensus.runtime import forksafety
 from consensus.runtime.logs import get_logger
 from consensus.syncobj.cluster.backend import Backend, Request, View
 from consensus.syncobj.cluster.loop import TickLoop
-from consensus.syncobj.cluster.member import Member
+from consensus.syncobj.cluster.member import SyncObjMember
 from consensus.syncobj.cluster.reader import Reader
 from consensus.syncobj.config import FAIL_REASON, Callback, SyncObjConf
 from consensus.syncobj.consumer import SyncObjConsumer
@@ -86,7 +86,7 @@ class Replica:
                 self._backend = Reader(others, conf, self.machine, pending, network, loop)
                 self.bind_finished.set()
             else:
-                self._backend = Member(own.id, others, conf, self.machine, network, loop)
+                self._backend = SyncObjMember(own.id, others, conf, self.machine, network, loop)
         except (ConsensusError, OSError, SyncObjException) as error:
             loop.close(network.close)
             raise SyncObjException(str(error)) from None

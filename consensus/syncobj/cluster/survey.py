@@ -15,7 +15,7 @@ from consensus.syncobj.cluster.directory import MemberDirectory
 from consensus.syncobj.cluster.engine import SyncObjEngine
 from consensus.syncobj.cluster.joining import LogState, covers_all_majorities
 from consensus.syncobj.config import SyncObjConf
-from consensus.syncobj.net.channel import Channel
+from consensus.syncobj.net.channel import MessageChannel
 from consensus.syncobj.net.network import HANDSHAKE_TIMEOUT_S, Network, Purpose
 from consensus.transport.dialling import LogThrottle
 
@@ -33,7 +33,7 @@ class LogSurvey:
     _network: Network
     _conf: SyncObjConf
 
-    async def answer(self, channel: Channel) -> None:
+    async def answer(self, channel: MessageChannel) -> None:
         """Answer the question on a connection."""
         asker, directory_id = await channel.receive()
         running = self._engine.member

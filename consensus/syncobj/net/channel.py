@@ -15,7 +15,7 @@ MESSAGE_BYTES_MAX: Final = 256 * 1024 * 1024
 _LENGTH: Final = struct.Struct("<I")
 
 
-class Channel:
+class MessageChannel:
     """Sends and receives messages."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

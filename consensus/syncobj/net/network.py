@@ -23,7 +23,7 @@ from consensus.runtime.sockets import listen
 from consensus.syncobj.config import SyncObjConf
 from consensus.syncobj.dns_resolver import globalDnsResolver
 from consensus.syncobj.errors import InvalidSetting
-from consensus.syncobj.net.channel import Channel
+from consensus.syncobj.net.channel import MessageChannel
 from consensus.syncobj.net.credentials import Credentials, is_loopback
 from consensus.syncobj.node import TCPNode
 from consensus.transport.dialling import open_socket
@@ -62,7 +62,7 @@ class Network:
             conf.password, conf.tlsServerContext, conf.tlsClientContext, listens=listens
         )
         self.may_connect: Callable[[TCPNode], bool] = lambda node: True
-        self.handlers: dict[bytes, Callable[[Channel], Awaitable[None]]] = {}
+        self.handlers: dict[bytes, Callable[[MessageChannel], Awaitable[None]]] = {}
         self._conf = conf
         self._node_of = node_of
         self._socket: socket.socket | None = None
@@ -109,7 +109,7 @@ class Network:
 
     async def request(self, address: str, purpose: Purpose, message: Any) -> Any:
         """Send one message on a new connection, and return the answer."""
-        channel = Channel(*await self.connect(address, purpose))
+        channel = MessageChannel(*await self.connect(address, purpose))
         try:
             channel.send(message)
             return await channel.receive()
@@ -223,7 +223,7 @@ class Network:
                 cleanup.pop_all()
                 self._peer_accepted(reader, writer)
             elif purpose in self.handlers:
-                await self.handlers[purpose](Channel(reader, writer))
+                await self.handlers[purpose](MessageChannel(reader, writer))
 
 
 @attrs.frozen
