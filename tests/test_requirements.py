@@ -11,11 +11,15 @@ from tests.requirements import ROOT, by_name, declared, pinned
 
 PACKAGES = ("consensus", "statemachines", "kvstore", "chaos")
 IMPORT = re.compile(r"^(?:import (\w+)[\w.]*(?: as \w+)?$|from (\w+)[\w.]* import )", re.MULTILINE)
+PRIVATE_IMPORT = re.compile(r"^ *(?:import|from) (\w+)[\w.]*\._[a-z]", re.MULTILINE)
+
+
+def sources():
+    return (file.read_text() for name in PACKAGES for file in (ROOT / name).rglob("*.py"))
 
 
 def test_packages_that_modules_import_at_their_start_are_declared():
-    texts = (file.read_text() for name in PACKAGES for file in (ROOT / name).rglob("*.py"))
-    imported = {"".join(found) for text in texts for found in IMPORT.findall(text)}
+    imported = {"".join(found) for text in sources() for found in IMPORT.findall(text)}
     providers, allowed = packages_distributions(), {*declared(), "pytest"}
     assert "requests" in imported
     assert not {
@@ -23,6 +27,15 @@ def test_packages_that_modules_import_at_their_start_are_declared():
         for name in imported - {*PACKAGES, *sys.stdlib_module_names}
         if allowed.isdisjoint(map(canonicalize_name, providers.get(name, ())))
     }
+
+
+def test_packages_whose_private_modules_are_imported_have_an_upper_bound():
+    imported = {name for text in sources() for name in PRIVATE_IMPORT.findall(text)}
+    providers, requirements = packages_distributions(), declared()
+    assert "grpc" in imported
+    for name in imported - {*PACKAGES, *sys.stdlib_module_names}:
+        bounds = requirements[canonicalize_name(providers[name][0])].specifier
+        assert any(bound.operator in ("<", "==") for bound in bounds), name
 
 
 def test_every_dependency_is_pinned_within_its_bounds():
