@@ -20,10 +20,12 @@ from consensus.engine import EngineHost
 
 PAGE = Path(__file__).with_name("API.md")
 MODULES = (
-    *("consensus", "consensus.errors", "consensus.client", "consensus.sync"),
-    *("consensus.localgroup", "consensus.testing", "consensus.plugins", "statemachines"),
+    *("consensus", "consensus.context", "consensus.errors", "consensus.client", "consensus.sync"),
+    *("consensus.handle", "consensus.localgroup", "consensus.testing", "consensus.plugins"),
+    *("statemachines", "statemachines.sqlite"),
     *("consensus.engines.native", "consensus.engines.local", "consensus.engines.pysyncobj"),
-    *("consensus.syncobj", "consensus.syncobj.batteries", "kvstore.client", "chaos.api"),
+    *("consensus.syncobj", "consensus.syncobj.batteries", "consensus.syncobj.transport"),
+    *("consensus.syncobj.utility", "kvstore.client", "chaos.api"),
 )
 """The public modules. A name that several of them export is described in the first."""
 PACKAGES = {name.partition(".")[0] for name in MODULES}

@@ -25,7 +25,8 @@ def section(page, place):
     chapter = page.partition(f"\n## {module}\n")[2].partition("\n## ")[0]
     text = chapter.partition(f"\n### {place}\n")[2].partition("\n### ")[0]
     text = text or "".join(re.findall(rf"^\| `{name}` \|.*", chapter, re.MULTILINE))
-    return text + "".join(section(page, other) for other in re.findall(r"\[`([\w.]+)`\]\(#", text))
+    linked = set(re.findall(r"\[`([\w.]+)`\]\(#", text)) - set(generate_api.MODULES)
+    return text + "".join(section(page, other) for other in linked)
 
 
 @pytest.mark.parametrize("module", generate_api.MODULES)
@@ -46,3 +47,11 @@ def test_every_public_name_and_member_is_described(page, module):
 
 def test_callbacks_of_the_engine_are_left_out(page):
     assert "Node.propose(" in page and "Node.committed(" not in page
+
+
+def test_every_module_that_the_manual_imports_is_described():
+    manual = "".join(path.read_text() for path in generate_api.PAGE.parent.glob("*.md"))
+    imported = set(re.findall(r"^from ([\w.]+) import ", manual, re.MULTILINE))
+    own = {name for name in imported if name.partition(".")[0] in generate_api.PACKAGES}
+    assert "consensus" in own
+    assert own <= set(generate_api.MODULES)
