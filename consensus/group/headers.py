@@ -14,6 +14,9 @@ from __future__ import annotations
 import hashlib
 import os
 import struct
+from collections.abc import Iterator
+from functools import partial
+from itertools import repeat
 from typing import Final
 
 from consensus.errors import InvalidCommand
@@ -23,6 +26,8 @@ NUMBERED_KIND: Final = MAGIC + b"n"
 KEYED_KIND: Final = MAGIC + b"k"
 REPEATED_KIND: Final = MAGIC + b"r"
 NUMBERED: Final = struct.Struct("<4s16sQQ")
+CALLER_END: Final = 20
+"""Bytes of a numbered header that are equal in all calls of one caller."""
 KEYED: Final = struct.Struct("<4s16s")
 REPEATED: Final = struct.Struct("<4sq")
 _SIZES: Final = {NUMBERED_KIND: NUMBERED.size, KEYED_KIND: KEYED.size}
@@ -36,6 +41,14 @@ def new_caller() -> bytes:
 def numbered(caller: bytes, sequence: int, finished: int, command: bytes) -> bytes:
     """Return a command that applies once; the caller waits for none below ``finished``."""
     return NUMBERED.pack(NUMBERED_KIND, caller, sequence, finished) + command
+
+
+def successors(header: bytes) -> Iterator[bytes]:
+    """Yield a numbered header and the bytes after it with each of the next sequence numbers."""
+    kind, caller, sequence, finished = NUMBERED.unpack_from(header)
+    rest = header[NUMBERED.size :]
+    pack = partial(struct.pack, f"{NUMBERED.format}{len(rest)}s", kind, caller)
+    return map(pack, range(sequence + 1, 2**64), repeat(finished), repeat(rest))
 
 
 def keyed(key: str, command: bytes) -> bytes:

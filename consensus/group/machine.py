@@ -5,6 +5,7 @@ from __future__ import annotations
 import bisect
 import contextlib
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from itertools import takewhile
 from operator import itemgetter
 from time import monotonic
 from typing import Any, Final
@@ -28,9 +29,13 @@ from consensus.types import Entry, Position
 PART_ENTRIES: Final = 1000
 """A longer batch is applied in parts, because routing it would take too long for one step."""
 
+SUCCESSORS_MIN: Final = 4
+"""Fewer calls of one caller are admitted faster one by one."""
+
 _new: Final = tuple.__new__
 _index_of: Final = itemgetter(1)
 _clock_of: Final = itemgetter(2)
+_command_of: Final = itemgetter(3)
 _PLAIN_CODEC: Final = ValueCodec()
 
 Run = tuple[str, list[Entry]]
@@ -161,8 +166,11 @@ class GroupMachine(StateMachine):
         durable_runs: dict[str, list[Entry]] = {}
         run: list[Entry] = []
         current, route, records = None, self._router.route_logged, self.records
-        for term, index, clock_ms, logged in entries:
-            if logged.startswith(headers.NUMBERED_KIND):
+        place = 0
+        while place < len(entries):
+            term, index, clock_ms, logged = entries[place]
+            place += 1
+            if is_numbered := logged.startswith(headers.NUMBERED_KIND):
                 name, command = route(logged[headers.NUMBERED.size :])
                 original = records.admit_numbered(logged, index, clock_ms)
             else:
@@ -180,7 +188,36 @@ class GroupMachine(StateMachine):
                 if not run:
                     runs.append((name, run))
             run.append(_new(Entry, (term, index, clock_ms, command)))
+            if is_numbered and place + SUCCESSORS_MIN <= len(entries):
+                successors = self._admit_successors(entries, place, name, command)
+                run += successors
+                place += len(successors)
         return runs, repetitions
+
+    def _admit_successors(
+        self, entries: Sequence[Entry], start: int, name: str, previous: bytes
+    ) -> list[Entry]:
+        """Admit at once the calls from ``start`` on that a caller has sent with the previous one.
+
+        Returns them without their headers, which differ only in the sequence number.
+        """
+        logged = entries[start - 1].command
+        size = len(logged) - len(previous)
+        router = self._router
+        if (
+            not entries[start + SUCCESSORS_MIN - 1].command.startswith(logged[: headers.CALLER_END])
+            or not previous.startswith(b"{")
+            or not (name in router.adapters if size > headers.NUMBERED.size else router.default())
+        ):
+            return []
+        commands = map(_command_of, map(entries.__getitem__, range(start, len(entries))))
+        matches = map(bytes.startswith, commands, headers.successors(logged[: size + 1]))
+        found = entries[start : start + sum(takewhile(bool, matches))]
+        if not found or not self.records.admit_successors(
+            logged, range(found[0].index, found[-1].index + 1), found[-1].clock_ms
+        ):
+            return []
+        return [_new(Entry, (term, index, ms, data[size:])) for term, index, ms, data in found]
 
     def _decoder(self, name: str, command: bytes) -> ValueCodec | None:
         """Return the codec for the result of a repeated call; None if its caller wants text."""

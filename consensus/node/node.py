@@ -303,30 +303,23 @@ class Node:
                 return [error for _ in commands]
         proposals = self._proposals
         room = PROPOSALS_PENDING_MAX - len(proposals.pending) - len(self._leader_retry.waiting)
-        futures: list[asyncio.Future[Applied]] = [asyncio.Future(loop=self._loop) for _ in commands]
+        limit = self._command_bytes_max
+        if admitted is commands and 0 < len(commands) <= room and max(map(len, commands)) <= limit:
+            return await proposals.propose_all(commands, timeout_s, self._loop)
         accepted: list[bytes] = []
-        waiting = []
-        for command, future in zip(admitted, futures, strict=True):
+        refused: dict[int, ConsensusError] = {}
+        for place, command in enumerate(admitted):
             if not isinstance(command, bytes):
-                future.set_exception(command)
-            elif len(command) > self._command_bytes_max:
-                future.set_exception(self._too_large(command))
+                refused[place] = command
+            elif len(command) > limit:
+                refused[place] = self._too_large(command)
             elif len(accepted) >= room:
-                future.set_exception(_queue_full())
+                refused[place] = _queue_full()
             else:
                 accepted.append(command)
-                waiting.append(future)
-        added = proposals.add_all(accepted, timeout_s, waiting) if accepted else None
-        outcomes: list[Applied | ConsensusError] = []
-        try:
-            for future in futures:
-                try:
-                    outcomes.append(await future)
-                except ConsensusError as error:
-                    outcomes.append(error)
-        finally:
-            if added is not None:
-                proposals.remove_all(*added)
+        outcomes = await proposals.propose_all(accepted, timeout_s, self._loop)
+        for place, refusal in refused.items():
+            outcomes.insert(place, refusal)
         return outcomes
 
     async def _propose_setup(self, command: bytes) -> None:

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import secrets
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
+from itertools import count, repeat, takewhile
 from typing import Any, Final
 
 from consensus.engine import Engine
@@ -39,6 +40,23 @@ class TimeoutGroup:
         self.deadline: Deadline | None = None
 
 
+class BatchOutcomes:
+    """The outcomes of consecutive proposals with one caller, who waits for ``complete``."""
+
+    __slots__ = ("complete", "outcomes", "sequences")
+
+    def __init__(self, sequences: range, complete: asyncio.Future[None]) -> None:
+        self.sequences = sequences
+        self.complete = complete
+        self.outcomes: dict[int, Applied | ConsensusError] = {}
+
+    def add(self, outcomes: Iterable[tuple[int, Applied | ConsensusError]]) -> None:
+        """Record outcomes by their sequence numbers."""
+        self.outcomes.update(outcomes)
+        if len(self.outcomes) == len(self.sequences) and not self.complete.done():
+            self.complete.set_result(None)
+
+
 class ProposalQueue:
     """Sends proposals to the engine in batches and returns the results to the callers.
 
@@ -58,7 +76,7 @@ class ProposalQueue:
         self._member = member_hash(engine.node_id)
         self._incarnation = secrets.randbits(64)
         self._sequence = 0
-        self.pending: dict[int, asyncio.Future[Applied]] = {}
+        self.pending: dict[int, asyncio.Future[Applied] | BatchOutcomes] = {}
         """The result of each pending proposal, by its sequence number."""
         self._unsent: dict[int, bytes] = {}
         self._timeouts: dict[float, TimeoutGroup] = {}
@@ -84,25 +102,29 @@ class ProposalQueue:
         timeout.sequences.append(sequence)
         return sequence, timeout
 
-    def add_all(
-        self, commands: Sequence[bytes], timeout_s: float, applied: list[asyncio.Future[Applied]]
-    ) -> tuple[range, TimeoutGroup]:
-        """Do the work of ``add`` for at least one command; see ``remove_all``."""
-        first, timeout = self.add(commands[0], timeout_s, applied[0])
-        sequences = range(first, first + len(commands))
-        if len(commands) > 1:
-            self._sequence = sequences[-1]
-            self._unsent.update(zip(sequences, commands, strict=True))
-            self.pending.update(zip(sequences, applied, strict=True))
-            timeout.sequences += sequences[1:]
-        return sequences, timeout
-
-    def remove_all(self, sequences: range, timeout: TimeoutGroup) -> None:
-        """Forget the proposals of ``add_all``."""
-        for sequence in sequences[1:]:
-            del self.pending[sequence]
-        timeout.finished += len(sequences) - 1
-        self.remove(sequences[0], timeout)
+    async def propose_all(
+        self, commands: Sequence[bytes], timeout_s: float, loop: asyncio.AbstractEventLoop
+    ) -> list[Applied | ConsensusError]:
+        """Add commands to the next batch, and return their outcomes."""
+        if not commands:
+            return []
+        sequences = range(self._sequence + 1, self._sequence + 1 + len(commands))
+        batch = BatchOutcomes(sequences, loop.create_future())
+        if not self._unsent:
+            loop.call_soon(self._send_batch, loop)
+        self._sequence = sequences[-1]
+        self._unsent.update(zip(sequences, commands, strict=True))
+        self.pending.update(zip(sequences, repeat(batch)))
+        timeout = self._timeouts.setdefault(timeout_s, TimeoutGroup())
+        timeout.sequences += sequences
+        try:
+            await batch.complete
+        finally:
+            for sequence in sequences[1:]:
+                del self.pending[sequence]
+            timeout.finished += len(sequences) - 1
+            self.remove(sequences[0], timeout)
+        return [*map(batch.outcomes.__getitem__, sequences)]
 
     def remove(self, sequence: int, timeout: TimeoutGroup) -> None:
         """Forget a proposal; cancel the deadline after the last one of its group."""
@@ -143,11 +165,17 @@ class ProposalQueue:
         for term, index, member, incarnation, sequences, _, _ in batch:
             if incarnation != self._incarnation or member != self._member:
                 continue
-            for command_index, sequence in enumerate(sequences, index):
-                future = pending.get(sequence)
-                if future is not None and not future.done():
-                    result = results[command_index - first_index]
-                    future.set_result(_new(Applied, (term, command_index, result)))
+            start, place = index - first_index, 0
+            fields = zip(repeat(term), count(index), results[start : start + len(sequences)])
+            applied = [*map(_new, repeat(Applied), fields)]
+            while place < len(sequences):
+                waiter, end = pending.get(sequences[place]), place + 1
+                if isinstance(waiter, BatchOutcomes):
+                    end += sum(takewhile(bool, map(waiter.sequences.__contains__, sequences[end:])))
+                    waiter.add(zip(sequences[place:end], applied[place:end], strict=True))
+                elif waiter is not None and not waiter.done():
+                    waiter.set_result(applied[place])
+                place = end
 
     def drop(self, proposal_id: ProposalId, error: ConsensusError) -> None:
         """Fail a proposal that the engine does not deliver, if it is one of this node."""
@@ -168,6 +196,9 @@ class ProposalQueue:
             self._fail(sequence, OutcomeUnknown(f"not applied here within {timeout_s:g} s"))
 
     def _fail(self, sequence: int, error: ConsensusError) -> None:
-        future = self.pending.get(sequence)
-        if future is not None and not future.done():
-            future.set_exception(error)
+        waiter = self.pending.get(sequence)
+        if isinstance(waiter, BatchOutcomes):
+            if sequence not in waiter.outcomes:
+                waiter.add([(sequence, error)])
+        elif waiter is not None and not waiter.done():
+            waiter.set_exception(error)

@@ -5,11 +5,23 @@ import random
 
 import pytest
 
-from consensus import InvalidCommand, MethodMachine, OutcomeUnknown, Refused, command, context
+from consensus import (
+    Entry,
+    InvalidCommand,
+    MachineSet,
+    MethodMachine,
+    Node,
+    OutcomeUnknown,
+    Refused,
+    command,
+    context,
+)
+from consensus.engines.local import LocalEngine, LocalLog
 from consensus.errors import EventsCompacted, Stopped
 from consensus.group import events, records
 from consensus.group.headers import MAGIC, keyed, numbered, repeated
 from consensus.machines.results import decode_result
+from consensus.statemachine import run_steps
 
 
 class Full(Refused):
@@ -96,6 +108,32 @@ async def test_no_call_applies_twice_while_records_are_evicted(start, monkeypatc
     assert all(node.machine.items == list(range(1, 161)) for node in nodes)
     (stored,) = {b"".join(node.group.machine.records.snapshot().chunks()) for node in nodes}
     assert len(stored) < 2000
+
+
+@pytest.mark.parametrize("seed", range(10))
+async def test_batches_of_calls_have_the_same_effect_as_single_calls(monkeypatch, seed):
+    monkeypatch.setattr(records, "CALLERS_MAX", 2)
+    monkeypatch.setattr(records, "NUMBERED_MAX", 40)
+    prng, logged = random.Random(seed), []
+    prefixes = [b"", b""] if seed % 2 else [b"a ", b"b "]
+    for round_ in range(60):
+        first = prng.choice([5 * round_ + prng.randrange(10)] * 20 + [2**64 - 12])
+        caller, finished = bytes([prng.randrange(3)]), max(0, first - prng.randrange(-1, 30))
+        for sequence in range(first, first + prng.randrange(13)):
+            prefix = prefixes[(round_ + (prng.random() < 0.05)) % 2]
+            logged.append(numbered(caller, sequence, finished, prefix + add(len(logged))))
+    entries = [Entry(1, index, 1000 + index, each) for index, each in enumerate(logged, 1)]
+
+    async def apply(size):
+        machine = Items() if seed % 2 else MachineSet(a=Items(), b=Items())
+        async with Node(machine, LocalEngine("a", LocalLog())) as node:
+            group, results = node.group.machine, []
+            for start in range(0, len(entries), size):
+                results += run_steps(group.apply_steps(entries[start : start + size]))
+            assert sum("items" in result for result in results) > 50
+            return b"".join(group.snapshot().chunks())
+
+    assert await apply(100) == await apply(1)
 
 
 async def test_the_end_of_the_history_is_an_error(start, monkeypatch):
