@@ -75,7 +75,9 @@ class FrameWriter:
                 self.write(header)
                 self.write(body[:limit])
                 body = body[limit:]
-        self.write(frames.frame(frames.DATA, flags, stream_id, bytes(body)))
+        size = len(body)
+        self.write(frames.FRAME_HEADER.pack(size >> 8, size & 0xFF, frames.DATA, flags, stream_id))
+        self.write(body)
 
     def try_response(self, stream_id: int, head: bytes, body: bytes, trailers: bytes) -> bool:
         """Send a whole response if ``can_send`` allows its body; return whether it did."""

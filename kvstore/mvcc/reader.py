@@ -190,15 +190,16 @@ class StoreReader:
     def history(
         self, from_revision: int, key: bytes, range_end: bytes, max_revisions: int, to_revision: int
     ) -> tuple[list[RevisionEvents], int]:
-        """Return the result of ``history_steps`` without pauses."""
-        return run_to_end(
+        """Return the result of ``history_steps`` without pauses, with decoded events."""
+        found, end = run_to_end(
             self.history_steps(from_revision, key, range_end, max_revisions, to_revision)
         )
+        return [(main, [*map(Event.FromString, events)]) for main, events in found], end
 
     def history_steps(
         self, from_revision: int, key: bytes, range_end: bytes, max_revisions: int, to_revision: int
-    ) -> Generator[None, None, tuple[list[RevisionEvents], int]]:
-        """Return the events of revisions in [from_revision, to_revision] that touch a key range.
+    ) -> Generator[None, None, tuple[list[tuple[int, list[bytes]]], int]]:
+        """Return the marshalled events of a key range in [from_revision, to_revision].
 
         They are grouped by revision, without ``prev_kv``, and followed by the revision to continue
         from: a read ends after ``max_revisions`` touched revisions, ``HISTORY_REVISIONS_MAX`` or
@@ -212,7 +213,7 @@ class StoreReader:
         )
         start, end = REVISION.pack(from_revision, 0), REVISION.pack(to_revision + 1, 0)
         key_end = scan_end(range_end) if range_end else key + b"\0"
-        found: list[RevisionEvents] = []
+        found: list[tuple[int, list[bytes]]] = []
         size = 0
         deadline = time.perf_counter() + SLICE_S
         with lmdb_errors(self.path):
@@ -233,7 +234,7 @@ class StoreReader:
                             return found, main
                         found.append((main, []))
                     size += len(record)
-                    found[-1][1].append(event_of(record))
+                    found[-1][1].append(_marshalled_event(record))
         return found, to_revision + 1
 
     def _linked_records(
@@ -363,8 +364,12 @@ def _in_slices(scan: Callable[[bytes], Iterator[tuple[bytes, bytes]]], start: by
 
 def event_of(record: bytes) -> Event:
     """Return the event of a verified record."""
+    return Event.FromString(_marshalled_event(record))
+
+
+def _marshalled_event(record: bytes) -> bytes:
     kind, payload = _DELETE if record[FLAGS] & TOMBSTONE else b"", payload_of(record)
-    return Event.FromString(kind + _PAIR[len(payload)] + payload)
+    return kind + _PAIR[len(payload)] + payload
 
 
 def scan_end(range_end: bytes) -> bytes | None:

@@ -174,13 +174,13 @@ async def _send_file(stream: Stream[pb.SnapshotRequest], file: IO[bytes], versio
     file.seek(0)
     digest = hashlib.sha256()
 
-    def encode(blob: bytes) -> bytes:
+    def encode(blob: bytes | memoryview) -> bytes:
         response = pb.SnapshotResponse(remaining_bytes=remaining, version=version)
         return response.SerializeToString() + _BLOB[len(blob)] + blob
 
     def read() -> list[bytes]:
         nonlocal remaining
-        piece, responses = file.read(READ_BYTES), []
+        piece, responses = memoryview(file.read(READ_BYTES)), []
         digest.update(piece)
         for offset in range(0, len(piece), BLOB_BYTES):
             blob = piece[offset : offset + BLOB_BYTES]

@@ -15,10 +15,10 @@ import attrs
 
 from kvstore.pb.mvccpb_pb2 import Event, KeyValue
 from kvstore.watch.watcher import PUT, Watcher
-from kvstore.watch.wire import EventBlock, event_field
+from kvstore.watch.wire import EVENTS, EventBlock, event_field
 
-Revisions = Sequence[tuple[int, Sequence[Event]]]
-"""Revisions in order, each with its events."""
+Revisions = Sequence[tuple[int, Sequence[bytes]]]
+"""Revisions in order, each with its marshalled events."""
 
 RESPONSE_BYTES: Final = 1024 * 1024
 """Bytes of events after which a response with past events ends."""
@@ -137,10 +137,14 @@ class HistoryCache:
         responses = []
         fields: list[bytes] = []
         size = total = last_revision = encoded = 0
+        needs_decoding = watcher.prev_kv or watcher.no_put or watcher.no_delete
         for revision, events in revisions:
             wanted = []
-            for event in filter(watcher.wants, events):
-                wanted.append(encode_event(self._store, event, watcher.prev_kv))
+            for data in events:
+                if not needs_decoding:
+                    wanted.append(EVENTS[len(data)] + data)
+                elif watcher.wants(event := Event.FromString(data)):
+                    wanted.append(encode_event(self._store, event, watcher.prev_kv))
                 encoded += 1
                 if not encoded % EVENTS_PER_STEP:
                     yield

@@ -14,7 +14,7 @@ from typing import Final
 import attrs
 
 from kvstore.pb import etcdserverpb_pb2, mvccpb_pb2
-from kvstore.pb.fields import varint
+from kvstore.pb.fields import BytesField, varint
 
 _HEADER: Final = b"\x0a"  # field 1, length-delimited
 _WATCH_ID: Final = b"\x10"  # field 2, varint
@@ -23,7 +23,7 @@ _CANCELED: Final = b"\x20\x01"  # field 4, true
 _COMPACT_REVISION: Final = b"\x28"  # field 5, varint
 _CANCEL_REASON: Final = b"\x32"  # field 6, length-delimited
 _FRAGMENT: Final = b"\x38\x01"  # field 7, true
-_EVENTS: Final = b"\x5a"  # field 11, length-delimited
+EVENTS: Final = BytesField(11)
 _EVENT_PREV_KV: Final = b"\x1a"  # field 3 of Event, length-delimited
 
 
@@ -44,7 +44,7 @@ def event_field(event: mvccpb_pb2.Event, prev_kv: mvccpb_pb2.KeyValue | None = N
     if prev_kv is not None:
         previous = prev_kv.SerializeToString()
         data += _EVENT_PREV_KV + varint(len(previous)) + previous
-    return _EVENTS + varint(len(data)) + data
+    return EVENTS[len(data)] + data
 
 
 @attrs.frozen(slots=True, eq=False)

@@ -64,7 +64,8 @@ class FakeStore:
 
     def history_steps(self, *arguments: Any) -> Generator[None, None, Any]:
         yield from ()
-        return self.history(*arguments)
+        found, end = self.history(*arguments)
+        return [(main, [e.SerializeToString() for e in events]) for main, events in found], end
 
     def txn(self, *changes: tuple[bytes, bytes | None]) -> int:
         """Apply puts (key, value) and deletes (key, None) as one revision; return it."""
