@@ -15,7 +15,7 @@ from consensus.hosting import addresses, joining
 from consensus.hosting.engines import create_engine, native_engine
 from consensus.hosting.exposure import check_peer_port
 from consensus.hosting.record import HostRecord
-from consensus.hosting.recovery import should_force
+from consensus.hosting.recovery import record_first_start, should_force
 from consensus.hosting.restore import restore_once
 from consensus.hosting.runner import Launcher
 from consensus.hosting.settings import MemberSettings
@@ -70,6 +70,8 @@ class _NativeLauncher(Launcher):
             cluster, record.joining = await joining.find_group(settings, cluster)
         asked = bool(options.get("force_new_cluster"))
         self._forces = asked and bool(stored) and await should_force(settings, record, cluster)
+        if asked and not stored:
+            record_first_start(settings.directory)
         record.forced = asked
         record.recovered |= self._forces
         origin = options.get("origin")

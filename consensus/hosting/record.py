@@ -26,7 +26,7 @@ class HostRecord:
         addresses: the members in the arguments; empty if there was no file.
         moved: addresses that have changed in the arguments, but not yet in the group's log.
         joining: the members that were found for ``join``, until this one is promoted.
-        forced: ``force_new_cluster`` was set.
+        forced: ``force_new_cluster`` was set, or the directory was restored and not started yet.
         recovered: it has acted at some start, so the founders may be missing from the arguments.
     """
 

@@ -3,19 +3,26 @@
 from __future__ import annotations
 
 import asyncio
+from pathlib import Path
 
 from consensus.engines.native.startup.bootstrap import stored_configuration
+from consensus.hosting.backup import storage_errors
 from consensus.hosting.joining import ask
 from consensus.hosting.record import HostRecord
 from consensus.hosting.settings import MemberSettings
 from consensus.runtime.logs import get_logger
+from consensus.storage.directory import IDENTITY
+from consensus.storage.durable import sync_directory
 
 log = get_logger(__name__)
 
 
 async def should_force(settings: MemberSettings, record: HostRecord, cluster: str) -> bool:
     """Return whether a member with data and ``force_new_cluster`` continues as the only one."""
-    reason = "it was set at the last start" if record.forced else await _survey(settings, cluster)
+    if record.forced:
+        reason = "it was set at the last start, or this is the first start after a restore"
+    else:
+        reason = await _survey(settings, cluster)
     if reason:
         log.warning(
             "force_new_cluster is ignored. To recover from a lost majority, stop all other "
@@ -25,6 +32,15 @@ async def should_force(settings: MemberSettings, record: HostRecord, cluster: st
     else:
         log.warning("force_new_cluster: this member continues as the only one", name=settings.name)
     return not reason
+
+
+def record_first_start(directory: Path) -> None:
+    """Record the argument in a new directory, so that it does not act if this start fails."""
+    if not (directory / IDENTITY).exists():
+        with storage_errors(f"data directory {directory} cannot be used"):
+            directory.mkdir(parents=True, exist_ok=True)
+            sync_directory(directory.parent)
+        HostRecord(forced=True).write(directory)
 
 
 async def _survey(settings: MemberSettings, cluster: str) -> str:

@@ -126,4 +126,5 @@ def _write(backup: BackupReader, directory: Path, cluster: str, settings: Member
     write_data_directory(directory, cluster, settings.name, state)
     if info.machine is not None:
         replace_text(directory / FILE_NAME, json.dumps(info.machine, indent=1))
-    HostRecord(dict(settings.members)).write(directory)
+    # force_new_cluster may have stayed in the program. It must not split the new group.
+    HostRecord(dict(settings.members), forced=True).write(directory)

@@ -197,3 +197,19 @@ def test_a_handshake_that_outlasts_a_rebuild_does_not_reach_the_old_engine(hosts
         ):
             secure.sendall(pack(wire.Envelope(hello=hello)))
             assert secure.recv(1) == b""
+
+
+def test_force_new_cluster_does_not_split_a_restored_group(hosts, tmp_path):
+    hosts.start("a", addresses("a")).add("saved")
+    hosts["a"].backup(tmp_path / "backup")
+    members = addresses("xyz")
+    hosts.start("x", members, restore=tmp_path / "backup", force_new_cluster=True)
+    assert hosts["x"].members() == members
+
+
+def test_force_new_cluster_does_not_act_after_a_failed_first_start(hosts):
+    members = addresses("abc")
+    with socket.create_server(split_address(members["a"])), pytest.raises(ConfigError):
+        hosts.start("a", members, force_new_cluster=True)
+    hosts.start("a", members, force_new_cluster=True)
+    assert hosts["a"].members() == members
