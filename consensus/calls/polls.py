@@ -12,7 +12,7 @@ import hashlib
 import time
 from typing import Any, Final, Literal, NamedTuple
 
-from consensus.errors import Halted, Stopped, Unsupported
+from consensus.errors import EventsCompacted, Halted, Stopped, Unsupported
 from consensus.machines.machine_set import prefix_of
 from consensus.node.node import Node
 from consensus.types import Consistency
@@ -60,16 +60,18 @@ class Polls:
         if poll.linearizable and not poll.waits:
             await node.read_index(timeout_s)
         if poll.kind == "query":
-            return await self._changed_result(node, poll)
+            return await self._changed_result(node, poll, timeout_s)
         if poll.kind == "events":
-            return await _next_events(node, poll)
+            return await _next_events(node, poll, timeout_s)
         return await _changed_status(node, poll)
 
-    async def _changed_result(self, node: Node, poll: Poll) -> PollResult:
+    async def _changed_result(self, node: Node, poll: Poll, timeout_s: float) -> PollResult:
         """The cursor has the indexes before and after the last query, and the result's digest."""
         request = prefix_of(poll.machine) + poll.request if poll.machine else poll.request
         before, after, seen = poll.cursor or (0, 0, "")
-        await node.wait_applied(after)  # another member may have been further
+        # Another member may have been further. If the whole group is not, it has lost commands.
+        if node.status().applied_index < after and await node.read_index(timeout_s) < after:
+            before = -1
         while True:
             if poll.waits:
                 await _wait_changed(node, poll.machine, before)
@@ -97,11 +99,18 @@ async def _wait_changed(node: Node, machine: str, index: int) -> int:
     return node.status().applied_index
 
 
-async def _next_events(node: Node, poll: Poll) -> PollResult:
+async def _next_events(node: Node, poll: Poll, timeout_s: float) -> PollResult:
     """The cursor is the position of the last event, or None for the present."""
     if node.group is None:
         raise Unsupported("only the commands of a MethodMachine emit events")
     after = node.group.event_position() if poll.cursor is None else poll.cursor
+    if after > node.group.event_position() and (poll.waits or poll.linearizable):
+        await node.read_index(timeout_s)  # another member may have been further
+        if after > node.group.event_position():
+            raise EventsCompacted(
+                f"the group has not reached position {after}: it is another group, or was restored "
+                "or recovered without its last commands. Subscribe again, then read the state"
+            )
     if after == 0 and not node.group.events(poll.machine, 0, 1):
         after = node.group.event_position()  # from now on a gap is an error
     index = node.status().applied_index

@@ -166,12 +166,14 @@ class _Subscription:
             polling[0].portal.call_soon(polling[1].cancel)
 
     async def _ask(self, dispatcher: Dispatcher) -> Exception | None:
+        poll = self._poll
         try:
-            items, cursor = await dispatcher.poll(self._target, self._poll, self._timeout_s)
+            items, cursor = await dispatcher.poll(self._target, poll, self._timeout_s)
         except Exception as error:  # perhaps nobody waits
             return error
-        self._poll = self._poll._replace(cursor=cursor, waits=True)
-        self.items.extend(items)
+        if poll is self._poll:  # otherwise the poll of another dispatcher was answered first
+            self._poll = poll._replace(cursor=cursor, waits=True)
+            self.items.extend(items)
         return None
 
 

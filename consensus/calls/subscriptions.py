@@ -54,7 +54,8 @@ def events(
             ``async with`` or first read.
 
     Raises:
-        EventsCompacted: when it is read, if the group no longer keeps the next event.
+        EventsCompacted: when it is read, if the group no longer keeps the next event, or has not
+            reached the position, as after the restore of a backup.
     """
     channel, options = channel_of(proxy, "events")
     if after is not None and (type(after) is not int or after < 0):

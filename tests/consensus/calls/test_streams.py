@@ -1,17 +1,20 @@
 """The ends and limits of watches, events and observed status."""
 
 import asyncio
+import contextlib
 from concurrent.futures import ThreadPoolExecutor
 
 import attrs
 import pytest
 
 from consensus import (
+    Client,
     EventsCompacted,
     Halted,
     InvalidCommand,
     Node,
     ReadFailed,
+    Replica,
     Stopped,
     SyncClient,
     events,
@@ -131,3 +134,44 @@ async def test_a_status_that_changes_back_at_once_does_not_end_the_stream(monkey
     async with Node(Ledger(), LocalEngine("a")) as node, observe(node) as statuses:
         monkeypatch.setattr(node, "watch_status", lose_and_find_the_leader)
         assert [(await anext(statuses)).leader for _ in range(3)] == ["a", None, "a"]
+
+
+def test_streams_notice_that_the_group_was_restored(member, tmp_path):
+    member.ledger.book("a")
+    member.replica.backup(tmp_path / "backup")
+    assert [member.ledger.book("a") for _ in range(3)] == [2, 3, 4]
+    with SyncClient(member.address) as client:
+        ledger = proxy(client, Ledger, timeout_s=60)
+        balances, stream = ledger.balance.watch("a"), events(ledger)
+        assert next(balances) == 4
+        member.replica.stop()
+        options = {"client_address": member.address, "restore": tmp_path / "backup"}
+        restored = Replica(*free_addresses(1), directory=tmp_path / "restored", **options)
+        restored.replicate(Ledger())
+        with restored:
+            assert balances.get(60) == 1
+            with pytest.raises(EventsCompacted, match="restored"):
+                stream.get(60)
+
+
+def test_a_stream_that_moves_between_event_loops_repeats_no_event(member):
+    client, other = Client(member.address), asyncio.new_event_loop()
+
+    async def subscribe():
+        stream = await events(proxy(client, Ledger, timeout_s=60)).__aenter__()
+        with pytest.raises(TimeoutError):
+            await stream.get_async(0)
+        return stream, client._get_dispatcher()
+
+    async def read():
+        async with client:
+            return (await stream.get_async(60)).value
+
+    with contextlib.closing(other):
+        stream, first = other.run_until_complete(subscribe())
+        member.ledger.announce("one")
+        assert asyncio.run(read()) == "one"
+        other.run_until_complete(asyncio.wait(first.portal._tasks))
+        other.run_until_complete(first.route.close())
+    member.ledger.announce("two")
+    assert asyncio.run(read()) == "two"
