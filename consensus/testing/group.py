@@ -17,9 +17,11 @@ from consensus.errors import ConfigError, OutcomeUnknown, ProposalDropped, ReadF
 from consensus.hosting.replica import TIMEOUT_S, Replica
 from consensus.machines.adapter import adapter_of
 from consensus.node.node import Node
+from consensus.runtime.loopthread import LoopThread
 from consensus.statemachine import StateMachine
 from consensus.testing.clock import ManualClock
 from consensus.testing.network import LocalNetwork, LocalPort
+from consensus.testing.route import MajorityRoute
 
 Factory = Callable[[], StateMachine]
 
@@ -66,6 +68,7 @@ class ReplicaGroup:
         self._options: dict[str, Any] = {**DEFAULTS, **options}
         self._timeout_s: float = options.get("timeout_s", TIMEOUT_S)
         self._network = LocalNetwork()
+        self._dispatcher: Dispatcher | None = None
         self._problems: dict[str, bool] = {}
         """Whether the test has seen each problem."""
 
@@ -73,6 +76,9 @@ class ReplicaGroup:
         with contextlib.ExitStack() as cleanup:
             self._directory = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="raftyard-"))
             cleanup.callback(self.stop)
+            self._route = MajorityRoute(lambda: self._replica("")._get_dispatcher())
+            thread = cleanup.enter_context(contextlib.closing(LoopThread("raftyard test")))
+            self._dispatcher = Dispatcher(self._route, thread)
             self.start()
             self._cleanup = cleanup.pop_all()
         return self
@@ -91,7 +97,8 @@ class ReplicaGroup:
         Args:
             machine: its class.
             name: its name, if it has another one than that of the class.
-            member: the member that receives the calls; by default one that has a majority.
+            member: the member that receives the calls. By default calls, streams and recipes move
+                to a member with a majority, like those of a client.
         """
         self._chosen((member,) if member else ())
         return proxy(_Caller(self, member), machine, name, timeout_s=self._timeout_s)
@@ -137,6 +144,7 @@ class ReplicaGroup:
                 replica.replicate(create(), machine_name)
             replica.start()
             self.replicas[name] = replica
+        self._move_calls()
         self.settle()
 
     def stop(self, *names: str, crash: bool = False) -> None:
@@ -147,6 +155,7 @@ class ReplicaGroup:
         """
         self._collect_problems()
         stopped = [self.replicas.pop(name) for name in self._chosen(names) if name in self.replicas]
+        self._move_calls()
         for replica in stopped:
             self._network.detach(replica.name)
         for replica in stopped:
@@ -163,6 +172,7 @@ class ReplicaGroup:
     def partition(self, name: str, *names: str) -> None:
         """Separate these members from the others. It replaces an earlier partition."""
         self._network.separate(self._chosen((name, *names)))
+        self._move_calls()
 
     def heal(self) -> None:
         """End the partition, and wait until the members have caught up."""
@@ -179,6 +189,10 @@ class ReplicaGroup:
         self._collect_problems()
         self._problems = dict.fromkeys(self._problems, True)
         return list(self._problems)
+
+    def _move_calls(self) -> None:
+        if self._dispatcher is not None:
+            self._dispatcher.portal.call_soon(self._route.group_changed)
 
     def _collect_problems(self) -> None:
         for replica in self.replicas.values():
@@ -202,7 +216,7 @@ class ReplicaGroup:
         return sorted(side) if 2 * len(side) > len(self.names) else []
 
     def _replica(self, member: str) -> Replica:
-        name = member or next(iter(self._majority() or sorted(self.replicas)), "")
+        name = member or next(iter(self._majority() or sorted(self.replicas.copy())), "")
         if (replica := self.replicas.get(name)) is None:
             raise Stopped(f"{member or 'every member'} is stopped")
         return replica
@@ -213,7 +227,9 @@ class _Caller(NamedTuple):
     member: str
 
     def _get_dispatcher(self) -> Dispatcher:
-        return self.group._replica(self.member)._get_dispatcher()
+        if self.member or self.group._dispatcher is None:
+            return self.group._replica(self.member)._get_dispatcher()
+        return self.group._dispatcher
 
 
 def _named(

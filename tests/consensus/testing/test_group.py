@@ -1,14 +1,25 @@
 """The group for users' tests."""
 
 import uuid
+from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta
 
 import pytest
 
-from consensus import MethodMachine, ReadFailed, command, context, with_options
+from consensus import (
+    MethodMachine,
+    ProposalDropped,
+    ReadFailed,
+    Stopped,
+    command,
+    context,
+    events,
+    with_options,
+)
 from consensus.pytest_plugin import replica_group as replica_group
 from consensus.testing import ReplicaGroup
-from statemachines import Counter, Locks
+from statemachines import Counter, Locks, hold
+from tests.consensus.calls.ledger import Ledger
 
 
 class Sample(MethodMachine):
@@ -68,3 +79,31 @@ def test_a_broken_rule_fails_the_test_even_if_the_caller_ignores_it():
 def test_an_instance_is_refused():
     with pytest.raises(TypeError, match="pass a class"):
         ReplicaGroup(Counter())
+
+
+@pytest.mark.parametrize(
+    "fault", ["stop", "partition", pytest.param("restart", marks=pytest.mark.slow)]
+)
+def test_streams_and_recipes_move_to_another_member(replica_group, fault):
+    group = replica_group(Ledger, Locks)
+    ledger, locks = group.proxy(Ledger), group.proxy(Locks)
+    with ThreadPoolExecutor(1) as pool, events(ledger) as stream, hold(locks, "a", ttl_s=600):
+        first = pool.submit(stream.get, 60)
+        ledger.echo(None)
+        getattr(group, fault)(*() if fault == "restart" else "a")
+        ledger.announce("one")
+        assert first.result().value == "one"
+        group.heal()
+        ledger.announce("two")
+        assert stream.get(60).value == "two"
+    assert locks.holder("a") is None
+
+
+def test_calls_end_with_the_group():
+    with ReplicaGroup(Counter, size=1) as group:
+        counter = group.proxy(Counter)
+        group.stop()
+        with pytest.raises(ProposalDropped, match="every member is stopped"):
+            with_options(counter, timeout_s=0.05).add(1)
+    with pytest.raises(Stopped):
+        counter.add(1)
