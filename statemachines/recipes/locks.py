@@ -7,11 +7,12 @@ import asyncio
 import contextlib
 import math
 import time
-from collections.abc import Callable, Iterator
+import weakref
+from collections.abc import Callable, Hashable, Iterator
 from functools import partial
-from typing import Any, Final, cast
+from typing import Any, Final
 
-from consensus.calls.proxies import with_options
+from consensus.calls.proxies import channel_of, with_options
 from consensus.errors import ConsensusError, Refused
 from consensus.types import Consistency
 from statemachines.lock import Locks
@@ -32,6 +33,10 @@ PLACE_S: Final = 120.0
 """Seconds that a place in the queue of a lock lasts; a waiting process renews it after half."""
 RELEASE_TIMEOUT_S: Final = 5.0
 """Seconds after which a grant that cannot be released is left to expire."""
+
+_turns: weakref.WeakValueDictionary[Hashable, asyncio.Lock] = weakref.WeakValueDictionary()
+"""Equal requests of one replica or client wait here, and only the first one in the group. Otherwise
+each release would wake all of them."""
 
 
 def hold(
@@ -122,7 +127,9 @@ class Hold:
 class Request(abc.ABC):
     """One owner's request for a lock or for permits. Its coroutines run in ``portal``."""
 
-    def __init__(self, proxy: Locks | Semaphores, what: str, name: str, ttl_s: float) -> None:
+    def __init__(
+        self, proxy: Locks | Semaphores, what: str, name: str, ttl_s: float, permits: int = 1
+    ) -> None:
         self.what = f"{what} {name!r}"
         self.portal = portal_of(proxy)
         self.lease = Lease(self.what, ttl_s)
@@ -130,31 +137,53 @@ class Request(abc.ABC):
         """Whether the group refused the release, because this owner was not the holder."""
         self._proxy = proxy
         self._name = name
+        self._permits = permits
+        self._turn_key = self.portal, channel_of(proxy, "hold")[0].target, self.what, repr(permits)
         self._owner = new_owner()
         self._ttl_ms = math.ceil(ttl_s * 1000)
+        self._answered = False
         self._releasing: asyncio.Task[None] | None = None
 
     async def acquire(self, timeout_s: float | None = None) -> Lease:
         """Wait for the grant, also through outages once the group has answered."""
         ends_s = math.inf if timeout_s is None else time.monotonic() + timeout_s
-        answered = False
+        turn = _turns.setdefault(self._turn_key, own_turn := asyncio.Lock())
+        try:
+            if turn is not own_turn and await self._try(0):
+                return self.lease
+        except UNAVAILABLE:
+            if not self._answered:
+                raise
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(None if timeout_s is None else ends_s - time.monotonic()):
+                await turn.acquire()
+            try:
+                if await self._wait_for_grant(ends_s):
+                    return self.lease
+            finally:
+                turn.release()
+        await self.release()
+        raise TimeoutError(f"{self.what} was not free within {timeout_s:g} s")
+
+    async def _try(self, wait_s: float) -> bool:
+        grant = await self.lease._request(self._ask(wait_s))
+        self._answered = True
+        return grant["held"] and await self._keep(grant["token"])
+
+    async def _wait_for_grant(self, ends_s: float) -> bool:
         while True:
             try:
-                wait_s = min(max(ends_s - time.monotonic(), 0), PLACE_S)
-                grant = await self.lease._request(self._ask(wait_s))
-                answered = True
-                if grant["held"] and await self._keep(grant["token"]):
-                    return self.lease
+                if await self._try(min(max(ends_s - time.monotonic(), 0), PLACE_S)):
+                    return True
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(min(ends_s - time.monotonic(), PLACE_S / 2)):
                         await self._wait_for_turn()
             except UNAVAILABLE:
-                if not answered:
+                if not self._answered:
                     raise
                 await asyncio.sleep(RETRY_S)
             if time.monotonic() >= ends_s:
-                await self.release()
-                raise TimeoutError(f"{self.what} was not free within {timeout_s:g} s")
+                return False
 
     async def release(self) -> None:
         """Give up the grant, or the wait for it. Cancelling the caller does not interrupt that."""
@@ -220,10 +249,6 @@ class _LockRequest(Request):
 class _PermitRequest(Request):
     _proxy: Semaphores
 
-    def __init__(self, proxy: Semaphores, name: str, ttl_s: float, permits: int) -> None:
-        super().__init__(proxy, "semaphore", name, ttl_s)
-        self._permits = permits
-
     async def _ask(self, wait_s: float) -> dict[str, Any]:
         return await self._proxy.acquire.aio(self._name, self._owner, self._ttl_ms, self._permits)
 
@@ -243,4 +268,4 @@ def new_request(proxy: Locks | Semaphores, name: str, ttl_s: float, permits: int
     proxy = with_options(proxy, consistency=Consistency.LINEARIZABLE)
     if check_proxy("hold", proxy, Locks, Semaphores) is Locks:
         return _LockRequest(proxy, "lock", name, ttl_s)
-    return _PermitRequest(cast(Semaphores, proxy), name, ttl_s, permits)
+    return _PermitRequest(proxy, "semaphore", name, ttl_s, permits)

@@ -127,6 +127,14 @@ class Singleton:
     async def _acquire(self, request: Request) -> Lease | None:
         return await until(self._stopping.wait_async(), request.acquire())
 
+    def _call(self, lease: Lease) -> None:
+        if inspect.iscoroutine(result := self._function(lease)):
+            result.close()
+            raise TypeError(
+                f"{self._function!r} returned a coroutine, which was not run: pass the `async def` "
+                "function itself, or a functools.partial of it, to `async with singleton(...)`"
+            )
+
     def _run(self) -> None:
         try:
             for request in self._requests():
@@ -134,7 +142,7 @@ class Singleton:
                     with self._logging_errors(request):
                         lease = request.portal.run(self._acquire(request))
                         while lease is not None and not lease.lost:
-                            self._function(lease)
+                            self._call(lease)
                             lease.wait_lost(self._interval_s)
                 finally:
                     with contextlib.suppress(ConsensusError):

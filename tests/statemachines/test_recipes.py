@@ -11,6 +11,7 @@ import pytest
 from consensus import Refused, Replica, Stopped, SyncClient, proxy
 from consensus.launcher.ports import free_addresses
 from statemachines import LeaseLost, Locks, Queue, Semaphores, consume, hold, singleton
+from tests.waiting import wait_until_sync
 
 PATIENCE_S = 60
 
@@ -54,6 +55,30 @@ async def test_a_semaphore_admits_as_many_as_it_has_permits(group):
 
     await asyncio.gather(*(work() for _ in range(6)))
     assert group.semaphores.status("a")["available"] == 2
+
+
+async def test_many_tasks_of_one_process_take_one_place_and_keep_their_order(group):
+    order = []
+
+    async def work(number):
+        async with hold(group.locks, "a"):
+            order.append(number)
+            assert len((await group.locks.holder.aio("a"))["waiters"]) <= 1
+
+    await asyncio.gather(*map(work, range(20)))
+    assert order == [*range(20)]
+
+
+async def test_a_waiting_request_delays_neither_a_smaller_one_nor_a_timeout(group):
+    group.semaphores.configure("a", 2)
+    async with hold(group.semaphores, "a"):
+        waiting = asyncio.create_task(hold(group.semaphores, "a", permits=2).__aenter__())
+        for timeout_s in (0, 0.02):
+            with pytest.raises(TimeoutError):
+                await hold(group.semaphores, "a", permits=2, timeout_s=timeout_s).__aenter__()
+        async with hold(group.semaphores, "a", timeout_s=0):
+            assert not waiting.done()
+    assert (await waiting).token
 
 
 async def test_waiters_that_give_up_leave_the_queue(group):
@@ -164,6 +189,11 @@ async def test_the_end_of_the_block_cancels_a_coroutine(group):
     async with singleton(group.locks, "a", lead), singleton(group.locks, "a", lead):
         await started.wait()
     assert group.locks.holder("a") is None
+
+
+def test_a_coroutine_that_a_singleton_cannot_run_is_reported(group, caplog):
+    with singleton(group.locks, "a", lambda lease: lease.wait_lost_async()):
+        wait_until_sync(lambda: "returned a coroutine" in caplog.text, PATIENCE_S)
 
 
 def test_mistakes_are_named(group):
