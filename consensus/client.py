@@ -14,6 +14,7 @@ from consensus.calls.endpoints import ClientConfig, Endpoints, endpoint_url
 from consensus.calls.http import CONNECT_TIMEOUT_S, HttpCaller
 from consensus.calls.wire import encode_changes
 from consensus.errors import ConfigError
+from consensus.hosting.blocking import with_aio
 from consensus.hosting.remote import BlockingOperations, Operations
 from consensus.machines.results import raise_failure
 from consensus.node.node import CHANGE_TIMEOUT_S, PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
@@ -61,7 +62,10 @@ class Client(Operations):
         cert, key, cacert = (Path(path) if path else None for path in (cert, key, cacert))
         files = TlsFiles(cert=cert, key=key, trusted_ca=cacert, flags=("cert", "key", "cacert"))
         secure = not files.empty or secret is not None
-        self._endpoints = [endpoint_url(each.strip(), secure) for each in endpoints if each.strip()]
+        texts = [text for each in endpoints if (text := str(each).strip())]
+        if secret is not None:  # members use TLS, whatever scheme their URLs have
+            texts = [text.removeprefix("http://") for text in texts]
+        self._endpoints = [endpoint_url(text, secure) for text in texts]
         if not self._endpoints:
             raise ConfigError("a client needs at least one endpoint, host:port")
         config = _configure(self._endpoints, files, secret)
@@ -144,6 +148,7 @@ class Client(Operations):
 
     @property
     def _http(self) -> httpx.AsyncClient:
+        self._route.check_open()
         return self._route.http
 
     async def _post(
@@ -201,12 +206,14 @@ class SyncClient(BlockingCaller, BlockingOperations):
         """Close all connections. Safe to call twice."""
         cast(LoopThread, self._get_dispatcher().portal).close(self._client.close())
 
+    @with_aio
     def change_membership(
         self, changes: Sequence[MemberChange], timeout_s: float = CHANGE_TIMEOUT_S
     ) -> None:
         """Change the members of the group; see ``Client.change_membership``."""
         self._run(self._client.change_membership(changes, timeout_s))
 
+    @with_aio
     def status(self, timeout_s: float = CONNECT_TIMEOUT_S) -> dict[str, dict[str, Any]]:
         """Return the status of each endpoint; see ``Client.status``."""
         return self._run(self._client.status(timeout_s))

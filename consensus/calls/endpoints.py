@@ -65,9 +65,14 @@ class Endpoints(Route):
         """The connections for HTTP requests."""
         return new_pool(self._config.tls)
 
-    async def choose(self, timeout_s: float) -> Connection | HttpLink:
+    def check_open(self) -> None:
+        """Raise ``Stopped`` after ``close``."""
         if self._closed:
             raise Stopped("the client was closed")
+
+    async def choose(self, timeout_s: float) -> Connection | HttpLink:
+        if self._closed:
+            self.check_open()
         place = self._current
         if (link := self._usable(place)) is not None:
             return link
@@ -139,7 +144,9 @@ class Endpoints(Route):
         except ConnectionResetError:
             secure = endpoint.startswith("https:")
             hint = self._config.credentials_hint if secure else "TLS (cacert or secret)"
-            self._failures[place] = f"closed the connection; it may require {hint}"
+            self._failures[place] = (
+                f"closed the connection; it may require {hint}, or be a peer port"
+            )
         except (OSError, ValueError, ConsensusError) as error:
             self._failures[place] = f"cannot be reached: {reason_of(error)}"
 

@@ -6,7 +6,15 @@ import struct
 
 import pytest
 
-from consensus import Client, CommandTooLarge, ConfigError, ProposalDropped, SyncClient, proxy
+from consensus import (
+    Client,
+    CommandTooLarge,
+    ConfigError,
+    ProposalDropped,
+    Stopped,
+    SyncClient,
+    proxy,
+)
 from consensus.calls.frames import UPGRADE_REQUEST, UPGRADE_RESPONSE, encode_frame
 from consensus.calls.wire import UnsupportedResult
 from consensus.runtime.addresses import split_address
@@ -75,5 +83,18 @@ def test_only_clients_with_the_secret_are_served(start_members):
     with SyncClient(address, secret=secret) as client:
         assert proxy(client, Ledger, timeout_s=60).book("a") == 1
         assert [each["name"] for each in client.status(60).values()] == ["a"]
+    with SyncClient(f"http://{address}", secret=secret) as client:  # as in --listen-client-urls
+        assert proxy(client, Ledger, timeout_s=60).book("a") == 2
     with pytest.raises(ConfigError, match="either"):
         Client(address, secret=secret, cacert="ca.pem")
+
+
+async def test_wrong_and_closed_clients_are_named(member):
+    with pytest.raises(ConfigError, match="host:port"):
+        Client([("127.0.0.1", 8001)])
+    with SyncClient(member.address) as blocking:
+        assert [each["name"] for each in (await blocking.status.aio(60)).values()] == ["a"]
+    async with Client(member.address) as client:
+        await client.status(60)
+    with pytest.raises(Stopped):
+        await client.status()
