@@ -8,7 +8,7 @@ from uuid import UUID
 from fastapi import FastAPI, Header, Request
 from fastapi.responses import JSONResponse, StreamingResponse
 
-from consensus import ConsensusError, EventsCompacted, events, proxy, with_options
+from consensus import ConsensusError, EventsCompacted, Refused, events, proxy, with_options
 from consensus.client import SyncClient
 from examples.shop.machine import Line, Order, OutOfStock, Shop, UnknownOrder
 
@@ -74,6 +74,12 @@ async def out_of_stock(_: Request, error: OutOfStock) -> JSONResponse:
 @app.exception_handler(UnknownOrder)
 async def unknown_order(_: Request, error: UnknownOrder) -> JSONResponse:
     return JSONResponse({"unknown_order": error.args[0]}, status_code=404)
+
+
+@app.exception_handler(Refused)
+async def refused(_: Request, error: Refused) -> JSONResponse:
+    """For example, the Idempotency-Key belongs to another order."""
+    return JSONResponse({"error": str(error)}, status_code=422)
 
 
 @app.exception_handler(ConsensusError)

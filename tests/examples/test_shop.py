@@ -78,6 +78,8 @@ def test_the_shop_survives_a_kill_and_is_restored_at_other_addresses(reader, tmp
             orders = {each.json()["id"]: each.json() for each in answers if each.is_success}
             assert {next(announced)["id"] for _ in orders} == orders.keys()
             assert 0 in counts
+        reused = http.post("/orders", json={"item": "cups"}, headers={"Idempotency-Key": keys[0]})
+        assert reused.status_code == 422
         assert http.get(f"/orders/{uuid.uuid4()}").status_code == 404
         assert http.post("/orders", json={"item": "tea", "count": -1}).status_code == 422
 
