@@ -53,8 +53,14 @@ def _may_campaign(state: RaftState) -> bool:
 
     As long as its removal is not committed, it may have the only log that can win an election. Then
     it must finish the removal (section 4.2.2).
+
+    A sole voter would lead at once, so it waits until an early commit holds (see ``early_commit``).
     """
     if state.repairing:
+        return False
+    if state.commit_index > state.log.persisted_index and (
+        vote_result(state.configuration, {state.node_id: True}) is VoteResult.WON
+    ):
         return False
     committed = state.log.configuration_at(state.commit_index)
     return state.configuration.is_voter(state.node_id) or committed.is_voter(state.node_id)

@@ -74,6 +74,23 @@ def test_the_forwarder_applies_only_what_it_has_synced() -> None:
     assert group.members["b"].commands == ["1"]
 
 
+def test_a_sole_voter_leads_only_after_it_has_synced_an_early_commit() -> None:
+    group = group_with_leader("ab")
+    group.held = {"b"}
+    forward(group)
+    group.deliver(between("a", "b"))
+    group["a"].change_membership("b")
+    group.run("a")
+    group.deliver(between("a", "b"))
+    b = group["b"]
+    assert b.configuration.all_voters == ("b",) and b.commit_index > b.log.persisted_index
+    b.campaign()
+    assert not b.is_leader
+    group.persist("b")
+    b.campaign()
+    assert b.is_leader
+
+
 def test_no_early_commit_in_a_group_of_five() -> None:
     group = group_with_leader("abcde")
     forward(group)
