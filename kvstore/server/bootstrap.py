@@ -8,13 +8,16 @@ from __future__ import annotations
 import asyncio
 import json
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine, Sequence
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, TypeVar
 
 import attrs
 
 from consensus.runtime.logs import get_logger
+from consensus.transport.dialling import ATTEMPT_DELAY_S, first_success
 from consensus.transport.handshake import OtherCluster, ask_members
 from consensus.types import Member
 from kvstore.cluster.identity import member_id
@@ -28,6 +31,8 @@ log = get_logger(__name__)
 
 REQUEST_TIMEOUT_S: Final = 2.0
 WAITING_NOTICE_S: Final = 3.0
+
+T = TypeVar("T")
 
 
 async def complete_config(
@@ -76,16 +81,24 @@ async def describe_cluster(url: Url, token: str, tls: ssl.SSLContext | None) -> 
     )
 
 
+async def first_answer(urls: Sequence[Url], ask: Callable[[Url], Coroutine[Any, Any, T]]) -> T:
+    """Return the first result of ``ask``. A dead host or a hanging lookup delays no other URL."""
+    return await first_success([partial(ask, url) for url in urls], ATTEMPT_DELAY_S, lambda _: None)
+
+
 async def _running_token(config: ServerConfig, tls: ssl.SSLContext | None) -> str:
     """Return the token of the first member that answers. Joining checks that it knows this one."""
-    for url in config.other_peer_urls:
+
+    async def ask(url: Url) -> str:
         try:
             await describe_cluster(url, config.cluster_token, tls)
-            break
         except OtherCluster as other:
             return other.cluster
-        except OSError:
-            continue
+        return config.cluster_token
+
+    if config.other_peer_urls:
+        with suppress(OSError):
+            return await first_answer(config.other_peer_urls, ask)
     return config.cluster_token
 
 

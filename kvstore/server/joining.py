@@ -29,7 +29,7 @@ from kvstore.cluster.identity import (
 from kvstore.flags.definitions import FLAGS
 from kvstore.flags.members import same_addresses
 from kvstore.flags.urls import Url, parse_urls
-from kvstore.server.bootstrap import describe_cluster, stored_token
+from kvstore.server.bootstrap import describe_cluster, first_answer, stored_token
 from kvstore.server.config import ServerConfig
 from kvstore.server.datadir import read_identity
 from kvstore.server.engines import CHANGES_MEMBERS
@@ -107,24 +107,28 @@ async def _join(config: ServerConfig, tls: ssl.SSLContext | None) -> Identity:
         raise ConfigError(
             "--initial-cluster-state existing: --initial-cluster must name the running members too"
         )
-    logged: list[str] = []
-    while True:
-        problems = []
-        for url in config.other_peer_urls:
+    problems: dict[Url, str] = {}
+
+    async def ask(url: Url) -> Identity:
+        while True:
             try:
                 members = await describe_cluster(url, config.cluster_token, tls)
                 return _match_members(config, members)
             except (OSError, ConfigError) as error:
-                problems.append(f"{url.text}: {error}")
-        if loop.time() > deadline:
-            raise ConfigError(
-                "--initial-cluster-state existing: cannot join the cluster that --initial-cluster "
-                f"names: {'; '.join(problems)}"
-            )
-        if problems != logged:
-            log.info("waiting for the cluster that this member joins", problems=problems)
-            logged = problems
-        await asyncio.sleep(RETRY_S)
+                if problems.get(url) != (problem := f"{url.text}: {error}"):
+                    problems[url] = problem
+                    log.info("waiting for the cluster that this member joins", problem=problem)
+                if loop.time() > deadline:
+                    raise
+            await asyncio.sleep(RETRY_S)
+
+    try:
+        return await first_answer(config.other_peer_urls, ask)
+    except (OSError, ConfigError):
+        raise ConfigError(
+            "--initial-cluster-state existing: cannot join the cluster that --initial-cluster "
+            f"names: {'; '.join(problems.values())}"
+        ) from None
 
 
 def _match_members(config: ServerConfig, members: Sequence[Member]) -> Identity:
