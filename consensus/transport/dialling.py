@@ -21,7 +21,8 @@ UNIX_PREFIX: Final = "unix://"
 ATTEMPT_DELAY_S: Final = 0.25
 """Time until the next address is tried beside one that has not answered (RFC 8305)."""
 
-ATTEMPTS_PER_ADDRESS: Final = 4
+ATTEMPTS_PER_ADDRESS: Final = 12
+"""Enough for the whole timeout of a peer with TLS, so that the end of a partition is seen soon."""
 
 UNREACHABLE_S: Final = 2.0
 """A peer is logged as unreachable after this time: members of a group do not start at once."""

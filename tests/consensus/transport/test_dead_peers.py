@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import itertools
 import socket
 import threading
 
@@ -10,10 +11,11 @@ from structlog.testing import capture_logs
 
 from consensus.errors import ConfigError
 from consensus.runtime import resolver
-from consensus.transport import frames, liveness
+from consensus.transport import dialling, frames, liveness
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.dialling import connect
 from consensus.transport.listening import listen_for_peers
+from consensus.transport.peer import TLS_DIAL_TIMEOUT_S
 from tests.consensus.transport.test_peer import party
 from tests.consensus.transport.test_tls import dials_over
 from tests.interop import free_ports
@@ -90,6 +92,21 @@ async def test_dead_address_does_not_hide_the_next(names):
         assert writer.get_extra_info("peername")[0] == "127.0.0.1"
         writer.close()
         await writer.wait_closed()
+
+
+async def test_silent_address_is_tried_during_the_whole_timeout(monkeypatch):
+    """The partition ends just before the timeout of a peer with TLS."""
+    answered = round(TLS_DIAL_TIMEOUT_S / dialling.ATTEMPT_DELAY_S)
+    attempts = itertools.count(1)
+
+    async def connect_socket(*_):
+        if next(attempts) < answered:
+            await asyncio.Event().wait()
+        return "connected"
+
+    monkeypatch.setattr(dialling, "ATTEMPT_DELAY_S", 0.001)
+    monkeypatch.setattr(dialling, "_connect_socket", connect_socket)
+    assert await dialling.open_socket(["127.0.0.1"], 1, 30) == "connected"
 
 
 @pytest.mark.parametrize(
