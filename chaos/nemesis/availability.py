@@ -28,8 +28,8 @@ from chaos.nemesis.plan import PlannedFault
 AVAILABLE_WITHIN_S: Final = 10.0
 """Default of ``chaos run --available-within``."""
 
-HANG_DETECTION_S: Final = 20.0
-"""Added to the limit if only unanswered pings reveal the fault."""
+HANG_DETECTION_S: Final = {"worker.hang": 4.0, "worker.main_hang": 20.0}
+"""Added to the limit if only unanswered pings reveal the fault: the member's, or the client's."""
 
 STARTS_ALLOWED: Final = 2
 """If a process was started, the limit grows by this multiple of the cluster's time to start."""
@@ -69,7 +69,7 @@ def required_during(
     """Return what a cluster must provide during a fault. Slow links and members may delay all."""
     kind, shape = fault.kind, fault.options.get("shape", "isolate")
     minority = (len(members) - 1) // 2
-    extra_s = HANG_DETECTION_S if kind in ("worker.hang", "worker.main_hang") else 0.0
+    extra_s = HANG_DETECTION_S.get(kind, 0.0)
     services: dict[str, Sequence[Service]] = dict.fromkeys(members, _SERVING)
     if kind.startswith(_ALL_SERVE) or shape == "clients":
         extra_s += 2 * float(fault.options.get("delay_ms", 0)) / 1000  # its own name, then others

@@ -95,11 +95,16 @@ class FailingDisk(_ServingInjector):
         return ""
 
     async def stop(self) -> None:
-        """Heal the disks, start the targets that ended, and restart those that do not serve."""
+        """Heal the disks and start the targets that ended.
+
+        After errors, also restart those that do not serve. After delays they must recover alone.
+        """
         await asyncio.gather(
             *(asyncio.to_thread(self.cluster.disks[target].heal) for target in self.targets)
         )
         await self.cluster.restart(self.targets, self)
+        if self.fault.kind in ("disk.stall", "disk.slow"):
+            return
         for target in self.targets:
             if not await self.serves_soon(target):
                 await self.cluster.kill([target], self)

@@ -97,7 +97,7 @@ async def test_kvstore_stays_available(tmp_path):
 @pytest.mark.slow
 async def test_missing_services_are_reported(tmp_path, monkeypatch):
     """The members get other faults than the monitor is told."""
-    monkeypatch.setattr(availability, "HANG_DETECTION_S", 0)
+    monkeypatch.setattr(availability, "HANG_DETECTION_S", {})
     path = tmp_path / "history.jsonl"
     async with Cluster(KvstoreTarget(), tmp_path, ClusterOptions()) as cluster:
         with Recorder(path, {}) as recorder:

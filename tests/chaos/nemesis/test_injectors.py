@@ -461,11 +461,12 @@ async def test_slow_syncs(disks: Cluster, kind: str) -> None:
         in await wait_for_evidence(fault)
     )
     await wait_until(lambda: is_silent(disks, "n1", "n2"), PATIENCE_S)
-    await asyncio.gather(*(asyncio.to_thread(disks.disks["n2"].heal) for _ in range(1)))
+    await asyncio.to_thread(disks.disks["n2"].heal)
+    await disks.pause(["n2"])  # a restart would hide a member that does not recover
     await fault.stop()
+    await disks.resume(["n2"])
     await wait_until_healthy(disks)
-    if kind == "disk.slow":
-        assert (await pids(disks))["n1"] == before["n1"]
+    assert await pids(disks) == before
 
 
 async def test_flipped_bits_are_restored_if_the_member_stopped(cluster: Cluster) -> None:
