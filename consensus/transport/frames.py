@@ -54,6 +54,7 @@ class FrameReader(asyncio.Protocol):
         self._pieces: list[bytes] = []
         self._size = 0
         self._needed = PREFIX_BYTES
+        self._received_bytes = 0
 
     @property
     def unfinished_bytes(self) -> int:
@@ -68,7 +69,8 @@ class FrameReader(asyncio.Protocol):
         if self._receipts is not None and (now_s := time.monotonic()) >= self._next_receipt_s:
             self._next_receipt_s = now_s + RECEIPT_INTERVAL_S
             if not self._receipts.is_closing() and not self._receipts.get_write_buffer_size():
-                self._receipts.write(RECEIPT)
+                self._receipts.write(self._receipt())
+        self._received_bytes += len(data)
         if self._pieces or len(data) < self._needed:
             self._pieces.append(data)
             self._size += len(data)
@@ -85,6 +87,11 @@ class FrameReader(asyncio.Protocol):
     def connection_lost(self, _: Exception | None) -> None:
         if not self.ended.done():
             self.ended.set_result(None)
+
+    def _receipt(self) -> bytes:
+        if not self._pieces:
+            return RECEIPT
+        return pack(wire.Envelope(frame_end=self._received_bytes - self._size + self._needed))
 
     def _split(self, data: bytes) -> None:
         start, size = 0, len(data)
@@ -111,6 +118,7 @@ class SocketWriter:
     """
 
     def __init__(self, transport: asyncio.WriteTransport) -> None:
+        self.written_bytes = 0
         self._transport = transport
         self._descriptor = -1
         if transport.get_extra_info("ssl_object") is None:
@@ -135,6 +143,7 @@ class SocketWriter:
         transport = self._transport
         if transport.is_closing():
             return
+        self.written_bytes += len(data)
         if self._descriptor >= 0 and not transport.get_write_buffer_size():
             try:
                 written = os.write(self._descriptor, data)

@@ -7,6 +7,9 @@ messages, behind which a ping would wait.
 
 A connection without receipts stays in use until a new one is open. Its peer may only be busy, and
 then no message is lost.
+
+A frame's length has no checksum. If it is damaged, the receiver waits for data that was never sent.
+So a receipt says where the incomplete frame ends, and the sender compares that with what it wrote.
 """
 
 from __future__ import annotations
@@ -17,6 +20,12 @@ import math
 import socket
 import struct
 from typing import Final
+
+from consensus.transport.codec import BadFrame
+from consensus.transport.frames import SocketWriter
+from consensus.transport.streams import read_envelope
+
+RECEIPT_BYTES_MAX: Final = 1024
 
 SILENCE_ELECTIONS: Final = 1.5
 """Election timeouts without a receipt after which a connection is replaced."""
@@ -37,20 +46,27 @@ def silence_s(election_timeout_s: float) -> float:
 class Receipts:
     """Reads the receipts of an outgoing connection."""
 
-    def __init__(self, reader: asyncio.StreamReader) -> None:
+    def __init__(self, reader: asyncio.StreamReader, writer: SocketWriter) -> None:
         self.unanswered_pings = 0
         """Counted instead of time, so that a pause of this process does not count as silence."""
-        self.ended = asyncio.create_task(self._read(reader))
-        """Done when the connection has ended."""
+        self.ended = asyncio.create_task(self._read(reader, writer))
+        """Done when the connection has ended, or must end; the result describes any damage."""
 
     @property
     def is_silent(self) -> bool:
         return self.unanswered_pings >= PINGS_PER_SILENCE
 
-    async def _read(self, reader: asyncio.StreamReader) -> None:
-        with contextlib.suppress(OSError):
-            while await reader.read(4096):
+    async def _read(self, reader: asyncio.StreamReader, writer: SocketWriter) -> str:
+        try:
+            while True:
+                receipt = await read_envelope(reader, RECEIPT_BYTES_MAX)
+                if receipt.frame_end > writer.written_bytes:
+                    return "the peer has received a frame with a damaged length"
                 self.unanswered_pings = 0
+        except BadFrame as error:
+            return str(error)
+        except (OSError, asyncio.IncompleteReadError):
+            return ""
 
 
 def set_tcp_timeout(transport: asyncio.BaseTransport, timeout_s: float) -> None:

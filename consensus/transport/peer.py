@@ -175,14 +175,14 @@ class PeerConnection:
         replacement = None
         while True:
             connection = replacement or await self._connect()
-            self.writer = SocketWriter(connection.writer.transport)
+            self.writer = writer = SocketWriter(connection.writer.transport)
             since = time.monotonic()
             if self._failures.clear() or self._lost:
                 log.info("peer reconnected", peer=self._peer, address=self.address)
             self._traffic.connected = True
             try:
                 self._registry.peer_connected(self._peer)
-                replacement = await self._monitor(connection)
+                replacement = await self._monitor(connection, writer)
                 self._lost = time.monotonic() - since > STEADY_S
                 if self._lost:
                     log.info("lost a peer", peer=self._peer, address=self.address)
@@ -196,9 +196,9 @@ class PeerConnection:
                 with contextlib.suppress(OSError):
                     connection.writer.close()
 
-    async def _monitor(self, connection: Dialled) -> Dialled | None:
+    async def _monitor(self, connection: Dialled, writer: SocketWriter) -> Dialled | None:
         """Ping until a connection ends, or until it is silent and a new one can be returned."""
-        receipts = liveness.Receipts(connection.reader)
+        receipts = liveness.Receipts(connection.reader, writer)
         interval_s = self._silence_s / liveness.PINGS_PER_SILENCE
         dialling: asyncio.Task[Dialled] | None = None
         try:
@@ -212,6 +212,8 @@ class PeerConnection:
                     replacement, dialling = dialling.result(), None
                     return replacement
                 if receipts.ended.done():
+                    if reason := receipts.ended.result():
+                        log.warning("a peer connection was ended", peer=self._peer, reason=reason)
                     return None
                 self.send(wire.Envelope(ping=time.monotonic()))
                 self.flush()

@@ -13,6 +13,7 @@ from consensus.errors import ConfigError
 from consensus.runtime import resolver
 from consensus.transport import dialling, frames, liveness
 from consensus.transport import wire_pb2 as wire
+from consensus.transport.codec import pack
 from consensus.transport.dialling import connect
 from consensus.transport.listening import listen_for_peers
 from consensus.transport.peer import TLS_DIAL_TIMEOUT_S
@@ -184,6 +185,32 @@ async def test_silent_connection_is_replaced(proxied):
     await wait_until(lambda: len(bob.transport._readers["ann"]) == 1)
     assert ("ann", -1) not in bob.heard, "the end of a replaced connection starts no election"
     assert bob.transport.releases["ann"]
+
+
+async def test_connection_ends_after_a_damaged_length(proxied, monkeypatch):
+    """The receiver would wait for the rest of that frame, and confirm all data meanwhile."""
+    monkeypatch.setattr(liveness.Receipts, "is_silent", False)
+    ann, bob, _, _ = proxied
+    damaged = bytearray(pack(wire.Envelope(term=6)))
+    damaged[3] ^= 0x10
+    ann.transport._peers["bob"].writer.write(bytes(damaged))
+
+    def arrives():
+        ann.transport.send("bob", wire.Envelope(term=7))
+        ann.transport.flush()
+        return ("ann", 7) in bob.heard
+
+    await wait_until(arrives, 30)
+
+
+async def test_long_frame_is_not_taken_for_damage(proxied, monkeypatch):
+    monkeypatch.setattr(liveness.Receipts, "is_silent", False)
+    ann, bob, _, _ = proxied
+    for term in (6, 7):
+        ann.transport.send("bob", wire.Envelope(term=term, snapshot_chunk=bytes(200_000)))
+        ann.transport.flush()
+    await wait_until(lambda: ("ann", 7) in bob.heard, 30)
+    assert ann.transport.traffic["bob"].disconnects == 0
 
 
 async def test_busy_peer_loses_no_message(proxied):
