@@ -9,6 +9,7 @@ import contextlib
 import errno
 import json
 import os
+import signal
 import time
 from collections import Counter
 from pathlib import Path
@@ -171,7 +172,10 @@ class LossyFileSystem(mfusepy.Operations):  # type: ignore[misc]
             return
         self._counts["stalled syncs"] += 1
         deadline = time.monotonic() + STALL_S_MAX
+        _, _, thread_id = mfusepy.fuse_get_context()
         while self._faults.stalled and time.monotonic() < deadline:
+            if _is_killed(thread_id):  # it cannot end before its request is answered
+                self._fail("interrupted syncs", errno.EINTR)
             time.sleep(STALL_POLL_S)
 
     def _fail(self, counter: str, code: int) -> NoReturn:
@@ -244,6 +248,15 @@ class LossyFileSystem(mfusepy.Operations):  # type: ignore[misc]
     def statfs(self, path: str) -> dict[str, int]:
         status = os.statvfs(self._path(path))
         return {name: getattr(status, name) for name in dir(status) if name.startswith("f_")}
+
+
+def _is_killed(thread_id: int) -> bool:
+    """Whether a thread has a pending SIGKILL."""
+    with contextlib.suppress(OSError):
+        for line in Path(f"/proc/{thread_id}/status").read_bytes().splitlines():
+            if line.startswith(b"SigPnd:"):
+                return bool(int(line.split()[1], 16) & 1 << signal.SIGKILL - 1)
+    return False
 
 
 def serve(store: Path, mountpoint: Path, seed: int) -> None:

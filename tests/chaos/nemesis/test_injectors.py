@@ -450,6 +450,18 @@ async def test_full_disk(disks: Cluster) -> None:
     await wait_until_healthy(disks)
 
 
+async def test_power_loss_during_a_stalled_sync(disks: Cluster) -> None:
+    stall = make_injector(disks, ["n2"], "disk.stall")
+    await stall.start()
+    assert "stalled syncs" in await wait_for_evidence(stall)
+    power_loss = make_injector(disks, ["n2"], "disk.power_loss", leaves="all")
+    await power_loss.start()
+    assert "unsynced changes lost: n2" in await wait_for_evidence(power_loss)
+    await stall.stop()
+    await power_loss.stop()
+    await wait_until_healthy(disks)
+
+
 @pytest.mark.parametrize("kind", ["disk.stall", "disk.slow"])
 async def test_slow_syncs(disks: Cluster, kind: str) -> None:
     options = {} if kind == "disk.stall" else {"delay_ms": 700}
