@@ -131,36 +131,45 @@ def run_seed(
 
     ``log`` receives a readable line for each traced event.
     """
+    with _young_garbage_only():  # outside the function, whose variables refer to the simulation
+        return _run_seed(seed, seconds, log, engine, profile, plan)
+
+
+def _run_seed(
+    seed: int,
+    seconds: float,
+    log: Callable[[str], None] | None,
+    engine: str,
+    profile: str,
+    plan: Plan | None,
+) -> SeedResult:
     error = ""
     run: Simulation | PySyncObjSimulation | None = None
     began = time.process_time()
-    with _young_garbage_only():
-        try:
-            if engine == PYSYNCOBJ:
-                run = PySyncObjSimulation(seed, log=log)
-            else:
-                run = Simulation(
-                    seed, options_of(seed, profile) if plan is None else Options(), log
-                )
-                if plan is not None:
-                    PlanRunner(plan, run, int(seconds * FAULTY_SHARE * SECOND_US)).schedule()
-            run.run(seconds)
-        except Violation as violation:
-            error = str(violation)
-        except Exception as unexpected:
-            error = f"{type(unexpected).__name__}: {unexpected} {_innermost_calls(unexpected)}"
-        return SeedResult(
-            seed=seed,
-            verdict=Verdict.VIOLATED if error else Verdict.OK,
-            error=error,
-            digest=run.trace.digest if run else "",
-            seconds=run.now / SECOND_US if run else 0.0,
-            cpu_s=time.process_time() - began,
-            events=run.events if run else 0,
-            acknowledged=run.acknowledged if run else 0,
-            counts=dict(sorted(run.counts.items())) if run else {},
-            options=run.options.differences() if run else {},
-        )
+    try:
+        if engine == PYSYNCOBJ:
+            run = PySyncObjSimulation(seed, log=log)
+        else:
+            run = Simulation(seed, options_of(seed, profile) if plan is None else Options(), log)
+            if plan is not None:
+                PlanRunner(plan, run, int(seconds * FAULTY_SHARE * SECOND_US)).schedule()
+        run.run(seconds)
+    except Violation as violation:
+        error = str(violation)
+    except Exception as unexpected:
+        error = f"{type(unexpected).__name__}: {unexpected} {_innermost_calls(unexpected)}"
+    return SeedResult(
+        seed=seed,
+        verdict=Verdict.VIOLATED if error else Verdict.OK,
+        error=error,
+        digest=run.trace.digest if run else "",
+        seconds=run.now / SECOND_US if run else 0.0,
+        cpu_s=time.process_time() - began,
+        events=run.events if run else 0,
+        acknowledged=run.acknowledged if run else 0,
+        counts=dict(sorted(run.counts.items())) if run else {},
+        options=run.options.differences() if run else {},
+    )
 
 
 @contextmanager
