@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from consensus.machines.codec import registry
+from consensus.machines.codec.models import generic_origin
 from consensus.machines.codec.records import layout_of
 from consensus.machines.codec.values import SCALARS, SETS, ValueCodec
 
@@ -118,6 +119,12 @@ def _attributes_of(group: Group, codec: ValueCodec) -> Iterable[Any]:
     return list(_flatten(map(dict.values, contents)))
 
 
+def _grouped_type(kind: type, codec: ValueCodec) -> type:
+    """Return the stored type. Hashes equate ``Page[int]`` and ``Page``, as a restore may."""
+    origin = codec.canonical and kind not in registry.BY_TYPE and generic_origin(kind)
+    return origin or codec.stored_type(kind)
+
+
 def _batch_of(objects: list[Any], codec: ValueCodec, skipped: Mapping[int, Any]) -> Batch | None:
     """Return the batch of some values, or None if they are too large for one."""
     batch = Batch()
@@ -128,9 +135,10 @@ def _batch_of(objects: list[Any], codec: ValueCodec, skipped: Mapping[int, Any])
             batch.has_skipped = True
         types = list(map(type, objects))
         batch.types.update(types)
-        if not codec.exact:
-            stored = {kind: codec.stored_type(kind) for kind in batch.types}
-            types = list(map(stored.__getitem__, types))
+        if not codec.exact or (codec.canonical and not batch.types <= _PLAIN):
+            stored = {kind: _grouped_type(kind, codec) for kind in batch.types}
+            if any(kind is not other for kind, other in stored.items()):
+                types = list(map(stored.__getitem__, types))
         groups = list(grouped(objects, types))
         batch.layers.append((types, groups))
         objects = []

@@ -145,5 +145,10 @@ def test_hashes_ignore_what_may_differ_between_correct_members():
     assert hashes(first) == hashes(second) == hashes(read(written(first)))
 
 
+def test_all_types_together_have_the_same_hash_after_a_restore():
+    state = {"values": every_type()}
+    assert hashes(read(written(state))) == hashes(state)
+
+
 def test_a_large_state_is_hashed_in_steps():
     assert len(list(hash_steps({"a": Box({"b": list(range(100_000))})}, CODEC))) > 15
