@@ -10,7 +10,7 @@ from typing import Any, Final, NoReturn, Self
 
 from statemachines.sqlite import tables
 from statemachines.sqlite.session import Session
-from statemachines.sqlite.syntax import statements_of
+from statemachines.sqlite.syntax import first_word, statements_of
 
 Parameters = Sequence[Any] | Mapping[str, Any]
 
@@ -86,7 +86,8 @@ class Connection:
         session = self._session
         if session is None:
             raise sqlite3.ProgrammingError(
-                "the call of this connection has ended; return rows with fetchall(), not a cursor"
+                "the method has already returned, and its changes are kept; return rows with "
+                "fetchall(), not a cursor"
             )
         if session.failure is not None:
             raise session.failure
@@ -142,11 +143,21 @@ class Cursor:
             unfinished = connection._unfinished
             unfinished[-2:] = [*(each for each in unfinished[-2:] if each()), weakref.ref(raw)]
             self._rows = _read_rows(raw, connection, self.row_factory)
-            if session.writes and "returning" in sql.lower():
+            if session.writes and _may_write_with_rows(sql):
                 # Constraints are checked, and savepoints possible, only after the last row.
-                self._rows = iter(self.fetchall())
+                try:
+                    self._rows = iter(self.fetchall())
+                except BaseException:  # such as an error in ``row_factory``
+                    raw.close()
+                    raise
         self.rowcount, self.lastrowid = raw.rowcount, raw.lastrowid
         return self
+
+
+def _may_write_with_rows(sql: str) -> bool:
+    """Return whether SQLite may count a statement that has rows as one that writes."""
+    text = sql.lower()
+    return "returning" in text or ("explain" in text and first_word(sql) == "explain")
 
 
 def _read_rows(raw: sqlite3.Cursor, connection: Connection, factory: Any) -> Iterator[Any]:

@@ -25,6 +25,7 @@ from statemachines.sqlite.session import Settings
 from statemachines.sqlite.store import Store
 
 SQLITE_VERSION_MIN: Final = (3, 37)
+_LIMITS: Final = ("query_timeout_s", "query_threads", "result_bytes_max", "statement_steps_max")
 
 
 class _Parts:
@@ -77,7 +78,14 @@ class SqliteMachine(DurableMethodMachine):
         if not isinstance(scripts, list | tuple) or not all(
             isinstance(each, str) for each in scripts
         ):
-            raise TypeError(f"{cls.__name__}.migrations must be a list or tuple of SQL scripts")
+            raise TypeError(
+                f"{cls.__name__}.migrations must be a list or tuple of SQL scripts, and a class "
+                "attribute, not a field"
+            )
+        for name in _LIMITS:
+            value = getattr(cls, name)
+            if value is None or (isinstance(value, int | float) and not value > 0):
+                raise ValueError(f"{cls.__name__}.{name} must be a positive number, not {value!r}")
         for number in range(1, len(scripts) + 1):
             setattr(cls, command_name(number), _migration_command(number))
         super().__init_subclass__(**options)
@@ -92,7 +100,9 @@ class SqliteMachine(DurableMethodMachine):
         if isinstance(scope, CommandScope) and scope.machine is self:
             raise TypeError(_not_stored(self, name))
         if name == "migrations":
-            raise TypeError("migrations must be set in the class body")
+            raise TypeError("migrations must be a class attribute, not a field")
+        if name == "db":
+            raise TypeError("self.db cannot be assigned: each member opens its own database")
         super().__setattr__(name, value)
 
     @property

@@ -28,6 +28,14 @@ def first_word(sql: str) -> str:
     return next((token[0].lower() for token in _tokens(sql) if token[0].isalpha()), "")
 
 
+def names_in(sql: str) -> set[str]:
+    """Return the tokens of a statement in lower case, without the quotes of identifiers."""
+    return {
+        text[1:-1].replace('""', '"') if text[0] == '"' else text
+        for text in (token[0].lower() for token in _tokens(sql))
+    }
+
+
 def statements_of(script: str) -> Iterator[str]:
     """Yield the statements of a script."""
     start = 0

@@ -61,9 +61,11 @@ def import_database(
                 target.execute("PRAGMA synchronous = OFF")
                 original.backup(target)
                 # This also finds indexes that need the application's functions or collations.
-                (verdict,) = target.execute("PRAGMA quick_check(1)").fetchone()
+                # An index that does not match its table would stop all members at a later write.
+                (verdict,) = target.execute("PRAGMA integrity_check(1)").fetchone()
             if verdict != "ok":
-                raise StorageError(f"{source} is damaged: {verdict}")
+                advice = ". Run REINDEX on it" if "index" in verdict else ""
+                raise StorageError(f"{source} is damaged: {verdict}{advice}")
             _prepare(copy, machine, schema_version)
         info = BackupInfo(
             index=1,

@@ -9,12 +9,12 @@ from typing import Any, Final
 
 from consensus import Position
 from consensus.errors import StorageError
-from statemachines.sqlite import guards, tables
+from statemachines.sqlite import guards, indexes, tables
 from statemachines.sqlite.errors import code_of, is_statement_error, storage_error, storage_errors
 from statemachines.sqlite.functions import reads_clock, replicate_functions
 from statemachines.sqlite.rules import RESERVED, RESERVED_PREFIX
 from statemachines.sqlite.session import ROW_BYTES_MAX, Session, Settings
-from statemachines.sqlite.syntax import first_word
+from statemachines.sqlite.syntax import first_word, names_in
 
 _PROGRESS_STEPS: Final = 200_000
 _CACHED_CHARACTERS_MAX: Final = 2_000
@@ -149,17 +149,22 @@ class Writer(Session):
         self._schema_changed = True
         self._statistics_changed |= word == "analyze" or "sqlite_stat" in text
         checked = guards.installed_guards(self.run)
+        altered: indexes.Definitions = {}
         if word == "alter":
             if RESERVED_PREFIX in text:  # the authorizer does not see new names
                 self._refuse(RESERVED)
             guards.remove_clock_guards(self.run)
+            if "add" in names_in(sql):
+                altered = indexes.table_definitions(self.run)
         try:
             return super().execute(sql, parameters, many)
         except (sqlite3.Error, MemoryError) as error:
             raise self.explain(error) from None
         finally:
             if self.failure is None:
-                self._check_schema(checked if word in ("create", "alter", "drop") else None)
+                self._check_schema(
+                    checked if word in ("create", "alter", "drop") else None, altered
+                )
 
     def explain(self, error: sqlite3.Error | MemoryError) -> Exception:
         explained: Exception
@@ -174,9 +179,11 @@ class Writer(Session):
             self.failure = explained
         return explained
 
-    def _check_schema(self, checked: set[str] | None) -> None:
+    def _check_schema(self, checked: set[str] | None, altered: indexes.Definitions) -> None:
         """Follow a statement that was not ordinary. If that fails, so does the command."""
         try:
+            if altered:
+                indexes.rebuild_affected_indexes(self.run, altered)
             if checked is not None:
                 guards.update_guards(self.run, checked)
             self._commit_can_fail |= self._finds_deferred_work()

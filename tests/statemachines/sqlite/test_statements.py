@@ -149,6 +149,48 @@ def test_the_clock_cannot_damage_an_index(drive):
     assert driver.machine.query("PRAGMA integrity_check") == [("ok",)]
 
 
+@pytest.mark.parametrize(
+    "schema",
+    [
+        ["CREATE TABLE t (a)", 'CREATE INDEX i ON t (a || "State")'],
+        ["CREATE TABLE t (a)", 'CREATE INDEX i ON t (a) WHERE "state" IS NULL'],
+        ['CREATE TABLE t (a, b AS (a || "state") UNIQUE)'],
+    ],
+)
+def test_a_new_column_cannot_damage_an_index_that_had_its_name_as_text(drive, schema):
+    driver = drive()
+    driver.execute(*schema, "INSERT INTO t VALUES (1), (2)", "ALTER TABLE t ADD state")
+    assert driver.machine.query("PRAGMA integrity_check") == [("ok",)]
+    assert driver.execute("DELETE FROM t WHERE a = 1", "SELECT a FROM t") == [(2,)]
+
+
+def test_an_unfinished_statement_stops_no_member(drive):
+    class Careless(Database):
+        @command
+        def wrong_factory(self):
+            self.db.row_factory = lambda _, row: row[5]
+            with self.db:
+                self.db.execute("INSERT INTO t VALUES (1), (2), (3) RETURNING a")
+
+        @command
+        def explain(self):
+            with self.db:
+                cursor = self.db.execute("EXPLAIN INSERT INTO t VALUES (1)")
+            return cursor.fetchone()[0]
+
+    driver = drive(Careless)
+    driver.execute("CREATE TABLE t (a)")
+    failure, address = driver.apply([("wrong_factory", {}), ("explain", {})])
+    assert isinstance(failure, IndexError) and address == 0
+    assert driver.execute("SELECT a FROM t") == []
+
+
+@pytest.mark.parametrize("limit", [{"query_threads": 0}, {"query_timeout_s": None}])
+def test_limits_must_be_positive(limit):
+    with pytest.raises(ValueError, match=f"Wrong.{next(iter(limit))} must be a positive number"):
+        type("Wrong", (Database,), limit)
+
+
 def test_rowids_never_become_random_or_run_out(drive):
     driver = drive()
     driver.execute(

@@ -1,12 +1,15 @@
 """Snapshots, hashes and the write-ahead log."""
 
 import random
+import sqlite3
+from contextlib import closing
 
 import pytest
 
 from consensus import Position
+from consensus.errors import StorageError
 from consensus.statemachine import run_steps
-from statemachines.sqlite import store
+from statemachines.sqlite import import_database, store
 
 TABLE = "CREATE TABLE t (a INTEGER PRIMARY KEY, b)"
 WRITE = "REPLACE INTO t VALUES (random() % 50, randomblob(abs(random()) % 20000))"
@@ -61,3 +64,18 @@ def test_the_hash_sees_values_types_and_the_schema(drive):
         driver.execute(sql)
         hashes.append(driver.machine.state_hash())
     assert len(set(hashes)) == len(hashes)
+
+
+def test_a_file_whose_index_does_not_match_its_table_is_not_imported(tmp_path):
+    source, backup = tmp_path / "source", tmp_path / "backup"
+    with closing(sqlite3.connect(source)) as connection:
+        connection.create_function("lower", 1, str.lower, deterministic=True)
+        connection.executescript(
+            "CREATE TABLE t (a); CREATE INDEX i ON t (lower(a)); INSERT INTO t VALUES ('Ä')"
+        )
+    with pytest.raises(StorageError, match=r"missing from index i\. Run REINDEX"):
+        import_database(source, backup)
+    with closing(sqlite3.connect(source)) as connection:
+        connection.execute("REINDEX")
+    import_database(source, backup)
+    assert backup.exists()
