@@ -20,6 +20,7 @@ from statemachines.sqlite import tables
 from statemachines.sqlite.errors import storage_errors
 from statemachines.sqlite.session import Settings, connect
 from statemachines.sqlite.store import Store, in_thread
+from statemachines.sqlite.temporary import provide_temporary_directory
 
 MAGIC: Final = b"SQLite format 3\0"
 
@@ -45,6 +46,8 @@ class Directory:
 
     def open(self) -> None:
         self._remove_leftovers()
+        with storage_errors(self._path):
+            provide_temporary_directory(self._path)
         self.store = self._open(self._current)
 
     def close(self) -> None:

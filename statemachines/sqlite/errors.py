@@ -40,6 +40,11 @@ def storage_error(error: BaseException, path: Path) -> StorageError:
     """Return the error that stops this member."""
     if code_of(error) & 0xFF in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB):
         return DataDamaged(f"{path} is damaged: {error}")
+    if code_of(error) & 0xFF == sqlite3.SQLITE_FULL:
+        return StorageError(
+            f"cannot use {path}: its disk is full, or that of SQLite's temporary files "
+            "(SQLITE_TMPDIR, by default /var/tmp)"
+        )
     return StorageError(f"cannot use {path}: {str(error) or type(error).__name__}")
 
 

@@ -9,7 +9,7 @@ import pytest
 from consensus import Position
 from consensus.errors import StorageError
 from consensus.statemachine import run_steps
-from statemachines.sqlite import import_database, store
+from statemachines.sqlite import import_database, store, temporary
 
 TABLE = "CREATE TABLE t (a INTEGER PRIMARY KEY, b)"
 WRITE = "REPLACE INTO t VALUES (random() % 50, randomblob(abs(random()) % 20000))"
@@ -79,3 +79,16 @@ def test_a_file_whose_index_does_not_match_its_table_is_not_imported(tmp_path):
         connection.execute("REINDEX")
     import_database(source, backup)
     assert backup.exists()
+
+
+@pytest.mark.parametrize("has_directory", [True, False])
+def test_temporary_files_are_beside_the_database_only_if_there_is_no_other_place(
+    drive, monkeypatch, tmp_path, has_directory
+):
+    monkeypatch.setattr(temporary, "VARIABLES", ())
+    monkeypatch.setattr(temporary, "DEFAULTS", [tmp_path if has_directory else tmp_path / "none"])
+    driver = drive()
+    with closing(sqlite3.connect(":memory:")) as connection:
+        chosen = connection.execute("PRAGMA temp_store_directory").fetchall()
+        connection.execute("PRAGMA temp_store_directory = ''")
+    assert chosen == ([] if has_directory else [(str(driver.directory),)])
