@@ -21,6 +21,7 @@ from benchmarks.counts import counts
 from benchmarks.figures import cpu_seconds
 from benchmarks.interrupts import end_on_signals
 from benchmarks.sqlite.processes import RAFTYARD, three_members
+from benchmarks.sqlite.spread import spread
 from benchmarks.tables import Sheet
 
 LOADS: Final = {"inserts": "inserts", "reads": "reads by key", "local_reads": "serializable reads"}
@@ -66,7 +67,7 @@ def measure(
 )
 @click.option("--callers", callback=counts, default="1,64", help="Concurrent callers.")
 @click.option("--seconds", type=click.FloatRange(min=0.1), default=2.0, help="Of a measurement.")
-@click.option("--rounds", type=click.IntRange(min=1), default=3)
+@click.option("--rounds", type=click.IntRange(min=1), default=5)
 @click.option("--markdown", is_flag=True, help="Print Markdown.")
 def main(callers: Sequence[int], seconds: float, rounds: int, markdown: bool) -> None:
     end_on_signals()
@@ -79,12 +80,15 @@ def main(callers: Sequence[int], seconds: float, rounds: int, markdown: bool) ->
                     figures[load][system].append(measured)
     rows = []
     for load, by_system in figures.items():
-        ours, theirs = (median(rate for rate, _ in each) for each in by_system)
+        ours, theirs = ([rate for rate, _ in each] for each in by_system)
+        ratios = [one / other for one, other in zip(ours, theirs, strict=True)]
         cpu = " / ".join(f"{1e6 * median(cpu_s for _, cpu_s in each):,.0f}" for each in by_system)
-        rows.append((load, f"{ours:,.0f}", f"{theirs:,.0f}", f"{ours / theirs:.2f}", cpu))
+        rows.append(
+            (load, spread(ours, ",.0f"), spread(theirs, ",.0f"), spread(ratios, ".2f"), cpu)
+        )
     headings = ("load, callers", "Raftyard, 1/s", "dqlite, 1/s", "ratio", "CPU per call, µs")
     Sheet(headings, tuple(rows), 1, ()).show(
-        f"Medians of {rounds} rounds of {seconds:g} s", markdown=markdown
+        f"Median (lowest to highest) of {rounds} rounds of {seconds:g} s", markdown=markdown
     )
 
 

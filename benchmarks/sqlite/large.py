@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 import threading
 import time
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -17,6 +18,7 @@ import click
 
 from benchmarks.interrupts import end_on_signals
 from benchmarks.sqlite.processes import RAFTYARD, MemberProcess, three_members
+from benchmarks.sqlite.spread import spread
 from benchmarks.tables import Sheet
 
 
@@ -42,15 +44,15 @@ def private_memory(members: Sequence[MemberProcess]) -> Iterator[set[int]]:
         thread.join()
 
 
-def seconds_for(member: MemberProcess, *request: object) -> str:
+def seconds_for(member: MemberProcess, *request: object) -> float:
     began_s = time.monotonic()
     if not member.pid:
         member.start()
     member.ask(*request)
-    return f"{time.monotonic() - began_s:.2f}"
+    return time.monotonic() - began_s
 
 
-def measure(gigabytes: float, rate: float) -> Iterator[tuple[str, str]]:
+def measure(gigabytes: float, rate: float) -> Iterator[tuple[str, float]]:
     with three_members(RAFTYARD) as members, private_memory(members) as memory:
         first, second, third = members
         first.start()
@@ -63,15 +65,15 @@ def measure(gigabytes: float, rate: float) -> Iterator[tuple[str, str]]:
         second.kill()
         yield "start after kill -9 to first linearizable read, s", seconds_for(second, "last_row")
         achieved, longest_s = first.ask("stop_writing")
-        yield "writes meanwhile, 1/s", f"{achieved:.0f}"
-        yield "longest write, s", f"{longest_s:.2f}"
+        yield "writes meanwhile, 1/s", achieved
+        yield "longest write, s", longest_s
         yield "CREATE INDEX, s", seconds_for(first, "build_index")
         last_rows = {member.ask("last_row") for member in members}
         problems = [problem for member in members for problem in member.ask("problems")]
         if len(last_rows) > 1 or problems:
             raise click.ClickException(f"the last rows are {last_rows}; problems: {problems}")
-        yield "elections", str(first.ask("term") - term)
-    yield "most private memory of a member, MB", f"{max(memory) * 1024 / 1e6:.0f}"
+        yield "elections", first.ask("term") - term
+    yield "most private memory of a member, MB", max(memory) * 1024 / 1e6
 
 
 @click.command(
@@ -81,16 +83,23 @@ def measure(gigabytes: float, rate: float) -> Iterator[tuple[str, str]]:
     "--gigabytes", "sizes", type=click.FloatRange(min=0.001), multiple=True, default=[0.5, 5]
 )
 @click.option("--rate", type=click.FloatRange(min=1), default=200, help="Writes per second.")
+@click.option("--rounds", type=click.IntRange(min=1), default=1, help="The sizes alternate.")
 @click.option("--markdown", is_flag=True, help="Print Markdown.")
-def main(sizes: Sequence[float], rate: float, markdown: bool) -> None:
+def main(sizes: Sequence[float], rate: float, rounds: int, markdown: bool) -> None:
     end_on_signals()
-    rows: dict[str, tuple[str, ...]] = {}
-    for size in sizes:
+    figures: dict[str, dict[float, list[float]]] = defaultdict(lambda: defaultdict(list))
+    for size in [*sizes] * rounds:
         for name, figure in measure(size, rate):
-            click.echo(f"{size:g} GB: {name}: {figure}", err=True)
-            rows[name] = (*rows.get(name, (name,)), figure)
+            click.echo(f"{size:g} GB: {name}: {figure:.2f}", err=True)
+            figures[name][size].append(figure)
+    rows = tuple(
+        (name, *(spread(by_size[size], ".2f" if name.endswith(", s") else ".0f") for size in sizes))
+        for name, by_size in figures.items()
+    )
     headings = ("", *(f"{size:g} GB" for size in sizes))
-    Sheet(headings, tuple(rows.values()), 1, ()).show("Rows of 1 KB", markdown=markdown)
+    Sheet(headings, rows, 1, ()).show(
+        f"Rows of 1 KB; median (lowest to highest) of {rounds} rounds", markdown=markdown
+    )
 
 
 if __name__ == "__main__":
