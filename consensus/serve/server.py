@@ -7,11 +7,14 @@ import ssl
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 
-from consensus.hosting.port import ClientPort
 from consensus.hosting.process import run_process
 from consensus.hosting.runner import Runner
 from consensus.node.node import Node
+from consensus.runtime.extras import needs_extra
 from consensus.runtime.supervisor import TaskSupervisor, Work
+
+with needs_extra("server"):
+    from consensus.hosting.port import ClientPort
 
 
 class NodeServer:
