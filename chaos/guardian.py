@@ -87,11 +87,12 @@ def register_mount(mountpoint: Path) -> None:
 
 
 def _finish(process: subprocess.Popen[bytes], pipe: int, owner: int) -> None:
-    """End the guardian after a normal exit, which leaves nothing to clean up."""
+    """End the guardian. It cleans up only after an uncaught exception."""
     if os.getpid() != owner:
         return  # a forked child
-    with contextlib.suppress(OSError):
-        os.write(pipe, _FINISHED + b"\n")
+    if not hasattr(sys, "last_value"):
+        with contextlib.suppress(OSError):
+            os.write(pipe, _FINISHED + b"\n")
     os.close(pipe)
     with contextlib.suppress(subprocess.TimeoutExpired):
         process.wait(CLEANUP_TIMEOUT_S)

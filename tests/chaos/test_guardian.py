@@ -136,3 +136,12 @@ def test_normal_exit_waits_for_the_guardian() -> None:
     token = done.stdout.strip().rpartition(":")[2]
     assert len(token) == 32
     assert not guardians_of(token)
+
+
+def test_uncaught_exception_leaves_no_process(tmp_path: Path) -> None:
+    failure = f"import os; print(os.environ['{guardian.VARIABLE}']); raise RuntimeError"
+    command = [sys.executable, "-c", FAMILY.replace("time.sleep(60)", failure), f"{tmp_path}/log"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    token = done.stdout.strip().rpartition(":")[2]
+    assert len(token) == 32
+    wait_until_sync(lambda: not guardian.processes_with(token), 30.0, "its children are gone")
