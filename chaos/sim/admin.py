@@ -6,7 +6,7 @@ from typing import Final
 
 from chaos.sim.cluster import Actor, SimulatedCluster
 from chaos.sim.eventloop import SECOND_US
-from chaos.sim.member import Member
+from chaos.sim.member import SimulatedMember
 from consensus.errors import ConsensusError
 from consensus.raft.configuration import Configuration
 from consensus.types import AddMember, MemberChange, NodeId, PromoteMember, RemoveMember
@@ -109,7 +109,7 @@ class Admin(Actor):
         return {cluster.new_member(Configuration()).name}
 
     def _request(
-        self, leader: Member, kind: str, voters: set[NodeId], learners: set[NodeId]
+        self, leader: SimulatedMember, kind: str, voters: set[NodeId], learners: set[NodeId]
     ) -> None:
         cluster = self._cluster
         steps = steps_between(leader.core.configuration, voters, learners)

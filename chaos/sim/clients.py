@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from chaos.sim.cluster import Actor, SimulatedCluster
-from chaos.sim.member import Member
+from chaos.sim.member import SimulatedMember
 from chaos.sim.options import BATCHES
 
 LARGE_BYTES_MAX: Final = 4_000
@@ -25,7 +25,7 @@ class Clients(Actor):
         self._repeat(1 / options.calls_per_s, self._propose, at_once=True)
         self._repeat(1 / options.reads_per_s, self._read, at_once=True)
 
-    def _available_member(self) -> Member | None:
+    def _available_member(self) -> SimulatedMember | None:
         member = self.prng.choice(self._cluster.active_members)
         return member if member.available else None
 

@@ -8,7 +8,7 @@ from typing import ClassVar
 
 from chaos.sim.environment import Environment
 from chaos.sim.eventloop import SECOND_US
-from chaos.sim.member import Member
+from chaos.sim.member import SimulatedMember
 from chaos.sim.options import Options
 from consensus.raft.configuration import Configuration
 from consensus.types import NodeId
@@ -21,36 +21,36 @@ class SimulatedCluster(Environment):
         self, seed: int, options: Options | None = None, log: Callable[[str], None] | None = None
     ) -> None:
         super().__init__(seed, options, log)
-        self.members: dict[NodeId, Member] = {}
+        self.members: dict[NodeId, SimulatedMember] = {}
         first = Configuration.of(f"n{number}" for number in range(1, self.options.nodes + 1))
         for _ in first.voters:
             self.new_member(first)
 
     @property
-    def active_members(self) -> list[Member]:
+    def active_members(self) -> list[SimulatedMember]:
         """All members that are not retired, running or not."""
         return [member for member in self.members.values() if not member.retired]
 
     @property
-    def running_members(self) -> list[Member]:
+    def running_members(self) -> list[SimulatedMember]:
         return [member for member in self.members.values() if member.driver is not None]
 
-    def new_member(self, bootstrap: Configuration) -> Member:
+    def new_member(self, bootstrap: Configuration) -> SimulatedMember:
         """Create a member with an empty disk, and start it."""
         number = len(self.members) + 1
         name = f"n{number}"
-        member = Member(self, self.members, name, number, bootstrap)
+        member = SimulatedMember(self, self.members, name, number, bootstrap)
         self.members[name] = self.network.endpoints[name] = member
         member.start()
         return member
 
-    def retire(self, member: Member) -> None:
+    def retire(self, member: SimulatedMember) -> None:
         """End the process of a removed member for good."""
         if member.driver is not None:
             member.crash(self.draw_crash_mode())
         member.retired = True
 
-    def leader(self) -> Member | None:
+    def leader(self) -> SimulatedMember | None:
         """Return the running leader of the highest term, if there is one."""
         leaders = [member for member in self.running_members if member.core.is_leader]
         return max(leaders, key=lambda member: member.core.term, default=None)

@@ -6,7 +6,7 @@ from typing import Final
 
 from chaos.sim.cluster import Actor, SimulatedCluster
 from chaos.sim.disk import CrashMode
-from chaos.sim.member import Member
+from chaos.sim.member import SimulatedMember
 from chaos.sim.network import Link
 from consensus.syncobj.cluster.joining import LogState
 
@@ -22,7 +22,7 @@ class Faults(Actor):
 
     def __init__(self, cluster: SimulatedCluster) -> None:
         super().__init__(cluster, cluster.fault_prng)
-        self._flipped: Member | None = None
+        self._flipped: SimulatedMember | None = None
 
     def schedule(self) -> None:
         options = self._cluster.options
@@ -40,7 +40,7 @@ class Faults(Actor):
     def _until(self, mean_s: float) -> int:
         return self._cluster.now + self._cluster.draw_delay(mean_s)
 
-    def _any_member(self) -> Member:
+    def _any_member(self) -> SimulatedMember:
         """Draw a member; the leader more often than the others, as its faults have most effect."""
         if self.prng.random() < 0.3:
             leader = self._cluster.leader()
@@ -217,7 +217,7 @@ class Faults(Actor):
         cluster.network.stall(links, until)
 
 
-def _log_state(member: Member) -> LogState:
+def _log_state(member: SimulatedMember) -> LogState:
     core = member.core
     end = (core.log.last_term, core.log.last_index)
     return LogState(core.term, end, joining=False, lists_asker=True, knew_other_data=True)

@@ -44,7 +44,7 @@ SNAPSHOT_UNAVAILABLE_US: Final = 2_000
 """Time after which a leader reports a failed transfer if its own machine is being restored."""
 
 
-class Member:
+class SimulatedMember:
     """A machine on which a process with a real driver starts and crashes.
 
     ``members`` has all members of the cluster, and ``number`` identifies this one in proposals.
@@ -53,7 +53,7 @@ class Member:
     def __init__(
         self,
         environment: Environment,
-        members: Mapping[NodeId, Member],
+        members: Mapping[NodeId, SimulatedMember],
         name: NodeId,
         number: int,
         bootstrap: Configuration,

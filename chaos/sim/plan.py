@@ -18,7 +18,7 @@ from chaos.nemesis.shapes import flows_of
 from chaos.sim.cluster import SimulatedCluster
 from chaos.sim.disk import CrashMode
 from chaos.sim.eventloop import SECOND_US
-from chaos.sim.member import Member
+from chaos.sim.member import SimulatedMember
 
 POLL_US: Final = SECOND_US // 20
 SERVING_TIMEOUT_US: Final = 10 * SECOND_US
@@ -122,7 +122,7 @@ class PlanRunner:
                 return [member]
 
     def _apply(
-        self, fault: PlannedFault, targets: list[Member], ends: int, rng: Random
+        self, fault: PlannedFault, targets: list[SimulatedMember], ends: int, rng: Random
     ) -> Callable[[], None] | None:
         """Apply a fault; return what undoes it, or None if it ends by itself."""
         cluster = self._cluster
@@ -150,7 +150,7 @@ class PlanRunner:
         return None
 
     def _disturb_links(
-        self, fault: PlannedFault, targets: list[Member], ends: int, rng: Random
+        self, fault: PlannedFault, targets: list[SimulatedMember], ends: int, rng: Random
     ) -> Callable[[], None] | None:
         network = self._cluster.network
         names, all_names = [member.name for member in targets], list(self._cluster.members)
@@ -180,7 +180,7 @@ class PlanRunner:
         return lambda: network.restore(links)
 
     def _shift_clocks(
-        self, fault: PlannedFault, targets: list[Member], ends: int
+        self, fault: PlannedFault, targets: list[SimulatedMember], ends: int
     ) -> Callable[[], None]:
         by_ms = int(fault.options["by_ms"])
 
@@ -219,7 +219,9 @@ class PlanRunner:
                 leader.transfer_leadership(target)
 
 
-def _disturb_disks(fault: PlannedFault, targets: list[Member], ends: int) -> Callable[[], None]:
+def _disturb_disks(
+    fault: PlannedFault, targets: list[SimulatedMember], ends: int
+) -> Callable[[], None]:
     for member in targets:
         if fault.kind == "disk.full":
             member.disk.full = True
@@ -236,17 +238,17 @@ def _disturb_disks(fault: PlannedFault, targets: list[Member], ends: int) -> Cal
     return undo
 
 
-def _crash(targets: list[Member], mode: CrashMode) -> None:
+def _crash(targets: list[SimulatedMember], mode: CrashMode) -> None:
     for member in targets:
         if member.driver is not None:
             member.crash(mode)
 
 
-def _start(targets: list[Member]) -> None:
+def _start(targets: list[SimulatedMember]) -> None:
     for member in targets:
         member.start()
 
 
-def _restart(targets: list[Member]) -> None:
+def _restart(targets: list[SimulatedMember]) -> None:
     _crash(targets, CrashMode.KEEP_ALL)
     _start(targets)

@@ -36,7 +36,7 @@ class UnknownCommand(Exception):
     """The log has a command that this release does not know; the node must stop before it."""
 
 
-class Applier:
+class RequestApplier:
     """Applies entries to one store; ``min_lease_ttl_s`` must be equal on all members."""
 
     def __init__(self, store: Store, min_lease_ttl_s: int) -> None:

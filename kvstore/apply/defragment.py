@@ -16,7 +16,7 @@ from typing import Final
 
 from consensus.errors import StorageError
 from consensus.types import Entry
-from kvstore.apply.applier import Applier
+from kvstore.apply.applier import RequestApplier
 from kvstore.apply.persistence import COMMIT_RECORDS, Persistence
 from kvstore.mvcc.reader import SLICE_S
 from kvstore.mvcc.snapshot import (
@@ -90,7 +90,7 @@ def rewrite_steps(persistence: Persistence, min_lease_ttl_s: int, backlog: Backl
 
     with removed_on_error(path, discard):
         copy = yield from result_steps(opened)
-        applier = Applier(copy, min_lease_ttl_s)
+        applier = RequestApplier(copy, min_lease_ttl_s)
         while backlog.entries or store.writing_in_slices or persistence.replacing:
             yield None
             yield from persistence.wait_replaced_steps()
@@ -106,7 +106,7 @@ def rewrite_steps(persistence: Persistence, min_lease_ttl_s: int, backlog: Backl
     yield from persistence.replace_steps(path, prepare=complete)
 
 
-def _apply_backlog(applier: Applier, backlog: Backlog) -> Steps[None]:
+def _apply_backlog(applier: RequestApplier, backlog: Backlog) -> Steps[None]:
     """Apply entries of the backlog to the copy for one slice of time, or one large write."""
     copy = applier.store
     deadline = time.perf_counter() + SLICE_S

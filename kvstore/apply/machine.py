@@ -21,7 +21,7 @@ import lmdb
 
 from consensus.statemachine import StateMachine, StateSnapshot
 from consensus.types import Entry, Position
-from kvstore.apply.applier import Applier
+from kvstore.apply.applier import RequestApplier
 from kvstore.apply.commands import is_read_only
 from kvstore.apply.defragment import Backlog, rewrite_steps
 from kvstore.apply.persistence import Persistence
@@ -80,7 +80,7 @@ class KVStateMachine(StateMachine):
         """The space quota, or None for no limit."""
         self.store = Store(directory / DATABASE_NAME)
         self._min_lease_ttl_s = min_lease_ttl_s
-        self._applier = Applier(self.store, min_lease_ttl_s)
+        self._applier = RequestApplier(self.store, min_lease_ttl_s)
         self.lessor = self._applier.lessor
         self.alarms = self._applier.alarms
         self.auth = self._applier.auth

@@ -15,7 +15,7 @@ DEPTH_MAX: Final = 120
 
 
 @attrs.define(slots=True)
-class Node:
+class TreeNode:
     """A file or a directory; ``value`` is None for directories and deleted files."""
 
     key: bytes
@@ -24,11 +24,11 @@ class Node:
     created_index: int = 0
     modified_index: int = 0
     lease: int = 0
-    children: dict[bytes, Node] = attrs.field(factory=dict)
+    children: dict[bytes, TreeNode] = attrs.field(factory=dict)
     """By v3 key, because v3 clients can create a file and a directory of the same name."""
 
     @classmethod
-    def of(cls, kv: KeyValue) -> Node:
+    def of(cls, kv: KeyValue) -> TreeNode:
         """Return the file of a v3 key, or the directory of a marker."""
         indexes = (kv.create_revision, kv.mod_revision)
         if kv.key.endswith(b"/"):
@@ -36,7 +36,7 @@ class Node:
         return cls(kv.key, kv.value, False, *indexes, kv.lease)
 
     @classmethod
-    def directory(cls, key: bytes, first: KeyValue) -> Node:
+    def directory(cls, key: bytes, first: KeyValue) -> TreeNode:
         """Return a directory without children, given the first v3 key with its prefix."""
         if first.key == marker(key):
             return cls.of(first)
@@ -49,18 +49,18 @@ class Node:
         for directory in directories:
             prefix += directory + b"/"
             if prefix not in parent.children:
-                parent.children[prefix] = Node.directory(prefix[:-1], kv)
+                parent.children[prefix] = TreeNode.directory(prefix[:-1], kv)
             if not recursive:
                 return
             parent = parent.children[prefix]
         if name:
-            parent.children[kv.key] = Node.of(kv)
+            parent.children[kv.key] = TreeNode.of(kv)
 
-    def sorted_children(self) -> list[Node]:
+    def sorted_children(self) -> list[TreeNode]:
         """Return the children in the order of their names."""
         return sorted(self.children.values(), key=lambda child: child.key)
 
-    def descendants(self) -> Iterator[Node]:
+    def descendants(self) -> Iterator[TreeNode]:
         """Yield all nodes below this one, each directory before its contents."""
         for child in self.sorted_children():
             yield child
@@ -73,11 +73,11 @@ class Event:
 
     action: str
     index: int
-    node: Node
-    previous: Node | None = None
+    node: TreeNode
+    previous: TreeNode | None = None
 
     @classmethod
-    def deletion(cls, action: str, index: int, previous: Node) -> Event:
+    def deletion(cls, action: str, index: int, previous: TreeNode) -> Event:
         """Return the event for a deleted node."""
-        node = Node(previous.key, None, previous.is_directory, previous.created_index, index)
+        node = TreeNode(previous.key, None, previous.is_directory, previous.created_index, index)
         return cls(action, index, node, previous)

@@ -17,7 +17,7 @@ from kvstore.errors import EtcdError
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.v2 import errors
 from kvstore.v2.errors import ErrorCode, V2Error
-from kvstore.v2.nodes import Event, Node
+from kvstore.v2.nodes import Event, TreeNode
 from kvstore.v2.paths import ROOT, ancestors, marker, range_end, to_text
 
 Invoke = Callable[[Any], Awaitable[Any]]
@@ -76,7 +76,7 @@ class Tree:
         found = await self._invoke(pb.RangeRequest(key=key, serializable=self._serializable))
         index = found.header.revision
         if found.kvs and key != ROOT:
-            return Event("get", index, Node.of(found.kvs[0]))
+            return Event("get", index, TreeNode.of(found.kvs[0]))
         found = await self._invoke(
             pb.RangeRequest(
                 key=marker(key),
@@ -88,9 +88,9 @@ class Tree:
             )
         )
         if key == ROOT:
-            node = Node(ROOT, is_directory=True)
+            node = TreeNode(ROOT, is_directory=True)
         elif found.kvs:
-            node = Node.directory(key, found.kvs[0])
+            node = TreeNode.directory(key, found.kvs[0])
         else:
             raise V2Error(errors.KEY_NOT_FOUND, to_text(key), index)
         for count, kv in enumerate(found.kvs if children else (), 1):
@@ -163,7 +163,7 @@ class Tree:
         """Remove a file; error 100 if it is missing, 102 if it is a directory."""
         await self._refuse_root(key)
         done = await self._change_file(key, expected, _delete(key, prev_kv=True))
-        previous = Node.of(done.responses[0].response_delete_range.prev_kvs[0])
+        previous = TreeNode.of(done.responses[0].response_delete_range.prev_kvs[0])
         action = "compareAndDelete" if expected else "delete"
         return Event.deletion(action, done.header.revision, previous)
 
@@ -183,7 +183,7 @@ class Tree:
         file, inside = (response.response_range.kvs for response in done.responses[:2])
         if not file and not inside:
             raise V2Error(errors.KEY_NOT_FOUND, to_text(key), index)
-        previous = Node.of(file[0]) if file else Node.directory(key, inside[0])
+        previous = TreeNode.of(file[0]) if file else TreeNode.directory(key, inside[0])
         return Event.deletion("delete", index, previous)
 
     async def _change_file(
@@ -234,12 +234,12 @@ class Tree:
 def _written(action: str, put: pb.RequestOp, done: pb.TxnResponse, index: int) -> Event:
     """Return the event of a transaction that has run ``put``."""
     request, kv = put.request_put, done.responses[0].response_put.prev_kv
-    previous = Node.of(kv) if kv.key else None
+    previous = TreeNode.of(kv) if kv.key else None
     kv.key, kv.lease, kv.mod_revision = request.key, request.lease, index
     kv.create_revision = kv.create_revision or index
     if not request.ignore_value:
         kv.value = request.value
-    return Event(action, index, Node.of(kv), previous)
+    return Event(action, index, TreeNode.of(kv), previous)
 
 
 def _exists(key: bytes) -> pb.Compare:

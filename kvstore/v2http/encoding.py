@@ -7,7 +7,7 @@ import time
 from typing import Any, Final
 
 from kvstore.pb import etcdserverpb_pb2 as pb
-from kvstore.v2.nodes import Event, Node
+from kvstore.v2.nodes import Event, TreeNode
 from kvstore.v2.paths import ROOT, is_hidden, to_text
 from kvstore.v2.tree import KEYS_PER_ITERATION
 from kvstore.v2http.request import Request
@@ -26,7 +26,7 @@ async def encode_event(request: Request, event: Event) -> Json:
     leased: list[tuple[int, Json]] = []
     count = 0
 
-    async def encode(node: Node) -> Json:
+    async def encode(node: TreeNode) -> Json:
         nonlocal count
         if (count := count + 1) % KEYS_PER_ITERATION == 0:
             await asyncio.sleep(0)

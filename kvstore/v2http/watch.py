@@ -11,7 +11,7 @@ from consensus.types import Consistency
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb import mvccpb_pb2 as mvcc
 from kvstore.v2.errors import INDEX_CLEARED, V2Error
-from kvstore.v2.nodes import Event, Node
+from kvstore.v2.nodes import Event, TreeNode
 from kvstore.v2.paths import is_hidden, marker, range_end
 from kvstore.v2http.encoding import encode_event
 from kvstore.v2http.options import Options
@@ -73,14 +73,14 @@ async def _events_of(request: Request, changes: Sequence[mvcc.Event]) -> list[Ev
             key=marker(directory), range_end=range_end(directory), revision=index, count_only=True
         )
         if not (await request.context.read(rest, Consistency.SERIALIZABLE, request)).count:
-            previous = Node.directory(directory or b"/", changes[0].prev_kv)
+            previous = TreeNode.directory(directory or b"/", changes[0].prev_kv)
             return [Event.deletion("delete", index, previous)]
     return [_event_of(request, change) for change in changes]
 
 
 def _event_of(request: Request, change: mvcc.Event) -> Event:
-    node, index = Node.of(change.kv), change.kv.mod_revision
-    previous = Node.of(change.prev_kv) if change.HasField("prev_kv") else None
+    node, index = TreeNode.of(change.kv), change.kv.mod_revision
+    previous = TreeNode.of(change.prev_kv) if change.HasField("prev_kv") else None
     if change.type == change.PUT:
         return Event("set", index, node, previous)
     lease = change.prev_kv.lease

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from consensus.types import Applied, EngineStatus, Role
-from kvstore.apply.applier import Applier
+from kvstore.apply.applier import RequestApplier
 from kvstore.client import rpcs
 from kvstore.client.recipes import Candidacy, RecipeCalls
 from kvstore.errors import LEADER_CHANGED
@@ -97,7 +97,7 @@ def a_lock_is_granted_twice_after_a_time_without_a_leader(stage: Stage) -> None:
     promise="only the leader ends leases",
     mutant=Mutant(
         "an expiry counts whoever decided it",
-        Applier._lease_expire,
+        RequestApplier._lease_expire,
         "if request.term != entry.term:",
         "if False:",
     ),

@@ -51,7 +51,7 @@ def window_bytes(message: dict[str, Any]) -> int:
     return len(content) + MESSAGE_OVERHEAD_BYTES
 
 
-class Channel(asyncio.Protocol):
+class WorkerChannel(asyncio.Protocol):
     """One end of the socket pair. Subclasses have a method for each message that they receive."""
 
     def __init__(self) -> None:

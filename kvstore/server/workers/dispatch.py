@@ -14,7 +14,7 @@ from kvstore.http2.stream import Message
 from kvstore.http2.unary import UnaryHandler
 from kvstore.rpc.app import RequestRouter
 from kvstore.rpc.unary import respond_with_status
-from kvstore.server.workers.channel import SEND_WINDOW_BYTES, Channel, window_bytes
+from kvstore.server.workers.channel import SEND_WINDOW_BYTES, WorkerChannel, window_bytes
 from kvstore.server.workers.outbox import Outbox
 
 log = get_logger(__name__)
@@ -25,7 +25,7 @@ BACKLOG_BYTES_MAX: Final = 512 * 2**20
 are limited by their send windows."""
 
 
-class Dispatcher(Channel):
+class Dispatcher(WorkerChannel):
     """The main process's end of the channel; calls ``on_ready`` when the worker can serve."""
 
     def __init__(self, app: RequestRouter, on_ready: Callable[[], None]) -> None:

@@ -6,7 +6,7 @@ import pickle
 from collections import deque
 from typing import Any, Final
 
-from kvstore.server.workers.channel import Channel
+from kvstore.server.workers.channel import WorkerChannel
 
 PART_BYTES: Final = 256 * 1024
 SMALL_BYTES: Final = 32 * 1024
@@ -16,7 +16,7 @@ SMALL_BYTES: Final = 32 * 1024
 class Outbox:
     """Keeps the order of each request's messages. Requests with queued messages take turns."""
 
-    def __init__(self, channel: Channel) -> None:
+    def __init__(self, channel: WorkerChannel) -> None:
         self.queued_bytes = 0
         self._channel = channel
         self._queues: dict[int, deque[memoryview]] = {}

@@ -12,10 +12,15 @@ from typing import Any
 from kvstore.http2.stream import Message, Receive, Send
 from kvstore.http2.unary import FirstMessageHandler, Responder, UnaryHandler
 from kvstore.rpc.framing import is_plain_call
-from kvstore.server.workers.channel import SEND_WINDOW_BYTES, Channel, WorkerConfig, window_bytes
+from kvstore.server.workers.channel import (
+    SEND_WINDOW_BYTES,
+    WorkerChannel,
+    WorkerConfig,
+    window_bytes,
+)
 
 
-class Relay(Channel):
+class Relay(WorkerChannel):
     """The worker's end of the channel; an ASGI application, a ``UnaryApp`` and a ``Backlog``."""
 
     def __init__(self) -> None:

@@ -11,7 +11,7 @@ import pytest
 from chaos.checkers.verdict import Verdict
 from chaos.sim.disk import CrashMode, SimFile
 from chaos.sim.invariants import Violation
-from chaos.sim.member import Member
+from chaos.sim.member import SimulatedMember
 from chaos.sim.options import Options
 from chaos.sim.runner import Summary, digests_elsewhere, run_seed, seeds_of_commit
 from chaos.sim.simulation import Simulation
@@ -242,7 +242,9 @@ def test_leadership_transfer_to_a_stopped_member_is_aborted() -> None:
     assert simulation.invariants.acknowledged > before
 
 
-def lose_committed_entries(simulation: Simulation) -> tuple[Member, Member, Member]:
+def lose_committed_entries(
+    simulation: Simulation,
+) -> tuple[SimulatedMember, SimulatedMember, SimulatedMember]:
     """Damage committed entries of the follower that has them, and stop the leader.
 
     Returns: the leader, the damaged follower, and the follower that was isolated.
