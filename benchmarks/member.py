@@ -26,6 +26,7 @@ from benchmarks.figures import LoadResult
 from consensus.engine import Engine
 from consensus.errors import ConsensusError
 from consensus.node.node import Node
+from consensus.runtime.addresses import split_members
 from consensus.statemachine import BytesSnapshot, StateMachine, StateSnapshot
 from consensus.types import Entry, Role
 
@@ -157,7 +158,7 @@ def main(engine: str, name: str, members: str, directory: Path) -> None:
     """Run member NAME of MEMBERS ("a=host:port,b=host:port") on ENGINE in DIRECTORY."""
     # Standard output is reserved for responses.
     structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr))
-    addresses = dict(item.split("=", 1) for item in members.split(","))
+    addresses = dict(split_members(members, "MEMBERS"))
     uvloop.run(serve(ENGINES[engine].make(name, addresses, directory)))
 
 

@@ -23,6 +23,7 @@ import click
 from pysyncobj import FAIL_REASON, SyncObj, SyncObjConf, SyncObjConsumer, replicated
 
 from benchmarks.figures import LoadResult
+from consensus.runtime.addresses import split_members
 
 STOCK: Final = {"stock": True, "stock-eager": False}
 """Whether each variant batches commands until the next heartbeat."""
@@ -110,7 +111,7 @@ def load(counter: Counter, request: Mapping[str, Any]) -> dict[str, Any]:
 def main(way: str, name: str, members: str, directory: Path) -> None:
     """Run member NAME of MEMBERS ("a=host:port,b=host:port") in DIRECTORY."""
     directory.mkdir(parents=True, exist_ok=True)
-    addresses = dict(item.split("=", 1) for item in members.split(","))
+    addresses = dict(split_members(members, "MEMBERS"))
     own = addresses.pop(name)
     counter = Counter()
     settings = SyncObjConf(

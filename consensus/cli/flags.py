@@ -17,6 +17,7 @@ from consensus.transport.peerdial import PEER_DIAL_VARIABLE, read_peer_dial
 
 Flags = Mapping[str, Any]
 
+MEMBER_FORM: Final = "name=http://host:port"
 PEER_SCHEMES: Final = ("http", "https")
 
 
@@ -131,10 +132,16 @@ def _engine_options(flags: Flags, certificates: Certificates) -> dict[str, Any]:
 
 def parse_founders(text: str) -> dict[str, str]:
     """Return the addresses in ``--initial-cluster``, whose URLs may lack their scheme."""
-    pairs = split_members(text, "--initial-cluster")
-    if len(dict(pairs)) < len(pairs):
-        raise ConfigError("--initial-cluster: a member is named twice")
-    return {name: _peer_address(url, "--initial-cluster") for name, url in pairs}
+    return {name: _peer_address(url, "--initial-cluster") for name, url in _founders(text).items()}
+
+
+def _founders(text: str) -> dict[str, str]:
+    members: dict[str, str] = {}
+    for name, url in split_members(text, "--initial-cluster", MEMBER_FORM):
+        if name in members:
+            raise ConfigError(f"--initial-cluster: {name!r} is named twice")
+        members[name] = url
+    return members
 
 
 def _peer_address(text: str, flag: str) -> str:
@@ -148,10 +155,11 @@ def parse_member(text: str, flag: str) -> tuple[str, str]:
     Raises:
         ConfigError: ``text``, the value of ``flag``, has another form.
     """
-    member, equals, url = text.strip().partition("=")
-    if not equals or not member:
-        raise ConfigError(f"{flag}: {text!r} is not name=http://host:port, or https://")
-    return member, _check_url(url, flag, PEER_SCHEMES)
+    members = split_members(text, flag, MEMBER_FORM)
+    if len(members) != 1:
+        raise ConfigError(f"{flag}: expected one {MEMBER_FORM}, got {text!r}")
+    name, url = members[0]
+    return name, _check_url(url, flag, PEER_SCHEMES)
 
 
 def _member_urls(flags: Flags) -> dict[str, str]:
@@ -159,16 +167,14 @@ def _member_urls(flags: Flags) -> dict[str, str]:
     text, name = flags["initial-cluster"], flags["name"]
     if not text:
         return {name: _peer_url(flags)}
-    members: dict[str, str] = {}
-    for part in _split(text):
-        member, url = parse_member(part, "--initial-cluster")
-        if member in members:
-            raise ConfigError(f"--initial-cluster: {member!r} is named twice")
-        members[member] = url
+    members = {
+        member: _check_url(url, "--initial-cluster", PEER_SCHEMES)
+        for member, url in _founders(text).items()
+    }
     if name not in members:
         raise ConfigError(
             f"--initial-cluster does not name this member, {name!r} (--name); "
-            f"it names {', '.join(members)}"
+            f"it names {', '.join(members) or 'none'}"
         )
     return members
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from consensus.errors import ConfigError
+from consensus.runtime.addresses import split_members
 
 PEER_DIAL_VARIABLE: Final = "RAFTYARD_PEER_DIAL"
 """Environment variable: "host:port=host:port,...", a peer's address and that of its proxy."""
@@ -21,10 +22,9 @@ def read_peer_dial(text: str) -> dict[str, str]:
     Raises:
         ConfigError: an item is not host:port=host:port.
     """
-    dial = {}
-    for item in filter(None, text.split(",")):
-        own, equals, instead = item.partition("=")
-        if not equals or ":" not in own or ":" not in instead:
-            raise ConfigError(f"{PEER_DIAL_VARIABLE}: {item!r} should be host:port=host:port")
-        dial[own] = instead
+    form = "host:port=host:port"
+    dial = dict(split_members(text, PEER_DIAL_VARIABLE, form))
+    for own, proxy in dial.items():
+        if ":" not in own or ":" not in proxy:
+            raise ConfigError(f"{PEER_DIAL_VARIABLE}: expected {form}, got '{own}={proxy}'")
     return dial

@@ -173,7 +173,10 @@ def test_sigterm_stops_the_server_and_keeps_its_data(tmp_path: Path) -> None:
         (["os:getcwd"], "makes a str, which is not a StateMachine"),
         (["consensus:StateMachine"], "cannot be made"),
         (["statemachines:Counter", "--listen-peer-urls", "2380"], "'2380' is not http://host:port"),
-        (["statemachines:Counter", "--initial-cluster", "a"], "'a' is not name=http://host:port"),
+        (
+            ["statemachines:Counter", "--initial-cluster", "a"],
+            "expected name=http://host:port, got 'a'",
+        ),
         (
             ["statemachines:Counter", "--listen-peer-urls", "https://[::1"],
             "--listen-peer-urls: 'https://.::1' is not http://host:port or https://host:port",
@@ -187,7 +190,7 @@ def test_sigterm_stops_the_server_and_keeps_its_data(tmp_path: Path) -> None:
         ),
         (
             ["statemachines:Counter", "--initial-cluster", "default="],
-            "--initial-cluster: '' is not http://host:port",
+            "--initial-cluster: expected name=http://host:port, got 'default='",
         ),
         (
             ["statemachines:Counter", "--listen-peer-urls", "http://a:1,http://b:1"],
@@ -329,7 +332,7 @@ def test_membership_changes_in_a_running_group(tmp_path: Path) -> None:
         assert {each["id"]: each["learner"] for each in listed} == {"bob": False}
         refused = raftyard("member", "promote", "dan", *there)
         assert refused.exit_code == 1 and "dan" in refused.stderr
-        assert "is not name=http://host:port" in raftyard("member", "add", "dan", *there).stderr
+        assert "expected name=http://host:port" in raftyard("member", "add", "dan", *there).stderr
 
 
 @pytest.mark.slow

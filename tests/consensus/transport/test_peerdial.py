@@ -19,5 +19,5 @@ def test_where_each_address_is_dialled() -> None:
 
 @pytest.mark.parametrize("text", ["127.0.0.1:1", "127.0.0.1:1=nowhere", "n9=127.0.0.1:9"])
 def test_malformed_value_is_refused(text: str) -> None:
-    with pytest.raises(ConfigError, match=f"'{text}' should be host:port=host:port"):
+    with pytest.raises(ConfigError, match=f"expected host:port=host:port, got '{text}'"):
         read_peer_dial(text)
