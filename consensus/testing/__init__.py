@@ -18,7 +18,7 @@ try:
     import pytest
 except ModuleNotFoundError:
     raise ModuleNotFoundError(
-        "consensus.testing needs pytest: pip install 'raftyard[test]'", name="pytest"
+        "consensus.testing needs pytest: pip install pytest", name="pytest"
     ) from None
 else:  # a failed assertion shows what it compared, as in a test module
     pytest.register_assert_rewrite(

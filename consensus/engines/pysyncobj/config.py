@@ -90,7 +90,7 @@ def check_addresses(addresses: Iterable[str], password: str | None) -> None:
             )
     if password is not None and not HAS_CRYPTO:
         raise ConfigError(
-            "a peer password needs the cryptography package: pip install 'raftyard[encryption]'"
+            "a peer password needs the cryptography package: pip install cryptography"
         )
     if password == "":
         raise ConfigError("the peer password is empty")

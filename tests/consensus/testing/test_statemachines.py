@@ -218,7 +218,7 @@ def test_attributes_missing_in_a_snapshot_are_named(tmp_path: Path) -> None:
 def test_without_pytest_the_error_names_the_extra() -> None:
     code = "import sys; sys.modules['pytest'] = None; import consensus.testing"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60)
-    assert "needs pytest: pip install 'raftyard[test]'" in done.stderr.splitlines()[-1]
+    assert "needs pytest: pip install pytest" in done.stderr.splitlines()[-1]
 
 
 def _suite(machine: type[RecordingMachine], durable: bool) -> type[StateMachineContract]:
