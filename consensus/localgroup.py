@@ -21,7 +21,7 @@ class LocalGroup:
     Example::
 
         with LocalGroup("counter:Counter", Path(__file__).parent) as group:
-            group.client.propose(Counter.encode("add", amount=1))
+            proxy(group.client, Counter, timeout_s=20).add(1)
             group.kill(group.leader())
 
     Args:

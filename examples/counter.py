@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from consensus import MethodMachine, command, query
+from consensus import MethodMachine, command, proxy, query
 from consensus.localgroup import LocalGroup
 
 
@@ -22,14 +22,14 @@ class Counter(MethodMachine):
 
 def main() -> None:
     with LocalGroup("counter:Counter", Path(__file__).parent) as group:
+        counter = proxy(group.client, Counter, timeout_s=20)
         for count in range(1, 11):
-            applied = group.client.propose(Counter.encode("add", amount=1), timeout_s=20)
-            print(f"add(1) -> {applied.result}   (index {applied.index}, term {applied.term})")
+            print(f"add(1) -> {counter.add(1)}")
             if count == 5:
                 leader = group.leader()
                 print(f"killing the leader, {leader} ...")
                 group.kill(leader)
-        print(f"read() -> {group.client.query(Counter.encode('read'))}: nothing was lost")
+        print(f"read() -> {counter.read()}: nothing was lost")
 
 
 if __name__ == "__main__":

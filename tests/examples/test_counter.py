@@ -23,10 +23,8 @@ def test_the_counter_example_runs_by_itself(tmp_path: Path) -> None:
         check=False,
     )
     assert (done.returncode, done.stderr) == (0, "")
-    counts = re.findall(r"add\(1\) -> (\d+)   \(index (\d+), term (\d+)\)", done.stdout)
-    assert [int(count) for count, _, _ in counts] == list(range(1, 11))
-    assert [index for _, index, _ in counts] == [count for count, _, _ in counts]
-    assert int(counts[-1][2]) > int(counts[4][2]), "the leader was replaced"
+    counts = re.findall(r"add\(1\) -> (\d+)", done.stdout)
+    assert [int(count) for count in counts] == list(range(1, 11))
     assert "killing the leader" in done.stdout
     assert done.stdout.endswith("read() -> 10: nothing was lost\n")
 
