@@ -14,9 +14,11 @@ from chaos.shrink.cli import shrink
 from chaos.sim.cli import sim
 from chaos.sim.modelcheck.cli import explore
 from chaos.toxid.cli import toxid
+from consensus import __version__
 
 
 @click.group(context_settings={"help_option_names": ["-h", "--help"], "show_default": True})
+@click.version_option(__version__)
 def main() -> None:
     """Inject faults into clusters and check whether they keep their guarantees.
 
