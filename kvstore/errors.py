@@ -74,7 +74,6 @@ LEASE_NOT_FOUND: Final = Status(Code.NOT_FOUND, "etcdserver: requested lease not
 LEASE_EXISTS: Final = _precondition("etcdserver: lease already exists")
 LEASE_TTL_TOO_LARGE: Final = Status(Code.OUT_OF_RANGE, "etcdserver: too large lease TTL")
 WATCH_CANCELED: Final = Status(Code.CANCELED, "etcdserver: watch canceled")
-MEMBER_EXISTS: Final = _precondition("etcdserver: member ID already exist")
 PEER_URL_EXISTS: Final = _precondition("etcdserver: Peer URLs already exists")
 MEMBER_NOT_ENOUGH_STARTED: Final = _precondition(
     "etcdserver: re-configuration failed due to not enough started members"

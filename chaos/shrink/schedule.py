@@ -218,8 +218,11 @@ class ScheduledSimulation(Simulation):
             raise Violation(f"more than {most * PULSE_EVENTS} events in one phase: {LOOP}")
 
     @property
-    def busiest_before(self) -> int:
-        """The most pulses within ``POLL_US``, without those of a loop that goes on now."""
+    def peak_pulses(self) -> int:
+        """The highest number of ``pulse`` calls in any interval of ``POLL_US``.
+
+        The latest interval is left out, because it may contain an endless loop.
+        """
         before = [at for at in self._pulses if at < self.now - POLL_US]
         return max((sum(0 <= at - first < POLL_US for at in before) for first in before), default=0)
 

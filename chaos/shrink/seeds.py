@@ -56,8 +56,8 @@ LOOP_PULSES: Final = 20
 """This many thousand events in a quarter of a second are an endless loop: 100 times the usual."""
 CANDIDATE_PULSES: Final = 5
 CANDIDATE_FACTOR: Final = 2
-"""If the seed fails with a loop, candidates may have ``CANDIDATE_PULSES`` more than this many times
-the pulses of the seed's run before its loop: fewer actions do not make more events."""
+"""If the seed fails with an endless loop, a candidate counts as looping when it exceeds the seed's
+``peak_pulses`` times this factor, plus ``CANDIDATE_PULSES``: fewer actions cause no more events."""
 KIND_CHARS: Final = 60
 
 
@@ -119,7 +119,7 @@ def shrink_seed(
     recorded = run.recorded(seconds)
     loop_pulses = LOOP_PULSES
     if error.endswith(LOOP):
-        loop_pulses = min(LOOP_PULSES, CANDIDATE_PULSES + CANDIDATE_FACTOR * run.busiest_before)
+        loop_pulses = min(LOOP_PULSES, CANDIDATE_PULSES + CANDIDATE_FACTOR * run.peak_pulses)
     shrinker = _Shrinker(recorded, error, began + time_limit_s, progress, loop_pulses)
     if not shrinker.begin():
         raise DoesNotFail(f"seed {seed} fails ({error}), but its recorded schedule does not")

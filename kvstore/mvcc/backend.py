@@ -114,7 +114,7 @@ class Backend:
         """Extend a truncated file with zeros, which LMDB reports as damage when it reads them.
 
         Reading the map beyond the end of the file would end the process with SIGBUS. A truncated
-        file is no error in itself: LMDB does not write pages that one transaction used and freed.
+        file is not an error: LMDB does not write pages that one transaction used and freed.
         """
         if self.path.stat().st_size < self.size_bytes():
             os.truncate(self.path, self.size_bytes())

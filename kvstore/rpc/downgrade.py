@@ -52,7 +52,7 @@ async def end_completed_downgrade(context: ServerContext, timeout_s: float) -> N
 
 
 async def downgrade(context: ServerContext, request: pb.DowngradeRequest) -> pb.DowngradeResponse:
-    """Validate, enable or cancel a downgrade. As in etcd, canceling none is no error."""
+    """Validate, enable or cancel a downgrade. As in etcd, canceling none is not an error."""
     if request.action not in pb.DowngradeRequest.DowngradeAction.values():
         raise EtcdError(UNKNOWN_ACTION)
     await context.wait_readable(Consistency.LINEARIZABLE)
