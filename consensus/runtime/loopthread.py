@@ -15,7 +15,6 @@ from consensus.runtime import forksafety
 from consensus.runtime.closing import abort_connections
 from consensus.runtime.portal import Portal
 from consensus.runtime.portal import check_may_block as check_may_block
-from consensus.runtime.selector import BusyLoopSelector
 from consensus.runtime.threads import Flag, in_thread, start_thread, under_gevent
 
 T = TypeVar("T")
@@ -74,8 +73,9 @@ class LoopThread(Portal):
 
     def _run_thread(self, started: Flag) -> None:
         try:
-            # gevent's selector belongs to the thread that creates it.
-            loop = asyncio.SelectorEventLoop(None if under_gevent() else BusyLoopSelector())
+            # gevent's selector belongs to the thread that creates it, and uvloop would not let
+            # the greenlets of this thread run.
+            loop = asyncio.SelectorEventLoop() if under_gevent() else asyncio.new_event_loop()
             super().__init__(loop)
             forksafety.detach_children(loop)
             self._run_in_pool = loop.run_in_executor
