@@ -87,6 +87,7 @@ class PeerConnection:
         self._traffic = traffic
         self._failures = LogThrottle()
         self._lost = False
+        self._peer_is_up = asyncio.Event()
         self._endpoint = Endpoint(address, config.tls_client is not None)
         """The endpoint of the latest connection."""
         self._silence_s = liveness.silence_s(config.election_timeout_s)
@@ -109,6 +110,11 @@ class PeerConnection:
             writer.write(data)
         else:
             self._traffic.send_failures += len(frames)
+
+    def retry_now(self) -> None:
+        """End the pause between two attempts to connect: the peer has connected to this member."""
+        if self.writer is None:
+            self._peer_is_up.set()
 
     def stop(self) -> None:
         """Close the connection for good."""
@@ -230,7 +236,10 @@ class PeerConnection:
         unreachable_since = began = time.monotonic()
         while (connection := await self._dial_any(unreachable_since)) is None:
             due = began + interval_s * (1 + random.random() / 2)
-            await asyncio.sleep(max(0.0, due - time.monotonic()))
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(due - time.monotonic()):
+                    await self._peer_is_up.wait()
+            self._peer_is_up.clear()
             interval_s, began = min(interval_s * 2, RETRY_MAX_S), time.monotonic()
         return connection
 

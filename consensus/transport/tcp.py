@@ -274,6 +274,8 @@ class TcpTransport:
         try:
             self._receiver.peers.peer_introduced(hello.sender, hello.address, hello.feature_level)
             messages.traffic = self.traffic.get(hello.sender, messages.traffic)
+            if hello.sender in self._peers:
+                self._peers[hello.sender].retry_now()
             await messages.ended
         finally:
             del self._senders[task]

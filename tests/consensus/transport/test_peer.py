@@ -72,6 +72,22 @@ async def test_unreachable_peer_is_logged_once_and_when_it_returns(
     await bob.transport.stop()
 
 
+async def test_a_peer_that_connects_is_dialled_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(peer, "RETRY_MIN_S", 3600)
+    monkeypatch.setattr(peer, "DIAL_TIMEOUT_S", 30)
+    monkeypatch.setattr(peer, "HELLO_TIMEOUT_S", 30)
+    first, second = free_ports(2)
+    ann, bob = party("ann", first), party("bob", second)
+    await ann.transport.start()
+    ann.transport.add_peer("bob", f"127.0.0.1:{second}")
+    await attempts(ann, 1)
+    await bob.transport.start()
+    bob.transport.add_peer("ann", f"127.0.0.1:{first}")
+    await wait_until(lambda: ann.transport.connected("bob"))
+    await ann.transport.stop()
+    await bob.transport.stop()
+
+
 async def test_unresolved_host_name_is_logged(
     logs: list[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
