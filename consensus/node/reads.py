@@ -41,6 +41,8 @@ class LinearizableReads:
         self._current: Waiting = {}
         self._next: Waiting = {}
         self._task: asyncio.Task[None] | None = None
+        self._is_confirmed = False
+        """Whether the running ReadIndex only waits for this member to apply its index."""
 
     @cached_property
     def _loop(self) -> asyncio.AbstractEventLoop:
@@ -62,7 +64,7 @@ class LinearizableReads:
             group[1].append(future)
             return future
         futures = [future]
-        expire = partial(_expire, futures, timeout_s)
+        expire = partial(self._expire, futures, timeout_s)
         self._next[step] = self._deadlines.add(timeout_s + DEADLINE_STEP_S, expire), futures
         if self._task is None:
             self._task = loop.create_task(self._run())
@@ -86,6 +88,7 @@ class LinearizableReads:
                 self._current, self._next = self._next, {}
                 try:
                     index = await self._engine.read_index(self._timeout_s)
+                    self._is_confirmed = True
                     await self._applier.wait_applied(index)
                 except ConsensusError as error:
                     self._finish(error)
@@ -96,7 +99,16 @@ class LinearizableReads:
             if self._current or self._next:
                 self.fail(Stopped("the node was stopped"))
 
+    def _expire(self, futures: list[asyncio.Future[None]], timeout_s: float) -> None:
+        reason = (
+            "this member has not applied earlier commands"
+            if self._is_confirmed
+            else "no quorum confirmed the read"
+        )
+        _resolve(futures, ReadFailed(f"{reason} within {timeout_s:g} s"))
+
     def _finish(self, error: ConsensusError | None = None) -> None:
+        self._is_confirmed = False
         for deadline, futures in self._current.values():
             deadline.cancel()
             _resolve(futures, error)
@@ -111,7 +123,3 @@ def _resolve(futures: list[asyncio.Future[None]], error: ConsensusError | None) 
             future.set_result(None)
         else:
             future.set_exception(error)
-
-
-def _expire(futures: list[asyncio.Future[None]], timeout_s: float) -> None:
-    _resolve(futures, ReadFailed(f"no quorum confirmed the read within {timeout_s:g} s"))

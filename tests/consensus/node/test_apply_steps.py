@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 
 from consensus import Entry, Node, Position, Proposal, ProposalId
-from consensus.errors import SnapshotFailed
+from consensus.engines.local import LocalEngine, LocalLog
+from consensus.errors import ReadFailed, SnapshotFailed
 from consensus.testing import RecordingMachine
 from tests.consensus.node.test_node import ScriptedEngine
 from tests.waiting import wait_until
@@ -37,6 +38,17 @@ class SteppingMachine(RecordingMachine):
 def commit(engine: ScriptedEngine, *commands: bytes) -> None:
     for command in commands:
         engine.commit(Proposal(ProposalId(1, 2, engine.index), 0, command))
+
+
+async def test_a_read_behind_a_long_command_names_that_cause() -> None:
+    machine = SteppingMachine()
+    async with Node(machine, LocalEngine("a", LocalLog())) as node:
+        proposed = asyncio.create_task(node.propose(b"long"))
+        await wait_until(lambda: bool(node.unapplied()))
+        with pytest.raises(ReadFailed, match="has not applied earlier commands"):
+            await node.read_index(0.2)
+        machine.held = False
+        await proposed
 
 
 async def test_later_batches_and_requests_to_the_leader_wait_while_the_loop_runs() -> None:
