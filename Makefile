@@ -66,8 +66,9 @@ proto: $(VENV)/.dev ## Regenerate the protobuf modules from the .proto files
 docs: $(VENV)/.dev ## Generate docs/API.md from the docstrings
 	$(BIN)/python docs/generate_api.py
 
-bench: setup ## Measure kvstore beside a real etcd in one run
+bench: setup ## Measure kvstore next to etcd, and the library next to its peers
 	$(BIN)/python -m benchmarks.report --output .setup/performance
+	$(BIN)/python -m benchmarks.library
 	$(BIN)/python -m benchmarks.bulk
 	$(BIN)/python -m benchmarks.workers
 	$(BIN)/python -m benchmarks.startup
