@@ -25,4 +25,6 @@ def test_level_1_is_read_and_written_as_before():
 
 def test_hashes_are_equal_in_every_release_python_version_and_process():
     values = [*every_type(), {str(number): {"a", number} for number in range(3_000)}]
-    assert hashes({"values": values})["values"].hex()[:32] == "0e08f4777472ff38ca959d2ffd275d1f"
+    assert hashes({"values": values})["values"].hex()[:32] == "2c7be57ceda2117c28e75d13ee1786fc"
+    values = [each for each in values if "[" not in type(each).__name__]  # no generic models
+    assert hashes({"values": values})["values"].hex()[:32] == "563b27aa0fcf5f8184f39b003ec76b1f"
