@@ -132,8 +132,8 @@ class SimDisk:
 class Content:
     """The bytes of one file: in the page cache, on disk, and the unsynced writes between them.
 
-    ``settled`` is the number of bytes that were durable before the latest sync. Damage after them
-    cannot be distinguished from a torn write.
+    ``settled`` is the number of bytes that were durable before the latest sync, without those with
+    which its last write began. Damage after them cannot be distinguished from a torn write.
     """
 
     def __init__(self) -> None:
@@ -157,6 +157,8 @@ class Content:
                 self.settled = min(self.settled, offset)
             else:
                 self._synced_end = max(self._synced_end, offset + len(data))
+                if offset < self.settled < offset + len(data):
+                    self.settled = offset
         self.pending.clear()
 
     def crash(self, mode: CrashMode, disk: SimDisk) -> None:

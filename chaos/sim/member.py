@@ -438,9 +438,14 @@ class SimulatedMember:
             disks = {
                 name: member.log_files
                 for name, member in self._members.items()
-                if member.base_index < commit_index and not member.bits_flipped
+                if not member.has_compacted(commit_index) and not member.bits_flipped
             }
             self._auditor.check_commit(core, disks)
+
+    def has_compacted(self, index: int) -> bool:
+        """Return whether the entry may be gone from the log, also since the last check."""
+        running = self.driver.core.log.snapshot.index if self.driver else 0
+        return index <= max(self.base_index, running)
 
     def _compact(self, driver: Driver) -> None:
         position = self.host.position()

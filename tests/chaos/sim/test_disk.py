@@ -8,7 +8,7 @@ from collections import Counter
 
 import pytest
 
-from chaos.sim.disk import CrashMode, SimDisk, SimulatedCrash
+from chaos.sim.disk import Content, CrashMode, SimDisk, SimulatedCrash
 
 SYNCED = b"s" * 1_000
 UNSYNCED = b"u" * 1_000
@@ -179,3 +179,11 @@ def _flipped(seed: int) -> bool:
     disk.flip_bits(random.Random(seed))
     disk.crash(CrashMode.LOSE_ALL)
     return files.open("log").read(0, 600) != b"a" * 600
+
+
+def test_bytes_that_the_last_write_repeats_are_not_settled():
+    content = Content()
+    for offset, data in (0, b"records"), (7, b"marker"), (7, b"marker and records"):
+        content.write(offset, data)
+        content.sync()
+    assert content.settled == 7

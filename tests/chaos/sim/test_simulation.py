@@ -310,3 +310,7 @@ def test_endless_loop_is_a_violation() -> None:
     again(None)
     with pytest.raises(Violation, match="an endless loop"):
         simulation.advance(1)
+
+
+def test_a_commit_is_not_looked_up_in_a_log_that_was_just_compacted():
+    assert run_seed(504198).error == ""
