@@ -57,7 +57,6 @@ NOT_REACHED: Final[dict[str, str]] = {
     "etcdserver: invalid sort option": f"{_NEWER}; here as expected difference",
     "etcdserver: watch canceled": "etcd sends it only when a server ends streams by itself",
     "etcdserver: too many requests": "needs 5,000 entries that are committed and not applied",
-    "etcdserver: member ID already exist": _MEMBERS,
     "etcdserver: Peer URLs already exists": _MEMBERS,
     "etcdserver: re-configuration failed due to not enough started members": _MEMBERS,
     "etcdserver: given member URLs are invalid": _MEMBERS,
