@@ -248,8 +248,11 @@ async function main() {
   });
   await step('deadlines', async () => {
     await client.put('d').value('1').options({ deadline: Date.now() + 5000 });
-    const late = client.getAll().prefix('p/').options({ deadline: Date.now() + 1 });
-    await assert.rejects(late.exec(), /DEADLINE_EXCEEDED/);
+    await assert.rejects(async () => {
+      for (let n = 0; n < 200; n++) { // a single call may succeed within a millisecond
+        await client.getAll().prefix('p/').options({ deadline: Date.now() + 1 }).exec();
+      }
+    }, /DEADLINE_EXCEEDED/);
     assert.equal(await client.get('d'), '1');
   });
 

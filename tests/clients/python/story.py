@@ -210,7 +210,12 @@ def many_calls():
 
 
 def deadlines():
-    refused(lambda: connect(timeout=0.00001).get("p/1"), "DEADLINE_EXCEEDED")
+    def hasty_calls():
+        # grpcio rounds a deadline up to a millisecond, in which a call may succeed.
+        for _ in range(200):
+            same(len(list(connect(timeout=0.00001).get_prefix("p/"))), 200)
+
+    refused(hasty_calls, "DEADLINE_EXCEEDED")
     same(client.get("p/1")[0], b"1")
 
 
