@@ -11,6 +11,10 @@ it with the next entries. For the core that looks like a slow network.
 While the leader's own sync is in flight, a new entry could not be written anyway, so all members
 begin their next sync together. After that sync nothing waits longer than ``DELAY_S``, so that
 several rounds are in flight on a slow network.
+
+Callers that wait for each result propose again soon after their round. If the next round began at
+once, they would miss it, and need two rounds for each command. So a busy leader delays that round
+until it has ``AWAITED_SHARE`` of the commands of both rounds, within the same ``DELAY_S``.
 """
 
 from __future__ import annotations
@@ -34,6 +38,12 @@ DELAYED_COMMANDS_MAX: Final = 64
 DELAYED_BYTES_MAX: Final = 1024 * 1024
 """Bytes of commands that are delayed together."""
 
+BUSY_COMMANDS_MIN: Final = 8
+"""Commands in a round and after it, from which the leader waits for more."""
+
+AWAITED_SHARE: Final = 0.75
+"""Below 1, so that the delay stays within two rounds if commands arrive at a fixed rate."""
+
 
 @attrs.define(eq=False)
 class ProposalBatcher:
@@ -47,6 +57,10 @@ class ProposalBatcher:
     _delayed: list[Sequence[Proposal] | Propose] = attrs.field(factory=list, init=False)
     _commands: int = attrs.field(default=0, init=False)
     _bytes: int = attrs.field(default=0, init=False)
+    _round_commands: int = attrs.field(default=0, init=False)
+    """Commands that were appended last."""
+    _awaited_commands: float | None = attrs.field(default=None, init=False)
+    """After the end of a round, the number of commands with which the next one begins."""
 
     @property
     def has_delayed(self) -> bool:
@@ -56,29 +70,40 @@ class ProposalBatcher:
     def add(self, proposals: Sequence[Proposal]) -> None:
         """Take proposals of this node."""
         size = sum(len(proposal.command) for proposal in proposals)
-        if self._is_replicating() and self._fits(len(proposals), size):
+        if self._delays() and self._fits(len(proposals), size):
             self._delayed.append(proposals)
         else:
             self.release()
+            self._round_commands = len(proposals)
             self._append_or_forward(proposals)
 
     def add_forwarded(self, message: Propose) -> None:
         """Take proposals that another member forwarded to this one."""
         commands = message.commands
+        count = sum(map(command_count, commands))
         if (
             message.term == self._core.term
-            and self._is_replicating()
-            and self._fits(sum(map(command_count, commands)), sum(map(len, commands)))
+            and self._delays()
+            and self._fits(count, sum(map(len, commands)))
         ):
             self._delayed.append(message)
         else:
             self.release()
+            self._round_commands = count
             self._core.step(message)
 
     def release_if_due(self) -> None:
-        """Append what is delayed if the round has ended, or this leader is being replaced."""
-        if self._delayed and not self._is_replicating():
+        """Append what is delayed if the next round is due, or this leader is being replaced."""
+        if not self._delayed:
+            return
+        if not self._keeps_leading():
             self.release()
+        elif self._core.commit_index >= self._core.writing_index:
+            if self._awaited_commands is None:
+                both = self._round_commands + self._commands
+                self._awaited_commands = both * AWAITED_SHARE if both >= BUSY_COMMANDS_MIN else 0
+            if self._commands >= min(self._awaited_commands, DELAYED_COMMANDS_MAX):
+                self.release()
 
     def release_unless_syncing(self) -> None:
         if self.has_delayed:
@@ -86,6 +111,7 @@ class ProposalBatcher:
 
     def release(self) -> None:
         """Append what is delayed, in order; consecutive proposals of this node in one entry."""
+        self._round_commands, self._awaited_commands = self._commands, None
         delayed, self._delayed, self._commands, self._bytes = self._delayed, [], 0, 0
         own: list[Proposal] = []
         for item in delayed:
@@ -99,14 +125,14 @@ class ProposalBatcher:
         if own:
             self._append_or_forward(own)
 
-    def _is_replicating(self) -> bool:
+    def _delays(self) -> bool:
         core = self._core
-        return (
-            core.is_leader
-            and core.commit_index < core.writing_index
-            and core.transfer_target is None
-            and not core.is_leaving
-        )
+        in_round = core.commit_index < core.writing_index
+        return (in_round or bool(self._delayed)) and self._keeps_leading()
+
+    def _keeps_leading(self) -> bool:
+        core = self._core
+        return core.is_leader and core.transfer_target is None and not core.is_leaving
 
     def _fits(self, commands: int, size: int) -> bool:
         self._commands += commands

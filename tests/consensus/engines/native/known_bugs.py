@@ -124,7 +124,7 @@ ENGINE_BUGS = (
     ),
     Mutant(
         "a leader that is being removed delays proposals",
-        ProposalBatcher._is_replicating,
+        ProposalBatcher._keeps_leading,
         "and not core.is_leaving",
         "",
         test_batcher.test_removed_leader_refuses_proposals_at_once,

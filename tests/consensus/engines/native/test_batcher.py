@@ -90,6 +90,48 @@ def test_proposals_during_a_round_share_a_message_after_it() -> None:
     assert not member.driver.has_delayed
 
 
+def busy_leader() -> Member:
+    """A leader whose round of six commands has ended, while two others were delayed."""
+    member = leader()
+    member.receive(forwarded(1, *range(1, 7)))
+    member.receive(forwarded(2, 7, 8))
+    acknowledge(member)
+    assert len(member.host.commands) == in_log(member) == 6
+    assert member.driver.has_delayed_proposals
+    return member
+
+
+def test_busy_leader_waits_for_the_callers_of_the_last_round() -> None:
+    member = busy_leader()
+    member.receive(forwarded(3, 9, 10, 11))
+    assert in_log(member) == 6
+    member.sent.clear()
+    propose(member, 12)
+    assert appended(member.sent) == [6]
+
+
+def test_busy_leader_does_not_wait_for_callers_that_stay_away() -> None:
+    member = busy_leader()
+    member.driver.release_delayed()
+    member.driver.process_events()
+    assert in_log(member) == 8
+
+
+def test_busy_leader_does_not_wait_after_it_was_deposed() -> None:
+    member = busy_leader()
+    become_follower(member.driver.core, 2, "c")
+    member.driver.process_events()
+    assert not member.driver.has_delayed_proposals
+
+
+def test_proposal_after_a_large_round_is_not_delayed() -> None:
+    member = leader()
+    member.receive(forwarded(1, *range(1, 21)))
+    acknowledge(member)
+    propose(member, 21)
+    assert in_log(member) == 21
+
+
 def test_release_before_the_end_of_the_round() -> None:
     member = leader()
     propose(member, 1)
