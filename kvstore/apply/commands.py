@@ -13,9 +13,9 @@ from __future__ import annotations
 from collections.abc import Generator, Iterator, Sequence
 from functools import lru_cache
 from itertools import chain, compress
-from operator import eq, gt, lt, ne
 from typing import Any, Final, cast
 
+from kvstore.apply.single_puts import OPERATORS
 from kvstore.errors import COMPACTED, KEY_NOT_FOUND, LEASE_NOT_FOUND, Status
 from kvstore.lease.lessor import Lessor
 from kvstore.mvcc.putbatch import PutBatch, WriteBatch, as_put_batch, as_write_batch
@@ -336,17 +336,10 @@ _TARGET_FIELDS: Final = {
 }
 """The field of ``Compare`` with the expected value; ``Head`` has the actual one under its name."""
 
-_OPERATORS: Final = {
-    pb.Compare.EQUAL: eq,
-    pb.Compare.GREATER: gt,
-    pb.Compare.LESS: lt,
-    pb.Compare.NOT_EQUAL: ne,
-}
-
 
 def _compare(compare: pb.Compare, field: str, actual: Any) -> bool:
     """Compare with the expected value, which is 0 if unset; an unknown operator is always true."""
-    operator = _OPERATORS.get(compare.result)
+    operator = OPERATORS.get(compare.result)
     if operator is None:
         return True
     expected = getattr(compare, field) if field else actual

@@ -13,6 +13,7 @@ import time
 from collections.abc import Generator, Iterable, Sequence
 from concurrent.futures import Future
 from contextlib import closing
+from itertools import islice
 from pathlib import Path
 from types import GeneratorType
 from typing import Any, Final
@@ -109,25 +110,28 @@ class KVStateMachine(StateMachine):
         It pauses if the disk is behind, and in commands that delete many keys; reads then see the
         state before that command. After an exception the state is that of the last commit.
         """
-        persistence = self.persistence
-        apply, is_full = self._applier.apply, persistence.is_full
+        persistence, applier = self.persistence, self._applier
         results: list[Any] = []
         began = time.perf_counter()
         try:
             persistence.poll()
             if persistence.replacing is not None:
                 yield from persistence.wait_replaced_steps()
-            for entry in entries:
-                result = apply(entry)
-                if type(result) is GeneratorType:
-                    if results:
-                        self._set_position(entries[len(results) - 1])
-                    result = yield from self._write_in_slices(result, entry)
-                results.append(result)
+            while (first := len(results)) < len(entries):
+                end = first + persistence.records_until_full()
+                results += applier.apply_puts(islice(entries, first, end))
+                if len(results) == first:
+                    result = applier.apply(entries[first])
+                    if type(result) is GeneratorType:
+                        if results:
+                            self._set_position(entries[first - 1])
+                        result = yield from self._write_in_slices(result, entries[first])
+                    results.append(result)
                 if self._backlog is not None:
-                    self._backlog.add(entry)
-                if is_full():
-                    self._set_position(entry)
+                    for entry in entries[first : len(results)]:
+                        self._backlog.add(entry)
+                if persistence.is_full():
+                    self._set_position(entries[len(results) - 1])
                     yield from persistence.wait_idle_steps()
                     persistence.begin_commit()
             if entries:

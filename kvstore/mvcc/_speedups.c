@@ -482,7 +482,8 @@ typedef struct {
     const uint8_t *at, *end;
 } Span;
 
-/* These take the next field from a message if it has the tag, and return whether they did. */
+/* These take the next field from a message if it has the tag, and return whether they did.
+ * They accept only the shortest encoding of a number. */
 static int take_varint(Span *message, uint8_t tag, uint64_t *number)
 {
     const uint8_t *at = message->at;
@@ -492,6 +493,8 @@ static int take_varint(Span *message, uint8_t tag, uint64_t *number)
     for (int shift = 0; shift < 64 && at < message->end; shift += 7) {
         *number |= (uint64_t)(*at & 127) << shift;
         if (*at++ < 128) {
+            if ((shift && !at[-1]) || (shift == 63 && at[-1] > 1))
+                break;
             message->at = at;
             return 1;
         }
@@ -580,6 +583,91 @@ FUNCTION(plain_writes) /* request */
     return writes != NULL ? writes : FALLBACK();
 }
 
+/* -- apply/single_puts.py ---------------------------------------------------------------------- */
+
+/* Tags of the fields of Command, TxnRequest, Compare, RequestOp and RangeRequest. */
+enum { COMMAND_PUT = 0x0A, COMMAND_TXN = 0x1A, COMPARE = 0x0A, FAILURE = 0x1A };
+enum { COMPARE_RESULT = 0x08, COMPARE_TARGET = 0x10, COMPARE_KEY = 0x1A, COMPARE_VERSION = 0x20 };
+enum { REQUEST_RANGE = 0x0A, RANGE_KEY = 0x0A };
+enum { TARGET_VALUE = 3, TARGET_MAX = 4, RESULT_MAX = 3 };
+
+static int is_empty(Span span)
+{
+    return span.at == span.end;
+}
+
+static int is_same(Span left, Span right)
+{
+    return left.end - left.at == right.end - right.at &&
+           memcmp(left.at, right.at, left.end - left.at) == 0;
+}
+
+/* Replaces a message by the content of its only field. */
+static int enter_only(Span *message, uint8_t tag)
+{
+    Span rest = *message;
+    return take_bytes(&rest, tag, message) && is_empty(rest);
+}
+
+/* Takes a number if it is there; returns false if it is a zero, which an encoder omits. */
+static int take_optional(Span *message, uint8_t tag, uint64_t *number)
+{
+    return !take_varint(message, tag, number) || *number;
+}
+
+static int read_put(Span put, Span *key, Span *value, uint64_t *lease)
+{
+    return take_bytes(&put, PUT_KEY, key) && !is_empty(*key) &&
+           !(take_bytes(&put, PUT_VALUE, value) && is_empty(*value)) &&
+           take_optional(&put, PUT_LEASE, lease) && is_empty(put);
+}
+
+/* Returns the Condition of a compare of `key`, or NULL. */
+static PyObject *read_condition(Span compare, Span key)
+{
+    Span compared;
+    uint64_t result, target, expected;
+    if (!take_optional(&compare, COMPARE_RESULT, &result) || result > RESULT_MAX ||
+        !take_optional(&compare, COMPARE_TARGET, &target) || target > TARGET_MAX ||
+        target == TARGET_VALUE || !take_bytes(&compare, COMPARE_KEY, &compared) ||
+        !is_same(compared, key) ||
+        !take_varint(&compare, COMPARE_VERSION + 8 * target, &expected) || !is_empty(compare))
+        return NULL;
+    return Py_BuildValue("iiL", (int)target, (int)result, (long long)expected);
+}
+
+static int is_get(Span rest, Span key)
+{
+    return enter_only(&rest, FAILURE) && enter_only(&rest, REQUEST_RANGE) &&
+           enter_only(&rest, RANGE_KEY) && is_same(rest, key);
+}
+
+FUNCTION(single_put) /* data: from a client, and not decoded before */
+{
+    if (count != 1 || !is_bytes(args[0], 1))
+        return FALLBACK();
+    Span request = {DATA(args[0]), DATA(args[0]) + SIZE(args[0])}, compare, put, key, value;
+    uint8_t tag = *request.at;
+    uint64_t lease;
+    PyObject *condition = NULL;
+    if (tag != COMMAND_PUT && tag != COMMAND_TXN)
+        Py_RETURN_NONE;
+    if (!enter_only(&request, tag))
+        return FALLBACK();
+    if (tag == COMMAND_PUT) {
+        if (read_put(request, &key, &value, &lease))
+            condition = Py_NewRef(Py_None);
+    } else if (take_bytes(&request, COMPARE, &compare) && take_bytes(&request, SUCCESS, &put) &&
+               enter_only(&put, REQUEST_PUT) && read_put(put, &key, &value, &lease) &&
+               (is_empty(request) || is_get(request, key))) {
+        condition = read_condition(compare, key);
+    }
+    if (condition == NULL)
+        return FALLBACK();
+    return Py_BuildValue("y#y#LN", key.at, key.end - key.at, value.at, value.end - value.at,
+                         (long long)lease, condition);
+}
+
 /* -- module ------------------------------------------------------------------------------------ */
 
 #define ENTRY(name) {#name, (PyCFunction)(void (*)(void))name, METH_FASTCALL, NULL}
@@ -588,7 +676,7 @@ static PyMethodDef functions[] = {
     ENTRY(verify_checksum), ENTRY(decode_live_payload), ENTRY(encode_change),
     ENTRY(live_names),      ENTRY(read_rows),           ENTRY(read_pairs),
     ENTRY(plain_puts),      ENTRY(key_pairs),           ENTRY(etcd_items),
-    ENTRY(pack_leaves),     ENTRY(plain_writes),
+    ENTRY(pack_leaves),     ENTRY(plain_writes),        ENTRY(single_put),
 };
 
 static PyObject *bind_function(PyObject *Py_UNUSED(module), PyObject *args)

@@ -7,7 +7,7 @@ alone reads no record. All functions raise ``Damaged`` if they read a damaged va
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Sequence
 from operator import attrgetter
 from typing import Any, Final
 
@@ -15,9 +15,9 @@ from kvstore.errors import COMPACTED, FUTURE_REVISION, Status
 from kvstore.mvcc.batches import KVS, key_pairs
 from kvstore.mvcc.counting import count_after_page_steps, count_steps
 from kvstore.mvcc.reader import BATCH_HEADS_MAX, BATCH_RECORD_BYTES, HeadBatch, run_to_end, scan_end
-from kvstore.mvcc.records import LINK, TOMBSTONE, Head, decode_head
+from kvstore.mvcc.records import FLAGS, LINK, TOMBSTONE, Head, decode_head
 from kvstore.mvcc.store import Store
-from kvstore.pb.etcdserverpb_pb2 import RangeRequest, RangeResponse
+from kvstore.pb.etcdserverpb_pb2 import RangeRequest, RangeResponse, ResponseHeader
 from kvstore.pb.mvccpb_pb2 import KeyValue
 
 Found = Head | KeyValue
@@ -70,6 +70,20 @@ def range_now(store: Store, request: RangeRequest) -> RangeResponse | Status:
         response = RangeResponse.FromString(_COUNT_ONE + KVS[len(payload)] + payload)
     response.header.revision = store.write_revision
     return response
+
+
+def encoded_gets(store: Store, keys: Sequence[bytes], header: ResponseHeader) -> list[bytes]:
+    """Return the encoded response to a Range of each key, without options."""
+    store.operations.ranges += len(keys)
+    empty = RangeResponse(header=header).SerializeToString()
+    responses = []
+    for head in map(store.encoded_head, keys):
+        if head is None or head[FLAGS] & TOMBSTONE:
+            responses.append(empty)
+        else:
+            payload = store.named_payload(head[LINK])
+            responses.append(b"".join((empty, KVS[len(payload)], payload, _COUNT_ONE)))
+    return responses
 
 
 def range_steps(

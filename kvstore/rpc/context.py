@@ -82,6 +82,10 @@ class ServerContext:
         """Update the term, which never decreases in response headers."""
         self.term = max(self.term, term)
 
+    def allows_shortcuts(self) -> bool:
+        """Whether no call needs the checks of ``kvstore.rpc.interceptor``, or a caller."""
+        return self.leader.has_leader and not self.is_learner and not self._auth.enabled
+
     def complete_header(self, header: pb.ResponseHeader) -> None:
         """Add the IDs and the term to a header that has a revision."""
         header.cluster_id = self.identity.cluster_id

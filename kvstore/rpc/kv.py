@@ -19,6 +19,7 @@ from kvstore.mvcc.validate import (
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command
 from kvstore.rpc.context import ServerContext
+from kvstore.rpc.kv_shortcuts import KVShortcuts
 from kvstore.rpc.registry import Call, Service
 from kvstore.rpc.unary import CallInfo, Serialized
 
@@ -33,6 +34,10 @@ class KVService(Service):
 
     def __init__(self, context: ServerContext) -> None:
         self._context = context
+        shortcuts = KVShortcuts(context)
+        self.range_shortcut = shortcuts.range
+        self.put_shortcut = shortcuts.put
+        self.txn_shortcut = shortcuts.txn
 
     async def range(self, request: pb.RangeRequest, call: Call) -> pb.RangeResponse:
         """Read keys at the current or an older revision."""

@@ -29,14 +29,14 @@ class LeaderMonitor:
 
     def __init__(self, election_timeout_s: float) -> None:
         self._timeout_s = ELECTION_TIMEOUTS * election_timeout_s
-        self._has_leader = False
+        self.has_leader = False
         self._timer: asyncio.TimerHandle | None = None
         self._streams: dict[asyncio.Task[Any], bool] = {}
         """The tasks of streams that require a leader, and whether they were canceled here."""
 
     def set_has_leader(self, has_leader: bool) -> None:
         """Update whether there is a leader."""
-        self._has_leader = has_leader
+        self.has_leader = has_leader
         if has_leader:
             self.close()
         elif self._timer is None:
@@ -45,7 +45,7 @@ class LeaderMonitor:
 
     def check(self, metadata: Metadata) -> None:
         """Raise ``EtcdError`` (NO_LEADER) if a call requires a leader and there is none."""
-        if not self._has_leader and requires_leader(metadata):
+        if not self.has_leader and requires_leader(metadata):
             raise EtcdError(NO_LEADER)
 
     @contextmanager

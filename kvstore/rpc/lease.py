@@ -8,13 +8,17 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+from itertools import zip_longest
 from typing import Final
+
+from google.protobuf.message import DecodeError
 
 from consensus.types import Consistency
 from kvstore.apply.quota import LEASE_BYTES
 from kvstore.errors import RPC_NOT_SUPPORTED_FOR_LEARNER, TIMEOUT, EtcdError
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command, LeaderRequest, LeaderResponse, LeaseRemaining
+from kvstore.rpc.batches import CallBatches, PendingCall
 from kvstore.rpc.context import ServerContext, run_steps
 from kvstore.rpc.kv import ensure_space
 from kvstore.rpc.registry import Call, Service, Stream
@@ -35,6 +39,7 @@ class LeaseService(Service):
     def __init__(self, context: ServerContext) -> None:
         self._context = context
         self._shared = SharedRenewals(context.node)
+        self._batches = CallBatches(self._renew_batch)
 
     async def lease_grant(self, request: pb.LeaseGrantRequest, call: Call) -> pb.LeaseGrantResponse:
         """Create a lease, with a random ID unless the request has one."""
@@ -81,15 +86,29 @@ class LeaseService(Service):
         await context.authenticator.sync_token(call)
         if machine.auth.enabled:
             await context.authenticator.authorize(call, machine.authorizer.check_lease, request)
-        response = pb.LeaseKeepAliveResponse()
-        header = response.header
-        header.revision = machine.store.current_revision
-        context.complete_header(header)
-        response.ID = request.ID
-        response.TTL = await self._shared.try_renew(request.ID)
-        if not response.TTL:
-            raise EtcdError(TIMEOUT)
-        return response
+        (response,) = await self._renew_batch([request.ID])
+        if isinstance(response, EtcdError):
+            raise response
+        return pb.LeaseKeepAliveResponse.FromString(response)
+
+    def lease_keep_alive_shortcut(self, request: bytes, call: PendingCall) -> bool:
+        """Do ``lease_keep_alive_first_message`` in a batch."""
+        if not self._context.allows_shortcuts():
+            return False
+        try:
+            self._batches.add(pb.LeaseKeepAliveRequest.FromString(request).ID, call)
+        except DecodeError:
+            return False
+        return True
+
+    async def _renew_batch(self, ids: list[int]) -> list[bytes | EtcdError]:
+        # The header is from before the renewal, so that its revision has the lease's keys.
+        response = pb.LeaseKeepAliveResponse(header=self._context.header())
+        outcomes: list[bytes | EtcdError] = []
+        for lease_id, ttl_s in zip_longest(ids, await self._shared.try_renew(ids)):
+            response.ID, response.TTL = lease_id, ttl_s or 0
+            outcomes.append(response.SerializeToString() if ttl_s else EtcdError(TIMEOUT))
+        return outcomes
 
     async def _read_renewals(
         self, stream: Stream[pb.LeaseKeepAliveRequest], renewals: Renewals

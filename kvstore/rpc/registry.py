@@ -27,6 +27,7 @@ from google.protobuf.message_factory import GetMessageClass
 from consensus.runtime.stats import Durations
 from kvstore.auth import authenticator
 from kvstore.errors import Code, Status
+from kvstore.rpc.batches import Shortcut
 from kvstore.rpc.framing import internal_error
 
 RequestT_co = TypeVar("RequestT_co", bound=Message, covariant=True)
@@ -98,6 +99,8 @@ class Method:
     first_message: Handler | None = None
     """For a stream, an optional unary handler: see ``kvstore.http2.unary.FirstMessageHandler``.
     ``kvstore.rpc.interceptor`` does not check its calls."""
+    shortcut: Shortcut | None = None
+    """Gets a request before ``kvstore.rpc.unary`` runs ``handler`` or ``first_message``."""
     stats: MethodStats = attrs.field(factory=MethodStats, init=False)
 
     @property
@@ -137,6 +140,7 @@ class Service:
                 handlers.get(name) or getattr(self, name),
                 needs_task=self.needs_tasks or kind is not Kind.UNARY,
                 first_message=getattr(self, f"{name}_first_message", None),
+                shortcut=getattr(self, f"{name}_shortcut", None),
             )
 
 

@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import cached_property
-from itertools import zip_longest
 from typing import Final
 
 from consensus.errors import ConsensusError
@@ -24,7 +23,9 @@ class SharedRenewals:
 
     def __init__(self, node: Node) -> None:
         self._node = node
-        self._next: list[tuple[int, asyncio.Future[int]]] = []
+        self._next: list[int] = []
+        self._waiting: list[tuple[int, int, asyncio.Future[list[int]]]] = []
+        """The start and the end of each caller's IDs in ``_next``."""
         self._task: asyncio.Task[None] | None = None
 
     @cached_property
@@ -32,29 +33,30 @@ class SharedRenewals:
         """The running event loop; ``asyncio.get_running_loop`` makes a system call."""
         return asyncio.get_running_loop()
 
-    def try_renew(self, lease_id: int) -> asyncio.Future[int]:
-        """Return a future of the lease's TTL in seconds, or of 0 if the outcome is unknown."""
-        future: asyncio.Future[int] = self._loop.create_future()
-        if len(self._next) >= BATCH_MAX:
-            future.set_result(0)
+    def try_renew(self, lease_ids: Sequence[int]) -> asyncio.Future[list[int]]:
+        """Return a future of the first leases' TTLs in seconds; the other outcomes are unknown."""
+        future: asyncio.Future[list[int]] = self._loop.create_future()
+        start = len(self._next)
+        self._next += lease_ids[: BATCH_MAX - start]
+        if len(self._next) == start:
+            future.set_result([])
             return future
-        self._next.append((lease_id, future))
+        self._waiting.append((start, len(self._next), future))
         if self._task is None or self._task.done():
             self._task = self._loop.create_task(self._run())
         return future
 
     async def _run(self) -> None:
         while self._next:
-            ids, futures = zip(*self._next, strict=True)
-            self._next = []
+            ids, waiting, self._next, self._waiting = self._next, self._waiting, [], []
             # With the ID 0 first, the leader waits for no unknown or expired lease.
             request = LeaderRequest(keep_alive=LeaseKeepAliveRequest(), more_keep_alives=ids)
-            ttls_s: Sequence[int] = ()
+            ttls_s: list[int] = []
             try:
                 with suppress(ConsensusError):
                     answer = await self._node.ask_leader(request.SerializeToString(), TIMEOUT_S)
-                    ttls_s = LeaderResponse.FromString(answer).more_ttls_s
+                    ttls_s = [*LeaderResponse.FromString(answer).more_ttls_s]
             finally:
-                for future, ttl_s in zip_longest(futures, ttls_s):
+                for start, end, future in waiting:
                     if not future.done():
-                        future.set_result(ttl_s or 0)
+                        future.set_result(ttls_s[start:end])

@@ -25,6 +25,6 @@ def timed(method: Method) -> Method:
         finally:
             durations.observe(time.perf_counter() - began)
 
-    result = attrs.evolve(method, handler=handler)
+    result = attrs.evolve(method, handler=handler, shortcut=None)
     result.stats.durations = durations
     return result

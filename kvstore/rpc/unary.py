@@ -2,7 +2,8 @@
 
 ``UnaryCall`` runs the coroutine of a handler itself: at once, and again when the future that it
 awaits is done. Such a handler must not use its task, as ``asyncio.timeout`` does, and cannot
-await anything after it was canceled.
+await anything after it was canceled. If the method's shortcut takes a request, no handler runs
+(``kvstore.rpc.batches``).
 """
 
 from __future__ import annotations
@@ -10,16 +11,18 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Coroutine, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple
 
 import attrs
 
+from kvstore.auth.authenticator import token_of
 from kvstore.errors import SERVER_STOPPED, Code, Status
 from kvstore.http2.headers import encode_fields, encode_response
 from kvstore.http2.unary import FirstMessageHandler, Responder, UnaryHandler
+from kvstore.rpc.batches import Outcome, Shortcut
 from kvstore.rpc.framing import (
     CONTENT_TYPE,
     DEADLINE_EXCEEDED,
@@ -30,7 +33,7 @@ from kvstore.rpc.framing import (
     status_headers,
 )
 from kvstore.rpc.http import client_host
-from kvstore.rpc.registry import Metadata, Method
+from kvstore.rpc.registry import Handler, Metadata, Method, MethodStats
 from kvstore.rpc.status import StatusOf, handler_status
 
 HEAD: Final = encode_response(200, (CONTENT_TYPE,))
@@ -52,6 +55,31 @@ class Serialized(list[bytes]):
     """The parts of a serialized response. A handler may return it if its call is a ``CallInfo``."""
 
 
+@attrs.frozen(slots=True)
+class _Route:
+    """What serves the calls with one scope."""
+
+    method: Method
+    handler: Handler
+    shortcut: Shortcut | None
+    stats: MethodStats
+    info: CallInfo
+
+
+class _AttemptStats(MethodStats):
+    """Counts a first message in ``of_stream`` if it succeeds; otherwise the stream counts it."""
+
+    of_stream: MethodStats
+
+    def finish(self, code: Code) -> None:
+        if code is OK:
+            stats = self.of_stream
+            stats.started += 1
+            stats.received += 1
+            stats.sent += 1
+            stats.finish(OK)
+
+
 class UnaryCalls:
     """The calls of one server; ``limit`` is the size limit of a request."""
 
@@ -69,11 +97,14 @@ class UnaryCalls:
         """Return the handler for the calls of a method with one scope."""
         name = scope["extensions"].get("certificate_name", "")
         info = CallInfo(dict(scope["headers"]), name, client_host(scope))
+        shortcut = method.shortcut if token_of(info.metadata) is None else None
         if method.first_message is None:
-            return partial(self._start, method, info)
-        # The copy has its own counters, so that a failed attempt is not in the metrics.
-        attempt = attrs.evolve(method, handler=partial(_answer_first_message, method))
-        return FirstMessageHandler(self._start, attempt, info)
+            route = _Route(method, method.handler, shortcut, method.stats, info)
+            return partial(self._start, route)
+        stats = _AttemptStats()
+        stats.of_stream = method.stats
+        route = _Route(method, method.first_message, shortcut, stats, info)
+        return FirstMessageHandler(self._start, route)
 
     def close(self) -> None:
         """End all calls with SERVER_STOPPED, and refuse new ones."""
@@ -83,29 +114,27 @@ class UnaryCalls:
 
     def _start(
         self,
-        method: Method,
-        info: CallInfo,
+        route: _Route,
         responder: Responder,
         body: bytes,
         timeout: bytes | None,
         received_s: float,
     ) -> None:
-        stats = method.stats
+        stats = route.stats
         stats.started += 1
         self.traffic.received_bytes += len(body)
         if self._closed:
-            _refuse(method, responder, SERVER_STOPPED)
+            _refuse(stats, responder, SERVER_STOPPED)
             return
         try:
             ends_s = math.inf if timeout is None else deadline_s(timeout, received_s)
             payload = only_message(body, self._limit)
-            stats.received += 1
-            coroutine: Any = method.handler(method.decode(payload), info)
         except Exception as error:
-            _refuse(method, responder, handler_status(error, method.path, self.status_of))
+            _refuse(stats, responder, handler_status(error, route.method.path, self.status_of))
             return
-        call = UnaryCall(self, method, responder, coroutine)
-        if call.resume():
+        stats.received += 1
+        call = UnaryCall(self, route, responder, payload)
+        if (route.shortcut is not None and route.shortcut(payload, call)) or call.run_handler():
             responder.on_abort = call.abort
             self.waiting[call] = ends_s
             if ends_s < self._timer_s:
@@ -127,22 +156,41 @@ class UnaryCalls:
 
 
 class UnaryCall:
-    """One call whose handler has started."""
+    """One call with its encoded request."""
 
-    __slots__ = ("_awaited", "_calls", "_coroutine", "_method", "_responder")
+    __slots__ = ("_awaited", "_calls", "_coroutine", "_payload", "_responder", "_route")
 
     def __init__(
-        self,
-        calls: UnaryCalls,
-        method: Method,
-        responder: Responder,
-        coroutine: Coroutine[Any, None, Any],
+        self, calls: UnaryCalls, route: _Route, responder: Responder, payload: bytes
     ) -> None:
         self._calls = calls
-        self._method = method
+        self._route = route
         self._responder = responder
-        self._coroutine: Coroutine[Any, None, Any] | None = coroutine
+        self._payload: bytes | None = payload
+        """None once the handler has started, or the call has ended."""
+        self._coroutine: Any = None
         self._awaited: asyncio.Future[Any] | None = None
+
+    def finish(self, outcome: Outcome) -> None:
+        """Continue with the outcome of the shortcut, unless the call has ended meanwhile."""
+        if self._payload is None:
+            return
+        if outcome is None:
+            self.run_handler()
+        elif isinstance(outcome, bytes):
+            self._send(PREFIX.pack(0, len(outcome)) + outcome)
+        else:
+            self._fail(outcome)
+
+    def run_handler(self) -> bool:
+        """Start the handler; return whether it waits."""
+        route, payload, self._payload = self._route, self._payload, None
+        assert payload is not None
+        try:
+            self._coroutine = route.handler(route.method.decode(payload), route.info)
+        except Exception as error:
+            self._fail(error)
+        return self.resume()
 
     def resume(self, _: object = None) -> bool:
         """Run the handler until it waits or ends; return whether it waits."""
@@ -164,18 +212,19 @@ class UnaryCall:
 
     def abort(self, status: Status | None = None) -> None:
         """Stop the handler, and respond with ``status`` unless the client has canceled."""
-        if self._coroutine is None:
+        if self._coroutine is not None:
+            if self._awaited is not None:
+                self._awaited.cancel()
+            with suppress(asyncio.CancelledError, Exception):
+                self._coroutine.throw(asyncio.CancelledError())
+                self._coroutine.close()
+        elif self._payload is None:
             return
-        if self._awaited is not None:
-            self._awaited.cancel()
-        with suppress(asyncio.CancelledError, Exception):
-            self._coroutine.throw(asyncio.CancelledError())
-            self._coroutine.close()
         self._end()
         if status is None:
-            self._method.stats.finish(Code.CANCELED)
+            self._route.stats.finish(Code.CANCELED)
         else:
-            _refuse(self._method, self._responder, status)
+            _refuse(self._route.stats, self._responder, status)
 
     def _succeed(self, response: Any) -> None:
         try:
@@ -187,8 +236,11 @@ class UnaryCall:
         except Exception as error:
             self._fail(error)
             return
+        self._send(body)
+
+    def _send(self, body: bytes) -> None:
         self._end()
-        stats = self._method.stats
+        stats = self._route.stats
         stats.sent += 1
         stats.finish(OK)
         self._calls.traffic.sent_bytes += len(body)
@@ -196,27 +248,16 @@ class UnaryCall:
 
     def _fail(self, error: Exception) -> None:
         self._end()
-        status = handler_status(error, self._method.path, self._calls.status_of)
-        _refuse(self._method, self._responder, status)
+        status = handler_status(error, self._route.method.path, self._calls.status_of)
+        _refuse(self._route.stats, self._responder, status)
 
     def _end(self) -> None:
-        self._coroutine = self._awaited = self._responder.on_abort = None
+        self._payload = self._coroutine = self._awaited = self._responder.on_abort = None
         self._calls.waiting.pop(self, None)
 
 
-async def _answer_first_message(method: Method, request: Any, call: CallInfo) -> Any:
-    assert method.first_message is not None
-    response = await method.first_message(request, call)
-    stats = method.stats
-    stats.started += 1
-    stats.received += 1
-    stats.sent += 1
-    stats.finish(OK)
-    return response
-
-
-def _refuse(method: Method, responder: Responder, status: Status) -> None:
-    method.stats.finish(status.code)
+def _refuse(stats: MethodStats, responder: Responder, status: Status) -> None:
+    stats.finish(status.code)
     respond_with_status(responder, status)
 
 

@@ -9,11 +9,13 @@ import lmdb
 import pytest
 from google.protobuf.message import DecodeError
 
+from kvstore.apply.single_puts import PUT, TXN, single_put
 from kvstore.etcdsnapshot import bbolt_writer, exporting
 from kvstore.mvcc import batches, putbatch, records
 from kvstore.mvcc.records import REVISION
 from kvstore.mvcc.speedups import EXTENSION
 from kvstore.pb.etcdserverpb_pb2 import TxnRequest
+from tests.kvstore.apply.random_puts import UPDATE, mutated, random_command
 
 
 @pytest.fixture(autouse=True)
@@ -100,6 +102,29 @@ def test_puts_of_a_transaction():
             compare(putbatch.plain_writes, other)
 
 
+@pytest.mark.parametrize("seed", range(int(os.environ.get("FUZZ_SEEDS", 2))))
+def test_single_puts_from_the_network(seed):
+    prng, accepted = random.Random(seed), 0
+    for _ in range(10_000):
+        command = random_command(prng, [b"k", b"key", bytes(130)])
+        compare(single_put, command.SerializeToString())
+        # As in the server, the outer length is right, whatever the client sends.
+        field, request = prng.choice([(PUT, command.put), (TXN, command.txn)])
+        payload = mutated(prng, request.SerializeToString())
+        found = compare(single_put, field[len(payload)] + payload)
+        accepted += found is not None and len(found) == 4
+        compare(single_put, mutated(prng, command.SerializeToString()))
+    assert accepted > 100
+
+
+@pytest.mark.parametrize(
+    "put", ["0a016b1200", "0a016b1800", "0a81006b", "0a016b188100", "0a016b18" + "ff" * 9 + "7f"]
+)
+def test_single_puts_with_another_encoding(put):
+    found = compare(single_put, PUT[len(put) // 2] + bytes.fromhex(put))
+    assert found is None or found[0] is DecodeError
+
+
 @pytest.fixture
 def cursor(tmp_path):
     with closing(lmdb.open(str(tmp_path), sync=False)) as env, env.begin(write=True) as txn:
@@ -137,6 +162,7 @@ def test_usual_input_needs_no_fallback_and_leaks_nothing(cursor):
         "etcd_items": ([name], [record]),
         "pack_leaves": ([(name, record)], 0, 1000),
         "plain_writes": (TxnRequest(success=[{"request_put": {"key": b"key", "lease": -1000}}]),),
+        "single_put": (UPDATE.SerializeToString(),),
         "read_rows": (cursor, "revision", name, None, 5, 100),
         "read_pairs": (cursor, [name, name], 100),
     }.items():

@@ -1,0 +1,62 @@
+"""Answers the unary calls of one event loop iteration together, in one task.
+
+A service may offer a ``Shortcut`` for the most frequent form of a request. It gets the encoded
+request before the method's handler, and adds it to a ``CallBatches``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from functools import cached_property
+from typing import Generic, Protocol, TypeVar
+
+Item = TypeVar("Item")
+
+Outcome = bytes | Exception | None
+"""The encoded response, or the error; None passes the request on to the method's handler."""
+
+
+class PendingCall(Protocol):
+    """A call that a ``Shortcut`` has taken."""
+
+    def finish(self, outcome: Outcome) -> None:
+        """Continue with an outcome, unless the call has ended meanwhile."""
+
+
+Shortcut = Callable[[bytes, PendingCall], bool]
+"""Returns whether it takes an encoded request. It gets only calls without a token, and
+``kvstore.rpc.interceptor`` does not check them: see ``ServerContext.allows_shortcuts``."""
+
+
+class CallBatches(Generic[Item]):
+    """Passes the items of each batch to ``answer``, which returns their outcomes in order."""
+
+    def __init__(self, answer: Callable[[list[Item]], Awaitable[Sequence[Outcome]]]) -> None:
+        self._answer = answer
+        self._items: list[Item] = []
+        self._calls: list[PendingCall] = []
+        self._tasks: dict[int, asyncio.Task[None]] = {}
+
+    @cached_property
+    def _loop(self) -> asyncio.AbstractEventLoop:
+        """The running event loop; ``asyncio.get_running_loop`` makes a system call."""
+        return asyncio.get_running_loop()
+
+    def add(self, item: Item, call: PendingCall) -> None:
+        """Add a call to the next batch."""
+        if not self._items:
+            self._tasks[id(self._items)] = self._loop.create_task(self._run())
+        self._items.append(item)
+        self._calls.append(call)
+
+    async def _run(self) -> None:
+        items, calls, self._items, self._calls = self._items, self._calls, [], []
+        try:
+            outcomes = await self._answer(items)
+        except Exception as error:
+            outcomes = [error] * len(calls)
+        finally:
+            del self._tasks[id(items)]
+        for call, outcome in zip(calls, outcomes, strict=True):
+            call.finish(outcome)
