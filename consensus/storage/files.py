@@ -113,7 +113,8 @@ class RealFile(File):
 
     The first sync after a write to a reserved block costs a transaction of the file system's
     journal, several times as much as later syncs. Zeros are therefore written after new data, so
-    that one transaction serves many syncs.
+    that one transaction serves many syncs. At the same time the synced data before them leaves the
+    page cache: a log is read only at the next start, and its pages are cheaper to use again.
     """
 
     def __init__(self, path: Path, syncs: Durations | None = None) -> None:
@@ -133,6 +134,9 @@ class RealFile(File):
             ahead = max(0, min(WRITE_AHEAD_BYTES, self.size() - end))
             self._write_all(end, bytes(ahead))
             self._reserved_from = end + ahead
+            if ahead and offset and hasattr(os, "posix_fadvise"):
+                with suppress(OSError):
+                    os.posix_fadvise(self._fd, 0, offset, os.POSIX_FADV_DONTNEED)
 
     def _write_all(self, offset: int, data: bytes) -> None:
         written = os.pwrite(self._fd, data, offset)
