@@ -13,7 +13,6 @@ import time
 from collections.abc import Generator, Iterable, Sequence
 from concurrent.futures import Future
 from contextlib import closing
-from itertools import islice
 from pathlib import Path
 from types import GeneratorType
 from typing import Any, Final
@@ -118,8 +117,8 @@ class KVStateMachine(StateMachine):
             if persistence.replacing is not None:
                 yield from persistence.wait_replaced_steps()
             while (first := len(results)) < len(entries):
-                end = first + persistence.records_until_full()
-                results += applier.apply_puts(islice(entries, first, end))
+                end = min(len(entries), first + persistence.records_until_full())
+                results += applier.apply_puts(map(entries.__getitem__, range(first, end)))
                 if len(results) == first:
                     result = applier.apply(entries[first])
                     if type(result) is GeneratorType:

@@ -10,6 +10,8 @@ from collections.abc import Callable, Iterable
 from operator import eq, gt, lt, ne
 from typing import Any, Final, TypeAlias
 
+from google.protobuf.message import DecodeError
+
 from consensus.types import Entry
 from kvstore.lease.lessor import Lessor
 from kvstore.mvcc.records import FLAGS, HEAD_SUMMARY, REVISION, TOMBSTONE, encode_change
@@ -55,13 +57,13 @@ def single_put(data: bytes, /) -> SinglePut | None:
     That is a Put without options, or a Txn with one such Put and one compare of a number of the
     same key, which otherwise reads the key or does nothing. It has no caller and no unknown fields,
     and is encoded canonically.
-
-    Raises:
-        DecodeError: it is not a ``Command``.
     """
     if not data.startswith(_TAGS):
         return None
-    command, plain = Command.FromString(data), Command()
+    try:
+        command, plain = Command.FromString(data), Command()
+    except DecodeError:
+        return None
     txn, condition = command.txn, None
     if command.HasField("put"):
         put, plain_put = command.put, plain.put

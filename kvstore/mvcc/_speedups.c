@@ -50,6 +50,15 @@ static PyObject *tail(PyObject *bytes, Py_ssize_t start)
     return PyBytes_FromStringAndSize((char *)DATA(bytes) + start, SIZE(bytes) - start);
 }
 
+/* Returns a tuple of two new references; faster than Py_BuildValue. */
+static PyObject *new_pair(PyObject *first, PyObject *second)
+{
+    PyObject *pair = first != NULL && second != NULL ? PyTuple_Pack(2, first, second) : NULL;
+    Py_XDECREF(first);
+    Py_XDECREF(second);
+    return pair;
+}
+
 /* Appends a new reference to a list in a tuple. */
 static int append_new(PyObject *lists, int number, PyObject *item)
 {
@@ -394,7 +403,7 @@ FUNCTION(etcd_items) /* names, records */
             memcpy(key, DATA(name), 8);
             memcpy(key + ETCD_NAME_BYTES - 4, DATA(name) + 8, 4);
             Py_ssize_t key_size = ETCD_NAME_BYTES + (flags & TOMBSTONE);
-            item = Py_BuildValue("y#N", key, key_size, tail(record, start));
+            item = new_pair(PyBytes_FromStringAndSize(key, key_size), tail(record, start));
         }
         PyList_SET_ITEM(items, at, item);
         if (item == NULL)
@@ -650,10 +659,8 @@ FUNCTION(single_put) /* data: from a client, and not decoded before */
     uint8_t tag = *request.at;
     uint64_t lease;
     PyObject *condition = NULL;
-    if (tag != COMMAND_PUT && tag != COMMAND_TXN)
+    if ((tag != COMMAND_PUT && tag != COMMAND_TXN) || !enter_only(&request, tag))
         Py_RETURN_NONE;
-    if (!enter_only(&request, tag))
-        return FALLBACK();
     if (tag == COMMAND_PUT) {
         if (read_put(request, &key, &value, &lease))
             condition = Py_NewRef(Py_None);
@@ -663,7 +670,7 @@ FUNCTION(single_put) /* data: from a client, and not decoded before */
         condition = read_condition(compare, key);
     }
     if (condition == NULL)
-        return FALLBACK();
+        return PyErr_Occurred() ? NULL : Py_NewRef(Py_None);
     return Py_BuildValue("y#y#LN", key.at, key.end - key.at, value.at, value.end - value.at,
                          (long long)lease, condition);
 }

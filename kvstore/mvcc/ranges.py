@@ -7,7 +7,7 @@ alone reads no record. All functions raise ``Damaged`` if they read a damaged va
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator
 from operator import attrgetter
 from typing import Any, Final
 
@@ -17,7 +17,7 @@ from kvstore.mvcc.counting import count_after_page_steps, count_steps
 from kvstore.mvcc.reader import BATCH_HEADS_MAX, BATCH_RECORD_BYTES, HeadBatch, run_to_end, scan_end
 from kvstore.mvcc.records import FLAGS, LINK, TOMBSTONE, Head, decode_head
 from kvstore.mvcc.store import Store
-from kvstore.pb.etcdserverpb_pb2 import RangeRequest, RangeResponse, ResponseHeader
+from kvstore.pb.etcdserverpb_pb2 import RangeRequest, RangeResponse
 from kvstore.pb.mvccpb_pb2 import KeyValue
 
 Found = Head | KeyValue
@@ -72,18 +72,14 @@ def range_now(store: Store, request: RangeRequest) -> RangeResponse | Status:
     return response
 
 
-def encoded_gets(store: Store, keys: Sequence[bytes], header: ResponseHeader) -> list[bytes]:
-    """Return the encoded response to a Range of each key, without options."""
-    store.operations.ranges += len(keys)
-    empty = RangeResponse(header=header).SerializeToString()
-    responses = []
-    for head in map(store.encoded_head, keys):
-        if head is None or head[FLAGS] & TOMBSTONE:
-            responses.append(empty)
-        else:
-            payload = store.named_payload(head[LINK])
-            responses.append(b"".join((empty, KVS[len(payload)], payload, _COUNT_ONE)))
-    return responses
+def encoded_get(store: Store, key: bytes, header: bytes) -> bytes:
+    """Return the encoded response to a Range of one key; ``header`` is its encoded beginning."""
+    store.operations.ranges += 1
+    head = store.encoded_head(key)
+    if head is None or head[FLAGS] & TOMBSTONE:
+        return header
+    payload = store.named_payload(head[LINK])
+    return b"".join((header, KVS[len(payload)], payload, _COUNT_ONE))
 
 
 def range_steps(

@@ -7,11 +7,12 @@ request before the method's handler, and adds it to a ``CallBatches``.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable
 from functools import cached_property
 from typing import Generic, Protocol, TypeVar
 
 Item = TypeVar("Item")
+Result = TypeVar("Result")
 
 Outcome = bytes | Exception | None
 """The encoded response, or the error; None passes the request on to the method's handler."""
@@ -20,8 +21,8 @@ Outcome = bytes | Exception | None
 class PendingCall(Protocol):
     """A call that a ``Shortcut`` has taken."""
 
-    def finish(self, outcome: Outcome) -> None:
-        """Continue with an outcome, unless the call has ended meanwhile."""
+    def finish(self, outcome_of: Callable[[Result], Outcome], result: Result) -> None:
+        """Continue with ``outcome_of(result)``, unless the call has ended meanwhile."""
 
 
 Shortcut = Callable[[bytes, PendingCall], bool]
@@ -29,11 +30,21 @@ Shortcut = Callable[[bytes, PendingCall], bool]
 ``kvstore.rpc.interceptor`` does not check them: see ``ServerContext.allows_shortcuts``."""
 
 
-class CallBatches(Generic[Item]):
-    """Passes the items of each batch to ``answer``, which returns their outcomes in order."""
+class CallBatches(Generic[Item, Result]):
+    """Collects calls, each with an item.
 
-    def __init__(self, answer: Callable[[list[Item]], Awaitable[Sequence[Outcome]]]) -> None:
-        self._answer = answer
+    Args:
+        run: takes the items of a batch, and returns a result for each.
+        outcome_of: gets the result of each call that still waits.
+    """
+
+    def __init__(
+        self,
+        run: Callable[[list[Item]], Awaitable[Iterable[Result]]],
+        outcome_of: Callable[[Result], Outcome],
+    ) -> None:
+        self._run_items = run
+        self._outcome_of = outcome_of
         self._items: list[Item] = []
         self._calls: list[PendingCall] = []
         self._tasks: dict[int, asyncio.Task[None]] = {}
@@ -53,10 +64,16 @@ class CallBatches(Generic[Item]):
     async def _run(self) -> None:
         items, calls, self._items, self._calls = self._items, self._calls, [], []
         try:
-            outcomes = await self._answer(items)
+            results = await self._run_items(items)
         except Exception as error:
-            outcomes = [error] * len(calls)
+            for call in calls:
+                call.finish(_as_outcome, error)
+        else:
+            for call, result in zip(calls, results, strict=True):
+                call.finish(self._outcome_of, result)
         finally:
             del self._tasks[id(items)]
-        for call, outcome in zip(calls, outcomes, strict=True):
-            call.finish(outcome)
+
+
+def _as_outcome(error: Exception) -> Outcome:
+    return error

@@ -5,17 +5,18 @@ The responses are those of ``KVService``, which gets all other requests.
 
 from __future__ import annotations
 
+from collections.abc import Awaitable
 from typing import Final
 
-from google.protobuf.message import DecodeError
+import lmdb
 
 from consensus.errors import ConsensusError, ProposalDropped
 from consensus.types import Applied
 from kvstore.apply.quota import PUT_OVERHEAD_BYTES
 from kvstore.apply.single_puts import PUT, TXN, single_put
 from kvstore.errors import EtcdError, Status
-from kvstore.mvcc.backend import lmdb_errors
-from kvstore.mvcc.ranges import encoded_gets
+from kvstore.mvcc.backend import storage_error
+from kvstore.mvcc.ranges import encoded_get
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.fields import BytesField
 from kvstore.rpc.batches import CallBatches, Outcome, PendingCall
@@ -32,8 +33,8 @@ class KVShortcuts:
 
     def __init__(self, context: ServerContext) -> None:
         self._context = context
-        self._reads = CallBatches(self._read)
-        self._writes = CallBatches(self._replicate)
+        self._reads = CallBatches(self._confirm_reads, self._read)
+        self._writes = CallBatches(self._replicate, self._outcome_of)
 
     def range(self, request: bytes, call: PendingCall) -> bool:
         """Take a Range that has only a key."""
@@ -60,28 +61,28 @@ class KVShortcuts:
             or len(command) + RAFT_ENVELOPE_BYTES > context.max_request_bytes
             or not machine.has_space(PUT_OVERHEAD_BYTES + len(command))
             or machine.alarms.no_space
+            or single_put(command) is None
         ):
-            return False
-        try:
-            if single_put(command) is None:
-                return False
-        except DecodeError:
             return False
         self._writes.add(command, call)
         return True
 
-    async def _read(self, keys: list[bytes]) -> list[Outcome]:
-        context, store = self._context, self._context.machine.store
-        await context.node.read_index(context.request_timeout_s)
-        if context.machine.auth.enabled:
-            return [None] * len(keys)
-        with lmdb_errors(store.path):
-            return [*encoded_gets(store, keys, context.header())]
-
-    async def _replicate(self, commands: list[bytes]) -> list[Outcome]:
+    async def _confirm_reads(self, keys: list[bytes]) -> list[tuple[bytes, bytes]]:
+        """Return each key with the encoded response that has only a header."""
         context = self._context
-        outcomes = await context.node.propose_batch(commands, context.request_timeout_s)
-        return [*map(self._outcome_of, outcomes)]
+        await context.node.read_index(context.request_timeout_s)
+        header = pb.RangeResponse(header=context.header()).SerializeToString()
+        return [(key, header) for key in keys]
+
+    def _read(self, confirmed: tuple[bytes, bytes]) -> Outcome:
+        machine = self._context.machine
+        try:
+            return None if machine.auth.enabled else encoded_get(machine.store, *confirmed)
+        except lmdb.Error as error:
+            raise storage_error(machine.store.path, error) from error
+
+    def _replicate(self, commands: list[bytes]) -> Awaitable[list[Applied | ConsensusError]]:
+        return self._context.node.propose_batch(commands, self._context.request_timeout_s)
 
     def _outcome_of(self, applied: Applied | ConsensusError) -> Outcome:
         """Pass on a command that had no effect, but may succeed with a leader or a caller."""

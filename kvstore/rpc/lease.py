@@ -39,7 +39,7 @@ class LeaseService(Service):
     def __init__(self, context: ServerContext) -> None:
         self._context = context
         self._shared = SharedRenewals(context.node)
-        self._batches = CallBatches(self._renew_batch)
+        self._batches = CallBatches(self._renew_batch, lambda outcome: outcome)
 
     async def lease_grant(self, request: pb.LeaseGrantRequest, call: Call) -> pb.LeaseGrantResponse:
         """Create a lease, with a random ID unless the request has one."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -22,7 +22,7 @@ from kvstore.auth.authenticator import token_of
 from kvstore.errors import SERVER_STOPPED, Code, Status
 from kvstore.http2.headers import encode_fields, encode_response
 from kvstore.http2.unary import FirstMessageHandler, Responder, UnaryHandler
-from kvstore.rpc.batches import Outcome, Shortcut
+from kvstore.rpc.batches import Outcome, Result, Shortcut
 from kvstore.rpc.framing import (
     CONTENT_TYPE,
     DEADLINE_EXCEEDED,
@@ -171,9 +171,14 @@ class UnaryCall:
         self._coroutine: Any = None
         self._awaited: asyncio.Future[Any] | None = None
 
-    def finish(self, outcome: Outcome) -> None:
+    def finish(self, outcome_of: Callable[[Result], Outcome], result: Result) -> None:
         """Continue with the outcome of the shortcut, unless the call has ended meanwhile."""
         if self._payload is None:
+            return
+        try:
+            outcome = outcome_of(result)
+        except Exception as error:
+            self._fail(error)
             return
         if outcome is None:
             self.run_handler()

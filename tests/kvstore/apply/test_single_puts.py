@@ -1,6 +1,7 @@
 """Consecutive single puts have the effects and the responses of the same commands one by one."""
 
 import random
+from collections import UserList
 from contextlib import closing
 
 import pytest
@@ -58,6 +59,21 @@ def test_random_commands(tmp_path, monkeypatch, key_count, watched):
     together = run("together")
     monkeypatch.setattr(single_puts, "single_put", lambda _: None)
     assert together == run("one by one")
+
+
+def test_other_commands_are_read_a_bounded_number_of_times(tmp_path):
+    class Counting(UserList):
+        reads = 0
+
+        def __getitem__(self, at):
+            self.reads += 1
+            return self.data[at]
+
+    delete = Command(delete_range={"key": b"k"}).SerializeToString()
+    entries = Counting(Entry(1, index, 0, delete) for index in range(1, 501))
+    with closing(KVStateMachine(tmp_path)) as machine:
+        assert len(machine.apply_batch(entries)) == 500
+    assert entries.reads < 5 * 500
 
 
 def test_an_update_of_kubernetes_is_a_single_put():

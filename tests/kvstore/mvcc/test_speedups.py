@@ -112,7 +112,7 @@ def test_single_puts_from_the_network(seed):
         field, request = prng.choice([(PUT, command.put), (TXN, command.txn)])
         payload = mutated(prng, request.SerializeToString())
         found = compare(single_put, field[len(payload)] + payload)
-        accepted += found is not None and len(found) == 4
+        accepted += found is not None
         compare(single_put, mutated(prng, command.SerializeToString()))
     assert accepted > 100
 
@@ -121,8 +121,7 @@ def test_single_puts_from_the_network(seed):
     "put", ["0a016b1200", "0a016b1800", "0a81006b", "0a016b188100", "0a016b18" + "ff" * 9 + "7f"]
 )
 def test_single_puts_with_another_encoding(put):
-    found = compare(single_put, PUT[len(put) // 2] + bytes.fromhex(put))
-    assert found is None or found[0] is DecodeError
+    assert compare(single_put, PUT[len(put) // 2] + bytes.fromhex(put)) is None
 
 
 @pytest.fixture

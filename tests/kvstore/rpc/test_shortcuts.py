@@ -131,6 +131,19 @@ async def test_an_expired_call_does_not_disturb_its_batch(api, member, monkeypat
     assert (stats.sent, sum(stats.handled.values())) == (2, stats.started)
 
 
+async def test_an_expired_read_does_not_use_the_store(api, member, monkeypatch):
+    server, resume = member[0], asyncio.Event()
+    await api.put(b"k")
+    monkeypatch.setattr(server.node, "read_index", lambda _: resume.wait())
+    request = pb.RangeRequest(key=b"k").SerializeToString()
+    assert (await raw(api, "Range", request, 0.2))[0] is grpc.StatusCode.DEADLINE_EXCEEDED
+    stats = server.services.grpc._methods["/etcdserverpb.KV/Range"].stats
+    await wait_until(lambda: sum(stats.handled.values()) == stats.started)
+    resume.set()
+    assert pb.RangeResponse.FromString(await raw(api, "Range", request)).count == 1
+    assert server.machine.store.operations.ranges == 1
+
+
 async def test_renewals_of_many_streams(api, batched):
     async def renew(lease_id):
         request = pb.LeaseKeepAliveRequest(ID=lease_id).SerializeToString()
