@@ -38,6 +38,7 @@ from consensus.raft.messages import (
     InstallSnapshot,
     LogEntry,
     Propose,
+    ReadIndex,
     SnapshotMeta,
 )
 from consensus.raft.ready import Ready
@@ -98,6 +99,7 @@ class Driver:
         self.torn_bytes = start.torn_bytes
         """Length of the unfinished record that was cut off the log."""
         self.closed = False
+        self._overlap_tick = -1
         self._index_map = start.index_map
         self._position = start.position
         self._snapshot_bytes = 0
@@ -134,6 +136,8 @@ class Driver:
         self.pending.tick()
 
     def receive(self, message: AnyMessage) -> None:
+        if isinstance(message, (Propose, ReadIndex)):
+            self._note_request()
         if isinstance(message, Propose):
             self._batcher.add_forwarded(message)
         elif not (self.log_writer.is_full and isinstance(message, AppendEntries)):
@@ -146,7 +150,17 @@ class Driver:
 
     def submit(self, proposals: Sequence[Proposal]) -> None:
         """Append proposals as the leader, or forward them to it; see ``ProposalBatcher``."""
+        self._note_request()
         self._batcher.add(proposals)
+
+    def _note_request(self) -> None:
+        if self.core.log.last_index > self.core.applied_index:
+            self._overlap_tick = self.core.now_ticks
+
+    @property
+    def has_concurrent_callers(self) -> bool:
+        """Whether, since the last tick, a proposal or a read came before the end of a round."""
+        return self._overlap_tick == self.core.now_ticks
 
     def change_members(self, changes: Sequence[MemberChange]) -> int:
         """Call ``Core.change_members`` after appending the delayed proposals."""
@@ -160,6 +174,7 @@ class Driver:
 
     def read_index(self, done: ReadDone) -> None:
         """Call ``done`` with an applied command index that is safe to read at; None: failed."""
+        self._note_request()
         request = next(self._request_ids)
         self._reads[request] = done
         if not self.core.read_index(request):

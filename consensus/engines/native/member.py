@@ -154,7 +154,7 @@ class RunningMember:
         return driver
 
     def _run_log_job(self, job: Job) -> Future[None]:
-        future = self._log_thread.run(job)
+        future = self._log_thread.run(job, is_busy=self.driver.has_concurrent_callers)
         if not future.done():
             call_when_done(future, self._loop, self.wake)
         return future

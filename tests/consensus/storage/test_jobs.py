@@ -31,3 +31,12 @@ def test_each_job_reports_its_outcome_whenever_the_wait_ends(thread, monkeypatch
     monkeypatch.setattr(jobs, "FAST_JOB_S", wait_s)
     futures = [thread.run(partial(divmod, 1, number % 2)) for number in range(100)]
     assert [future.exception(60) is None for future in futures] == [False, True] * 50
+
+
+def test_busy_caller_does_not_wait_for_a_fast_job(thread, monkeypatch):
+    monkeypatch.setattr(jobs, "FAST_JOB_S", 60)
+    resume = threading.Event()
+    future = thread.run(partial(resume.wait, 10), is_busy=True)
+    assert not future.done()
+    resume.set()
+    assert future.result(60) is None

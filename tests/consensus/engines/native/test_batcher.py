@@ -132,6 +132,19 @@ def test_proposal_after_a_large_round_is_not_delayed() -> None:
     assert in_log(member) == 21
 
 
+def test_callers_are_concurrent_if_a_request_comes_during_a_round() -> None:
+    member = leader()
+    for number in (1, 2):
+        propose(member, number)
+        acknowledge(member)
+    propose(member, 3)
+    assert not member.driver.has_concurrent_callers
+    member.driver.read_index(lambda _: None)
+    assert member.driver.has_concurrent_callers
+    member.driver.tick()
+    assert not member.driver.has_concurrent_callers
+
+
 def test_release_before_the_end_of_the_round() -> None:
     member = leader()
     propose(member, 1)
