@@ -219,7 +219,7 @@ class Driver:
 
     def release_delayed(self) -> None:
         """Let the next ``process_events`` send the delayed proposals and commit updates."""
-        self._batcher.release_unless_syncing()
+        self._batcher.release_after_delay()
         self._commit_notifier.release()
 
     def flush_commit_updates(self) -> None:

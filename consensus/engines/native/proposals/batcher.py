@@ -14,11 +14,13 @@ several rounds are in flight on a slow network.
 
 Callers that wait for each result propose again soon after their round. If the next round began at
 once, they would miss it, and need two rounds for each command. So a busy leader delays that round
-until it has ``AWAITED_SHARE`` of the commands of both rounds, within the same ``DELAY_S``.
+until it has ``AWAITED_SHARE`` of the commands of both rounds: for ``DELAY_S``, and once more if
+some have come meanwhile.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
@@ -32,7 +34,7 @@ from consensus.types import NodeId, Proposal
 DELAY_S: Final = 0.004
 """Longest delay of a proposal or a commit update, in seconds."""
 
-DELAYED_COMMANDS_MAX: Final = 64
+DELAYED_COMMANDS_MAX: Final = 256
 """Commands that are delayed together, except during a sync. Larger rounds only take longer."""
 
 DELAYED_BYTES_MAX: Final = 1024 * 1024
@@ -61,6 +63,8 @@ class ProposalBatcher:
     """Commands that were appended last."""
     _awaited_commands: float | None = attrs.field(default=None, init=False)
     """After the end of a round, the number of commands with which the next one begins."""
+    _extend_above: float = attrs.field(default=math.inf, init=False)
+    """Until the delay was extended, the number of commands at the end of the round."""
 
     @property
     def has_delayed(self) -> bool:
@@ -100,10 +104,18 @@ class ProposalBatcher:
             self.release()
         elif self._core.commit_index >= self._core.writing_index:
             if self._awaited_commands is None:
+                self._extend_above = self._commands
                 both = self._round_commands + self._commands
                 self._awaited_commands = both * AWAITED_SHARE if both >= BUSY_COMMANDS_MIN else 0
             if self._commands >= min(self._awaited_commands, DELAYED_COMMANDS_MAX):
                 self.release()
+
+    def release_after_delay(self) -> None:
+        """Append what is delayed, unless the awaited callers are arriving."""
+        if self._awaited_commands is not None and self._commands > self._extend_above:
+            self._extend_above = math.inf
+        else:
+            self.release_unless_syncing()
 
     def release_unless_syncing(self) -> None:
         if self.has_delayed:

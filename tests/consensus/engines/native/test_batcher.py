@@ -117,6 +117,15 @@ def test_busy_leader_does_not_wait_for_callers_that_stay_away() -> None:
     assert in_log(member) == 8
 
 
+def test_busy_leader_extends_its_wait_once_while_callers_arrive() -> None:
+    member = busy_leader()
+    for number, commands in ((9, 6), (10, 10)):
+        member.receive(forwarded(number, number))
+        member.driver.release_delayed()
+        member.driver.process_events()
+        assert in_log(member) == commands
+
+
 def test_busy_leader_does_not_wait_after_it_was_deposed() -> None:
     member = busy_leader()
     become_follower(member.driver.core, 2, "c")
