@@ -40,6 +40,8 @@ class Direct:
         self, names: Sequence[bytes], values: Sequence[bytes], db: Table, append: bool = False
     ) -> bool:
         """Do ``put`` for several rows."""
+        if len(names) == 1:
+            return self.put(names[0], values[0], db, append)
         self.changes[db].update(zip(names, values, strict=True))
         _, added = self.cursor(db).putmulti(zip(names, values, strict=True), append=append)
         return added == len(names)
