@@ -19,7 +19,7 @@ from consensus.runtime.threads import unpatched
 
 log = get_logger(__name__)
 
-RECOMMENDED_S: Final = 0.0001
+RECOMMENDED_S: Final = 0.00005
 PROBE_INTERVAL_S: Final = 0.5
 STARVED_PROBES: Final = 6
 """Consecutive probes that must wait for the GIL before the warning."""
@@ -34,7 +34,7 @@ def check_switch_interval(switch_interval_s: float | None) -> None:
     if value is not None and not (isinstance(value, float) and 0.00001 <= value < 1):
         raise ConfigError(
             f"switch_interval_s={value!r}: use seconds from 0.00001 to below 1, "
-            f"such as {RECOMMENDED_S:.4f}"
+            f"such as {RECOMMENDED_S:.5f}"
         )
 
 
@@ -49,7 +49,7 @@ async def watch_starvation(switch_interval_s: float | None = None) -> None:
         starved = starved + 1 if _waits_for_gil() else 0
     log.warning(
         "computing threads of this program slow down its member: pass "
-        f"switch_interval_s={RECOMMENDED_S:.4f} (it applies to the whole process), "
+        f"switch_interval_s={RECOMMENDED_S:.5f} (it applies to the whole process), "
         "or compute in another process"
     )
     await asyncio.Event().wait()
