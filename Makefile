@@ -67,7 +67,7 @@ docs: $(VENV)/.dev ## Generate docs/API.md from the docstrings
 	$(BIN)/python docs/generate_api.py
 
 bench: setup ## Measure kvstore next to etcd, and the library next to its peers
-	$(BIN)/python -m benchmarks.report --output .setup/performance
+	$(BIN)/python -m benchmarks.report --large-store 10000000 --output .setup/performance
 	$(BIN)/python -m benchmarks.library
 	$(BIN)/python -m benchmarks.bulk
 	$(BIN)/python -m benchmarks.workers

@@ -138,8 +138,9 @@ def main(
         raise click.UsageError(f"no row contains {only!r}")
     etcd = first_line(*peers[0].command, "--version").replace(" Version:", "")
     groups = group_samples(samples)
+    option = f" --large-store {large_store}" if large_store else ""
     text = (
-        f"`python -m benchmarks.report --rounds {rounds} --seconds {seconds:g}` on "
+        f"`python -m benchmarks.report --rounds {rounds} --seconds {seconds:g}{option}` on "
         f"{machine['CPU']}; load average {machine['load average']}.\n"
         f"Pairs are the medians of kvstore / {etcd}. Ratios are kvstore ÷ etcd within a round: "
         f"median (lowest–highest).\n\n{table_of(groups)}"

@@ -86,9 +86,9 @@ class DiskThread:
     def run(self, job: Job, *, is_busy: bool = False) -> Future[None]:
         """Queue a job, and wait up to ``FAST_JOB_S`` for it if recent jobs were that fast.
 
-        A job needs the GIL after each system call, and a computing caller would keep it for milliseconds
-        each time. The wait also saves the caller a wakeup through its event loop. A caller that
-        ``is_busy`` has other work meanwhile, which releases the GIL often, and does not wait.
+        A job needs the GIL after each system call, and a computing caller would keep it for
+        milliseconds each time. The wait also saves the caller a wakeup through its event loop. A
+        caller that ``is_busy`` has other work, which releases the GIL often, and does not wait.
         """
         if is_busy and self._slow_jobs < SLOW_JOBS:
             return self.submit(job)
