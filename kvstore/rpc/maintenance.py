@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import io
 import os
 import tempfile
 from pathlib import Path
@@ -36,7 +37,7 @@ BLOB_BYTES: Final = 32 * 1024
 READ_BYTES: Final = 32 * BLOB_BYTES
 SEND_BLOBS: Final = 8
 IN_MEMORY_BYTES: Final = 32 * 2**20
-"""A larger snapshot is written to a temporary file in the data directory."""
+"""The snapshot of a larger store is written to a temporary file in the data directory."""
 OLD_CLIENT_USER_AGENT: Final = b"grpc-python-asyncio/"
 """The user agent of kvctl and the Python client of release 0.1.0; later ones begin with "raftyard".
 
@@ -160,7 +161,9 @@ class MaintenanceService(Service):
 
     async def _send_snapshot(self, stream: Stream[pb.SnapshotRequest]) -> None:
         # Every response contains the number of remaining bytes, so the size must be known first.
-        file = tempfile.SpooledTemporaryFile(IN_MEMORY_BYTES, dir=str(self._directory))  # noqa: SIM115
+        file: IO[bytes] = io.BytesIO()
+        if self._context.machine.db_size_in_use > IN_MEMORY_BYTES:
+            file = await asyncio.to_thread(lambda: tempfile.TemporaryFile(dir=self._directory))  # noqa: SIM115
         try:
             is_old = stream.metadata.get(b"user-agent", b"").startswith(OLD_CLIENT_USER_AGENT)
             write = write_stream_snapshot if is_old else write_etcd_snapshot
