@@ -592,6 +592,43 @@ FUNCTION(plain_writes) /* request */
     return writes != NULL ? writes : FALLBACK();
 }
 
+/* -- compaction.py ----------------------------------------------------------------------------- */
+
+static int add_removable(PyObject *result, PyObject *name, PyObject *record, PyObject *before)
+{
+    static const uint8_t no_record[NAME_BYTES];
+    if (!is_name(name) || !is_bytes(record, RECORD_LINKS))
+        return 0;
+    const uint8_t flags = DATA(record)[FLAGS], *previous = DATA(record) + NAME;
+    if (memcmp(previous, no_record, NAME_BYTES) != 0 && !(flags & PREVIOUS_TOMBSTONE) &&
+        !append_new(result, 0, PyBytes_FromStringAndSize((char *)previous, NAME_BYTES)))
+        return 0;
+    if (!(flags & TOMBSTONE) || !is_less(name, before))
+        return 1;
+    Py_ssize_t start = RECORD_LINKS + (flags >> LEVELS_SHIFT) * NAME_BYTES;
+    Span payload = {DATA(record) + Py_MIN(start, SIZE(record)), DATA(record) + SIZE(record)}, key;
+    if (!take_bytes(&payload, KEY, &key) || !append_new(result, 0, Py_NewRef(name)))
+        return 0;
+    PyObject *found = PyBytes_FromStringAndSize((char *)key.at, key.end - key.at);
+    int done = found != NULL && PyDict_SetItem(PyTuple_GET_ITEM(result, 1), found, name) == 0;
+    Py_XDECREF(found);
+    return done;
+}
+
+FUNCTION(removable) /* names, records, before */
+{
+    if (count != 3 || !PyList_CheckExact(args[0]) || !PyList_CheckExact(args[1]) ||
+        Py_SIZE(args[0]) != Py_SIZE(args[1]) || !is_name(args[2]))
+        return FALLBACK();
+    PyObject *result = Py_BuildValue("([]{})");
+    for (Py_ssize_t at = 0; result != NULL && at < Py_SIZE(args[0]); at++) {
+        PyObject *name = PyList_GetItem(args[0], at), *record = PyList_GetItem(args[1], at);
+        if (!add_removable(result, name, record, args[2]))
+            Py_CLEAR(result);
+    }
+    return result != NULL ? result : FALLBACK();
+}
+
 /* -- apply/single_puts.py ---------------------------------------------------------------------- */
 
 /* Tags of the fields of Command, TxnRequest, Compare, RequestOp and RangeRequest. */
@@ -684,6 +721,7 @@ static PyMethodDef functions[] = {
     ENTRY(live_names),      ENTRY(read_rows),           ENTRY(read_pairs),
     ENTRY(plain_puts),      ENTRY(key_pairs),           ENTRY(etcd_items),
     ENTRY(pack_leaves),     ENTRY(plain_writes),        ENTRY(single_put),
+    ENTRY(removable),
 };
 
 static PyObject *bind_function(PyObject *Py_UNUSED(module), PyObject *args)

@@ -26,6 +26,7 @@ from kvstore.mvcc.records import (
     payload_of,
     revision_of,
 )
+from kvstore.mvcc.speedups import accelerated
 from kvstore.mvcc.store import Store
 from kvstore.pb.mvccpb_pb2 import KeyValue
 
@@ -59,16 +60,7 @@ def _compact_batch(store: Store, end: bytes) -> bool:
         names, records, more = read_rows(
             cursor, "revision", start, end, BATCH_RECORDS, BATCH_RECORD_BYTES
         )
-    removed, tombstones = [], {}
-    for name, record in zip(names, records, strict=True):
-        flags, previous = record[FLAGS], record[LINK]
-        if previous != _NO_RECORD and not flags & PREVIOUS_TOMBSTONE:
-            removed.append(previous)
-        if flags & TOMBSTONE:
-            main, _ = revision_of(name)
-            if main < state.compact_revision:
-                removed.append(name)
-                tombstones[_key_of(payload_of(record))] = name
+    removed, tombstones = removable(names, records, REVISION.pack(state.compact_revision, 0))
     # From the end, because LMDB moves the later rows of a page to close the gap.
     store.remove_records(sorted(removed, reverse=True))
     if tombstones:
@@ -78,6 +70,25 @@ def _compact_batch(store: Store, end: bytes) -> bool:
         state.compaction_main, state.compaction_sub = main, sub + 1
         store.mark_dirty()
     return more
+
+
+@accelerated
+def removable(
+    names: list[bytes], records: list[bytes], before: bytes, /
+) -> tuple[list[bytes], dict[bytes, bytes]]:
+    """Return the names that some verified records replace, and their tombstones ``before`` a name.
+
+    The second result has the name of the last such tombstone of each key.
+    """
+    removed, tombstones = [], {}
+    for name, record in zip(names, records, strict=True):
+        flags, previous = record[FLAGS], record[LINK]
+        if previous != _NO_RECORD and not flags & PREVIOUS_TOMBSTONE:
+            removed.append(previous)
+        if flags & TOMBSTONE and name < before:
+            removed.append(name)
+            tombstones[_key_of(payload_of(record))] = name
+    return removed, tombstones
 
 
 def _key_of(payload: bytes) -> bytes:

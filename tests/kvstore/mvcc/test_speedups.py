@@ -11,7 +11,7 @@ from google.protobuf.message import DecodeError
 
 from kvstore.apply.single_puts import PUT, TXN, single_put
 from kvstore.etcdsnapshot import bbolt_writer, exporting
-from kvstore.mvcc import batches, putbatch, records
+from kvstore.mvcc import batches, compaction, putbatch, records
 from kvstore.mvcc.records import REVISION
 from kvstore.mvcc.speedups import EXTENSION
 from kvstore.pb.etcdserverpb_pb2 import TxnRequest
@@ -71,6 +71,8 @@ def test_records_and_heads(seed):
             compare(records.decode_live_payload, name, value)
     for before in names[::50]:
         assert None in compare(records.live_names, list(heads), before)
+        compare(compaction.removable, list(names), list(stored), before)
+        compare(compaction.removable, list(names), [each[:20] for each in stored], before)
         keys = [bytes(prng.choice([1, 100, 128, 20_000])) for _ in heads]
         for start, wanted in ((0, 1000), (3, 20), (299, 1), (300, 1), (0, 0)):
             compare(batches.key_pairs, keys, list(heads), REVISION.unpack(before)[0], start, wanted)
@@ -162,6 +164,7 @@ def test_usual_input_needs_no_fallback_and_leaks_nothing(cursor):
         "pack_leaves": ([(name, record)], 0, 1000),
         "plain_writes": (TxnRequest(success=[{"request_put": {"key": b"key", "lease": -1000}}]),),
         "single_put": (UPDATE.SerializeToString(),),
+        "removable": ([name], [records.encode_change(b"key", None, 0, name, head)[0]], b"\1" * 12),
         "read_rows": (cursor, "revision", name, None, 5, 100),
         "read_pairs": (cursor, [name, name], 100),
     }.items():
