@@ -149,8 +149,8 @@ def defragmenting_takes_writes_back_that_come_meanwhile(stage: Stage) -> None:
     mutant=Mutant(
         "compacting at a deletion removes it",
         compaction._compact_batch,
-        "main < state.compact_revision",
-        "main <= state.compact_revision",
+        "REVISION.pack(state.compact_revision, 0)",
+        "REVISION.pack(state.compact_revision + 1, 0)",
     ),
 )
 def compacting_at_a_deletion_loses_its_event(stage: Stage) -> None:
