@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 import time
 
 import bcrypt
@@ -60,7 +61,12 @@ async def test_unknown_user_takes_as_long_as_a_known_one() -> None:
 async def test_too_many_waiting_passwords_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(passwords, "WAITING_MAX", 1)
     found = Passwords(4)
-    done = await asyncio.gather(*(found.hash("a", "a") for _ in range(3)), return_exceptions=True)
+    queued = threading.Event()
+    monkeypatch.setattr(passwords, "_hash", lambda *_: queued.wait(60))
+    calls = asyncio.gather(*(found.hash("a", "a") for _ in range(3)), return_exceptions=True)
+    await asyncio.sleep(0)  # No hash may end before all three calls have begun.
+    queued.set()
+    done = await calls
     refused = [each for each in done if isinstance(each, EtcdError)]
     assert [each.status for each in refused] == [TOO_MANY_REQUESTS]
     found.close()
