@@ -15,7 +15,7 @@ from kvstore.errors import COMPACTED, FUTURE_REVISION, Status
 from kvstore.mvcc.batches import KVS, key_pairs
 from kvstore.mvcc.counting import count_after_page_steps, count_steps
 from kvstore.mvcc.reader import BATCH_HEADS_MAX, BATCH_RECORD_BYTES, HeadBatch, run_to_end, scan_end
-from kvstore.mvcc.records import FLAGS, LINK, TOMBSTONE, Head, decode_head
+from kvstore.mvcc.records import LINK, TOMBSTONE, Head, decode_head
 from kvstore.mvcc.store import Store
 from kvstore.pb.etcdserverpb_pb2 import RangeRequest, RangeResponse
 from kvstore.pb.mvccpb_pb2 import KeyValue
@@ -75,8 +75,8 @@ def range_now(store: Store, request: RangeRequest) -> RangeResponse | Status:
 def encoded_get(store: Store, key: bytes, header: bytes) -> bytes:
     """Return the encoded response to a Range of one key; ``header`` is its encoded beginning."""
     store.operations.ranges += 1
-    head = store.encoded_head(key)
-    if head is None or head[FLAGS] & TOMBSTONE:
+    head = store.live_head(key)
+    if head is None:
         return header
     payload = store.named_payload(head[LINK])
     return b"".join((header, KVS[len(payload)], payload, _COUNT_ONE))

@@ -100,6 +100,7 @@ class Driver:
         """Length of the unfinished record that was cut off the log."""
         self.closed = False
         self._overlap_tick = -1
+        """The last tick in which a request came while entries were not applied."""
         self._index_map = start.index_map
         self._position = start.position
         self._snapshot_bytes = 0

@@ -2,14 +2,14 @@
 
 Each round of replication costs every member a message, a write, a sync and a reply, whatever it
 carries. So proposals that arrive during a round wait for its end, and are then replicated together.
-If no round is in progress, nothing waits. A leader that is being replaced appends everything at
+A proposal to an idle leader never waits. A leader that is being replaced appends everything at
 once: only it can report the outcome.
 
 A new commit index is sent at once only to followers whose own callers wait for it. The others get
 it with the next entries. For the core that looks like a slow network.
 
 While the leader's own sync is in flight, a new entry could not be written anyway, so all members
-begin their next sync together. After that sync nothing waits longer than ``DELAY_S``, so that
+begin their next sync together. After that sync they wait for the round only ``DELAY_S``, so that
 several rounds are in flight on a slow network.
 
 Callers that wait for each result propose again soon after their round. If the next round began at
@@ -32,7 +32,7 @@ from consensus.raft.messages import AnyMessage, AppendEntries, Propose
 from consensus.types import NodeId, Proposal
 
 DELAY_S: Final = 0.004
-"""Longest delay of a proposal or a commit update, in seconds."""
+"""Longest delay of a commit update, in seconds. That of a proposal may be extended once."""
 
 DELAYED_COMMANDS_MAX: Final = 256
 """Commands that are delayed together, except during a sync. Larger rounds only take longer."""
