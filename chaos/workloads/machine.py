@@ -19,9 +19,9 @@ from chaos.cluster.targets.machine import machine_hash, machine_problems, machin
 from chaos.history.format import MemberState, Operation, Outcome
 from chaos.workloads.base import Process, Workload
 from consensus import CommandFailed, ConsensusError, OutcomeUnknown
-from consensus.calls.wire import UnsupportedResult
 from consensus.client import Client
 from consensus.methods import encode_call
+from consensus.remote.wire import UnsupportedResult
 
 HASH_TIMEOUT_S: Final = 20.0
 """How long the members may take to reach the same applied index after the run."""

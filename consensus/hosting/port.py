@@ -8,12 +8,12 @@ import ssl
 from collections.abc import Sequence
 from typing import Final
 
-from consensus.calls.server import CallServer
 from consensus.errors import ConfigError
 from consensus.hosting.application import ClientApplication
 from consensus.hosting.exposure import warn_if_unprotected
 from consensus.hosting.monitoring import MonitoringApplication
 from consensus.hosting.runner import Runner
+from consensus.remote.server import CallServer
 from consensus.runtime import forksafety
 from consensus.runtime.addresses import split_address
 from consensus.runtime.closing import close_servers

@@ -9,8 +9,8 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, MutableMapping
 from http import HTTPStatus
 from typing import Any, Final, NamedTuple
 
-from consensus.calls.wire import REQUEST_BYTES_MAX, BadRequest, encode_error
 from consensus.errors import ConsensusError
+from consensus.remote.wire import REQUEST_BYTES_MAX, BadRequest, encode_error
 from consensus.runtime.logs import get_logger, without_message
 
 log = get_logger(__name__)

@@ -23,11 +23,11 @@ from chaos.cluster.targets.base import (
     TargetUnavailable,
     dial_environment,
 )
-from consensus.calls.wire import BadRequest
 from consensus.client import Client
 from consensus.errors import ConfigError, ConsensusError
 from consensus.hosting.application import SERVE_STATE_VARIABLE
 from consensus.hosting.loading import load_machine
+from consensus.remote.wire import BadRequest
 
 MODULE = "consensus.cli"
 REPLICA_MODULE = "chaos.cluster.replica"

@@ -15,8 +15,8 @@ from consensus import (
     SyncClient,
     proxy,
 )
-from consensus.calls.frames import UPGRADE_REQUEST, UPGRADE_RESPONSE, encode_frame
-from consensus.calls.wire import UnsupportedResult
+from consensus.remote.frames import UPGRADE_REQUEST, UPGRADE_RESPONSE, encode_frame
+from consensus.remote.wire import UnsupportedResult
 from consensus.runtime.addresses import split_address
 from tests.consensus.calls.ledger import Booking, Ledger
 
@@ -63,7 +63,7 @@ def test_a_malformed_frame_ends_only_its_connection(member, frame, caplog):
 
 
 def test_calls_work_where_the_upgrade_does_not_arrive(member, monkeypatch):
-    monkeypatch.setattr("consensus.calls.connection.UPGRADE_REQUEST", b"GET /calls HTTP/1.1\r\n")
+    monkeypatch.setattr("consensus.remote.connection.UPGRADE_REQUEST", b"GET /calls HTTP/1.1\r\n")
     with SyncClient(member.address) as client:
         ledger = proxy(client, Ledger, "Ledger", timeout_s=100)
         assert (ledger.book("a"), ledger.balance("a")) == (1, 1)

@@ -1,4 +1,4 @@
-"""The client's side of the protocol in ``consensus.calls.frames``."""
+"""The client's side of the protocol in ``consensus.remote.frames``."""
 
 from __future__ import annotations
 
@@ -8,8 +8,6 @@ import time
 from collections.abc import Collection, Sequence
 from typing import Any, Final, NamedTuple
 
-from consensus.calls import wire
-from consensus.calls.frames import UPGRADE_REQUEST, UPGRADE_RESPONSE, FrameProtocol, encode_frame
 from consensus.calls.links import Link, Outcome
 from consensus.calls.polls import Poll, PollResult
 from consensus.errors import (
@@ -20,6 +18,8 @@ from consensus.errors import (
     ProposalDropped,
     ReadFailed,
 )
+from consensus.remote import wire
+from consensus.remote.frames import UPGRADE_REQUEST, UPGRADE_RESPONSE, FrameProtocol, encode_frame
 from consensus.types import Applied, Consistency
 
 CHECK_S: Final = 0.5

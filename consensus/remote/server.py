@@ -1,4 +1,4 @@
-"""The member's side of the protocol in ``consensus.calls.frames``."""
+"""The member's side of the protocol in ``consensus.remote.frames``."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from functools import partial
 from itertools import accumulate, pairwise
 from typing import Any, Final
 
-from consensus.calls import wire
 from consensus.calls.dispatcher import BATCH_COMMANDS_MAX
-from consensus.calls.frames import UPGRADE_REQUEST, UPGRADE_RESPONSE, FrameProtocol, encode_frame
 from consensus.calls.links import NodeLink
 from consensus.calls.polls import Poll
 from consensus.calls.retries import ATTEMPT_S_MAX
 from consensus.errors import ConsensusError, QueueFull, ReadFailed, Stopped
+from consensus.remote import wire
+from consensus.remote.frames import UPGRADE_REQUEST, UPGRADE_RESPONSE, FrameProtocol, encode_frame
 from consensus.runtime.logs import get_logger, without_message
 from consensus.types import Consistency
 

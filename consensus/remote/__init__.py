@@ -1,0 +1,7 @@
+"""Calls over the network: the client, the protocols of the client port, and their server.
+
+- ``endpoints`` chooses the member that a client uses.
+- ``connection`` and ``server`` are the two ends of the protocol in ``frames``.
+- ``http`` makes calls where that protocol is not available.
+- ``wire`` encodes results and errors for both protocols.
+"""

@@ -1,0 +1,178 @@
+"""The members that a client knows: connects to one, and to the next when that one fails."""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+import time
+from collections.abc import Sequence
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import urlsplit
+
+import attrs
+
+from consensus.calls.links import Link, Route
+from consensus.calls.retries import Retry
+from consensus.errors import (
+    ConfigError,
+    ConsensusError,
+    NotLeader,
+    OutcomeUnknown,
+    ProposalDropped,
+    ReadFailed,
+    Stopped,
+)
+from consensus.remote.connection import Connection
+from consensus.remote.http import CONNECT_TIMEOUT_S, HttpCaller, HttpLink, new_pool, reason_of
+from consensus.runtime.resolver import resolve
+from consensus.transport.dialling import open_socket
+
+if TYPE_CHECKING:
+    import httpx
+
+DIAL_TIMEOUT_S: Final = 10.0
+"""Seconds for the lookup and the handshakes. After ``CONNECT_TIMEOUT_S`` they continue while calls
+try another member."""
+HTTP_ONLY_S: Final = 10.0
+"""Seconds until a member that answered HTTP only is asked again: it may have been upgraded."""
+
+
+@attrs.frozen
+class ClientConfig:
+    """The URLs of members, the TLS context, and what to check if a member refuses the client."""
+
+    endpoints: Sequence[str]
+    tls: ssl.SSLContext
+    credentials_hint: str
+
+
+class Endpoints(Route):
+    """The connections of a client in one process and event loop."""
+
+    is_remote = True
+
+    def __init__(self, config: ClientConfig) -> None:
+        self._config = config
+        self._current = 0
+        self._links: dict[int, Connection | HttpLink] = {}
+        self._dialling: dict[int, asyncio.Task[None]] = {}
+        self._failures: dict[int, str] = {}
+        self._closed = False
+
+    @cached_property
+    def http(self) -> httpx.AsyncClient:
+        """The connections for HTTP requests."""
+        return new_pool(self._config.tls)
+
+    def check_open(self) -> None:
+        """Raise ``Stopped`` after ``close``."""
+        if self._closed:
+            raise Stopped("the client was closed")
+
+    async def choose(self, timeout_s: float) -> Connection | HttpLink:
+        if self._closed:
+            self.check_open()
+        place = self._current
+        if (link := self._usable(place)) is not None:
+            return link
+        dialling = self._dialling.get(place)
+        if dialling is None or dialling.done():
+            dialling = self._dialling[place] = asyncio.create_task(self._dial(place))
+        await asyncio.wait([dialling], timeout=min(timeout_s, CONNECT_TIMEOUT_S))
+        if (link := self._usable(place)) is not None:
+            return link
+        self._leave(place)
+        failure = self._failures.get(place, "cannot be reached: no answer in time")
+        raise NotLeader(None, f"{self._config.endpoints[place]} {failure}")
+
+    def failed(self, link: Link) -> None:
+        if self._links.get(self._current) is link:
+            self._leave(self._current)
+
+    async def post(
+        self, path: str, body: dict[str, Any], timeout_s: float, *, write: bool
+    ) -> dict[str, Any]:
+        """Send an HTTP request to one member after the other until it succeeds or may have."""
+
+        async def attempt(left_s: float) -> dict[str, Any]:
+            # The link shows that the member accepts this client. TLS 1.3 would refuse it only
+            # after the request, whose outcome would then be unknown.
+            try:
+                link = await self.choose(left_s)
+            except NotLeader as error:
+                raise (error if write else ReadFailed(str(error))) from None
+            try:
+                return await HttpCaller(self.http, link.endpoint).post(
+                    path, body, left_s, write=write
+                )
+            except (ProposalDropped, OutcomeUnknown, ReadFailed):
+                self.failed(link)
+                raise
+
+        return await Retry(timeout_s).run(attempt)
+
+    async def close(self) -> None:
+        """Close all connections; further calls raise ``Stopped``."""
+        self._closed = True
+        for task in self._dialling.values():
+            task.cancel()
+        await asyncio.gather(*self._dialling.values(), return_exceptions=True)
+        for link in self._links.values():
+            if isinstance(link, Connection):
+                link.transport.abort()
+        if "http" in vars(self):
+            await self.http.aclose()
+        await asyncio.sleep(0)
+
+    def _leave(self, place: int) -> None:
+        if self._current == place:  # once for all calls that fail together
+            self._current = (place + 1) % len(self._config.endpoints)
+
+    def _usable(self, place: int) -> Connection | HttpLink | None:
+        link = self._links.get(place)
+        if isinstance(link, HttpLink):
+            return link if time.monotonic() < link.created_s + HTTP_ONLY_S else None
+        return None if link is None or link.transport.is_closing() else link
+
+    async def _dial(self, place: int) -> None:
+        endpoint = self._config.endpoints[place]
+        try:
+            async with asyncio.timeout(DIAL_TIMEOUT_S):
+                self._links[place] = await self._connect(endpoint)
+            self._failures.pop(place, None)
+        except ConnectionResetError:
+            secure = endpoint.startswith("https:")
+            hint = self._config.credentials_hint if secure else "TLS (cacert or secret)"
+            self._failures[place] = (
+                f"closed the connection; it may require {hint}, or be a peer port"
+            )
+        except (OSError, ValueError, ConsensusError) as error:
+            self._failures[place] = f"cannot be reached: {reason_of(error)}"
+
+    async def _connect(self, endpoint: str) -> Connection | HttpLink:
+        url = urlsplit(endpoint)
+        connection = Connection(endpoint, len(self._config.endpoints) > 1)
+        tls = self._config.tls if url.scheme == "https" else None
+        host = url.hostname or ""
+        connected = await open_socket(await resolve(host), url.port or 0, DIAL_TIMEOUT_S / 2)
+        await connection.loop.create_connection(
+            lambda: connection, sock=connected, ssl=tls, server_hostname=host if tls else None
+        )
+        try:
+            return connection if await connection.upgrade() else HttpLink(self.http, endpoint)
+        except BaseException:
+            connection.transport.abort()
+            raise
+
+
+def endpoint_url(endpoint: str, tls: bool) -> str:
+    """Return "host:port" or a URL as a URL; raise ``ConfigError`` if it is neither."""
+    scheme = "https" if tls else "http"
+    try:
+        url = urlsplit(endpoint if "://" in endpoint else f"{scheme}://{endpoint}")
+        if url.scheme in (scheme, "https") and url.hostname and url.port:
+            return f"{url.scheme}://{url.netloc}"
+    except ValueError:
+        pass
+    raise ConfigError(f"endpoint {endpoint!r} is not host:port or {scheme}://host:port")

@@ -1,0 +1,112 @@
+"""Requests to the routes of ``consensus.remote.wire``.
+
+Clients use them for administration, and for calls to members of earlier releases or behind an HTTP
+proxy. Only these need httpx.
+"""
+
+from __future__ import annotations
+
+import ssl
+import time
+from typing import TYPE_CHECKING, Any, Final
+
+from consensus.calls.links import CallerLink
+from consensus.calls.polls import Poll, PollResult
+from consensus.errors import NotLeader, OutcomeUnknown, ReadFailed
+from consensus.node.node import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
+from consensus.remote import wire
+from consensus.runtime.extras import needs_extra
+from consensus.types import Applied, Consistency
+
+if TYPE_CHECKING:
+    import httpx
+
+CONNECT_TIMEOUT_S: Final = 1.0
+TIMEOUT_S_MAX: Final = 60.0
+"""The longest timeout that members accept."""
+
+
+def new_pool(tls: ssl.SSLContext) -> httpx.AsyncClient:
+    """Return a pool of HTTP connections."""
+    with needs_extra("client"):
+        import httpx
+    return httpx.AsyncClient(trust_env=False, verify=tls)
+
+
+def reason_of(error: Exception) -> str:
+    """Return the text of an error, which is never empty."""
+    return str(error) or type(error).__name__
+
+
+class HttpCaller:
+    """Sends each request once to the member at ``endpoint``."""
+
+    def __init__(self, pool: httpx.AsyncClient, endpoint: str) -> None:
+        self._pool = pool
+        self._endpoint = endpoint
+
+    async def propose(self, command: bytes, timeout_s: float = PROPOSE_TIMEOUT_S) -> Applied:
+        response = await self.post("/propose", wire.encode_command(command), timeout_s, write=True)
+        return Applied(response["term"], response["index"], wire.decode_result(response["result"]))
+
+    async def query(
+        self,
+        request: Any,
+        consistency: Consistency = Consistency.LINEARIZABLE,
+        timeout_s: float = READ_TIMEOUT_S,
+    ) -> Any:
+        body = {**wire.encode_command(request), "consistency": consistency.value}
+        response = await self.post("/query", body, timeout_s, write=False)
+        return wire.decode_result(response["result"])
+
+    async def status(self, timeout_s: float) -> dict[str, Any]:
+        """Return the member's status, or ``{"error": reason}``."""
+        import httpx
+
+        try:
+            response = await self._pool.get(f"{self._endpoint}/status", timeout=timeout_s)
+            return dict(response.json())
+        except (httpx.HTTPError, ssl.SSLError, ValueError) as error:
+            return {"error": reason_of(error)}
+
+    async def post(
+        self, path: str, body: dict[str, Any], timeout_s: float, *, write: bool
+    ) -> dict[str, Any]:
+        """Return a successful response; ``write`` tells whether the request has an effect."""
+        import httpx
+
+        try:
+            http_response = await self._pool.post(
+                self._endpoint + path,
+                json={**body, "timeout_s": min(timeout_s, TIMEOUT_S_MAX)},
+                timeout=httpx.Timeout(
+                    timeout_s + wire.RESPONSE_MARGIN_S, connect=CONNECT_TIMEOUT_S
+                ),
+            )
+            response = http_response.json()
+        except (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout) as error:
+            message = f"{self._endpoint} cannot be reached: {reason_of(error)}"  # nothing was sent
+            raise (NotLeader(None, message) if write else ReadFailed(message)) from None
+        except (httpx.HTTPError, ssl.SSLError, ValueError) as error:
+            message = f"{self._endpoint} did not answer: {reason_of(error)}"
+            raise (OutcomeUnknown if write else ReadFailed)(message) from None
+        if not isinstance(response, dict):
+            response = {}
+        if response.get("outcome") not in (wire.APPLIED, wire.ANSWERED, wire.CHANGED):
+            raise wire.client_error(response, write=write)
+        return response
+
+
+class HttpLink(CallerLink):
+    """The link to a member that answers HTTP only."""
+
+    def __init__(self, pool: httpx.AsyncClient, endpoint: str) -> None:
+        super().__init__(HttpCaller(pool, endpoint))
+        self.endpoint = endpoint
+        self.created_s = time.monotonic()
+
+    async def poll(self, poll: Poll, timeout_s: float) -> PollResult:
+        raise ReadFailed(
+            f"{self.endpoint} has no watches or events: it runs a release before 0.2, "
+            "or an HTTP proxy is in between"
+        )

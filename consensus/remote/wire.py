@@ -1,0 +1,248 @@
+"""The HTTP API of a served machine, in JSON.
+
+| request | body | response |
+|---|---|---|
+| ``POST /propose`` | a command | ``{"outcome": "applied", "term", "index", "result"}`` |
+| ``POST /query`` | a query, ``"consistency"`` | ``{"outcome": "answered", "result"}`` |
+| ``POST /members`` | ``{"changes": [...]}`` | ``{"outcome": "changed"}`` |
+| ``GET /status`` | | the member's status |
+| ``GET /hash`` | | the applied index and the hash of the state, for tests |
+
+A command or query is ``{"command": <base64>}``, or ``{"method": "add", "args": {"amount": 5}}`` for
+a ``MethodMachine``. A change of members is ``{"change": "add", "node_id": "d", "address":
+"host:port"}``, or ``promote``, ``update`` or ``remove``. All requests may have ``"timeout_s"``.
+Errors have another ``outcome`` and a ``message``.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import contextlib
+import json
+from collections.abc import Sequence
+from http import HTTPStatus
+from typing import Any, Final
+
+import attrs
+
+from consensus.errors import (
+    CommandFailed,
+    CommandTooLarge,
+    ConsensusError,
+    EventsCompacted,
+    Halted,
+    InvalidCommand,
+    NotLeader,
+    OutcomeUnknown,
+    ProposalDropped,
+    QueueFull,
+    ReadFailed,
+    Stopped,
+)
+from consensus.machines.calls import encode_call
+from consensus.machines.codec import InvalidValue, ValueCodec
+from consensus.machines.results import EncodedResult
+from consensus.types import AddMember, MemberChange, PromoteMember, RemoveMember, UpdateMember
+
+REQUEST_BYTES_MAX: Final = 24 * 1024 * 1024
+"""Largest request body: the longest command of an engine in base64."""
+
+RESPONSE_MARGIN_S: Final = 1.0
+"""Seconds that a response may arrive after the timeout of its request, so that the server can
+report the timeout itself. Otherwise the outcome would be unknown."""
+
+APPLIED: Final = "applied"
+ANSWERED: Final = "answered"
+CHANGED: Final = "changed"
+BAD_REQUEST: Final = "bad_request"
+
+_CHANGES: Final[dict[str, type[MemberChange]]] = {
+    "add": AddMember,
+    "promote": PromoteMember,
+    "update": UpdateMember,
+    "remove": RemoveMember,
+}
+
+_ERRORS: Final[tuple[tuple[type[ConsensusError], str, HTTPStatus], ...]] = (
+    (NotLeader, "not_leader", HTTPStatus.SERVICE_UNAVAILABLE),
+    (QueueFull, "queue_full", HTTPStatus.TOO_MANY_REQUESTS),
+    (ProposalDropped, "dropped", HTTPStatus.SERVICE_UNAVAILABLE),
+    (OutcomeUnknown, "unknown", HTTPStatus.GATEWAY_TIMEOUT),
+    (ReadFailed, "read_failed", HTTPStatus.SERVICE_UNAVAILABLE),
+    (Halted, "halted", HTTPStatus.SERVICE_UNAVAILABLE),
+    (Stopped, "stopped", HTTPStatus.SERVICE_UNAVAILABLE),
+)
+
+
+class BadRequest(ConsensusError):
+    """The request is invalid on every member. The message says why."""
+
+
+class _InvalidCommand(InvalidCommand, BadRequest):
+    pass
+
+
+class _CommandTooLarge(CommandTooLarge, BadRequest):
+    pass
+
+
+class UnsupportedResult(CommandFailed):
+    """The call ran, but its result cannot be sent to a client; ``text`` is its ``repr``."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__(
+            "TypeError",
+            f"the call ran, but its result has a type that is not built in: {text:.200}. "
+            "Use proxy() for the classes of a machine",
+        )
+        self.text = text
+
+
+_BAD_REQUESTS: Final[dict[type[ConsensusError], type[ConsensusError]]] = {
+    InvalidCommand: _InvalidCommand,
+    CommandTooLarge: _CommandTooLarge,
+    EventsCompacted: EventsCompacted,
+}
+"""Errors of a node that keep their class, with the class that a client raises."""
+
+_CODEC: Final = ValueCodec()
+_VALUE: Final = "$value"
+
+
+def encode_error(error: ConsensusError) -> tuple[HTTPStatus, dict[str, Any]]:
+    """Return the HTTP status and response of an error."""
+    for kind, outcome, status in _ERRORS:
+        if isinstance(error, kind):
+            response: dict[str, Any] = {"outcome": outcome, "message": str(error)}
+            if isinstance(error, NotLeader):
+                response["leader"] = error.leader
+            return status, response
+    response = {"outcome": BAD_REQUEST, "message": str(error)}
+    for kind in _BAD_REQUESTS:
+        if isinstance(error, kind):
+            response["error"] = kind.__name__
+    return HTTPStatus.BAD_REQUEST, response
+
+
+def decode_error(response: dict[str, Any]) -> ConsensusError:
+    """Return the error of a response; ``OutcomeUnknown`` if this release does not know it."""
+    outcome, message = response.get("outcome"), str(response.get("message", ""))
+    if outcome == "not_leader":
+        return NotLeader(response.get("leader"), message)
+    if outcome == BAD_REQUEST:
+        for kind, raised in _BAD_REQUESTS.items():
+            if response.get("error") == kind.__name__:
+                return raised(message)
+        return BadRequest(message)
+    for kind, known, _ in _ERRORS:
+        if outcome == known:
+            return kind(message)
+    return OutcomeUnknown(f"the server answered {response!r}")
+
+
+def client_error(response: dict[str, Any], *, write: bool) -> ConsensusError:
+    """Return the error of a response. If another member could answer, it is one that is retried."""
+    error = decode_error(response)
+    retried = ProposalDropped if write else ReadFailed
+    if isinstance(error, ProposalDropped | ReadFailed | Halted | Stopped):
+        return error if isinstance(error, retried) else retried(str(error))
+    return error
+
+
+def encode_result(result: Any) -> Any:
+    """Return a result as JSON.
+
+    Bytes become ``{"base64": ...}``. Other values that JSON lacks become ``{"text": <their repr>,
+    "$value": <their text with tagged types, or null>}``.
+    """
+    if type(result) is EncodedResult:
+        return result
+    if isinstance(result, bytes | bytearray):
+        return {"base64": base64.b64encode(result).decode()}
+    if not (isinstance(result, dict) and result.keys() in ({"base64"}, {"text", _VALUE})):
+        with contextlib.suppress(TypeError, ValueError, RecursionError):
+            json.dumps(result)
+            return result
+    encoded = {"text": f"{type(result).__name__}: it cannot be written as text", _VALUE: None}
+    with contextlib.suppress(Exception):  # a number with thousands of digits, any ``__repr__``
+        encoded["text"] = repr(result)
+        encoded[_VALUE] = _CODEC.dumps(result)
+    return encoded
+
+
+def decode_result(result: Any) -> Any:
+    """Return the value of a result of ``encode_result``.
+
+    Raises:
+        UnsupportedResult: the member could not encode it.
+    """
+    if isinstance(result, dict):
+        if "base64" in result and len(result) == 1:
+            return base64.b64decode(result["base64"])
+        if _VALUE in result and result.keys() == {"text", _VALUE}:
+            try:
+                return _CODEC.loads(result[_VALUE] or "")
+            except (ValueError, InvalidValue):
+                raise UnsupportedResult(result["text"]) from None
+    return result
+
+
+def encode_command(command: bytes) -> dict[str, Any]:
+    """Return the request body of a command or query."""
+    return {"command": base64.b64encode(command).decode()}
+
+
+def decode_command(request: Any) -> bytes:
+    """Return the command or query in a request body.
+
+    Raises:
+        BadRequest: it contains none.
+    """
+    if not isinstance(request, dict):
+        raise BadRequest("the body must be a JSON object")
+    if isinstance(request.get("command"), str):
+        try:
+            return base64.b64decode(request["command"], validate=True)
+        except binascii.Error as error:
+            raise BadRequest(f"'command' is not base64: {error}") from None
+    method, arguments = request.get("method"), request.get("args", {})
+    if isinstance(method, str) and isinstance(arguments, dict):
+        return encode_call(method, arguments)
+    raise BadRequest("the body must have 'command' (base64), or 'method' and 'args'")
+
+
+def encode_changes(changes: Sequence[MemberChange]) -> dict[str, Any]:
+    """Return the request body of membership changes, without their ``context``."""
+    names = {kind: name for name, kind in _CHANGES.items()}
+    encoded = [{"change": names[type(change)], **attrs.asdict(change)} for change in changes]
+    for change in encoded:
+        change.pop("context", None)
+    return {"changes": encoded}
+
+
+def decode_changes(request: Any) -> list[MemberChange]:
+    """Return the membership changes in a request body.
+
+    Raises:
+        BadRequest: it contains none, or one is malformed.
+    """
+    changes = request.get("changes") if isinstance(request, dict) else None
+    if not isinstance(changes, list) or not changes:
+        raise BadRequest("the body must have 'changes', a list")
+    return [_decode_change(change) for change in changes]
+
+
+def _decode_change(change: Any) -> MemberChange:
+    values = dict(change) if isinstance(change, dict) else {}
+    kind = _CHANGES.get(str(values.pop("change", "")))
+    if kind is None:
+        raise BadRequest(f"'change' must be one of: {', '.join(_CHANGES)}")
+    fields = {field.name: field for field in attrs.fields(kind) if field.name != "context"}
+    for name, field in fields.items():
+        value = values.get(name, field.default)
+        if not isinstance(value, bool if name == "learner" else str) or value == "":
+            raise BadRequest(f"{kind.__name__} needs {name!r}")
+    if unknown := values.keys() - fields.keys():
+        raise BadRequest(f"{kind.__name__} has no {', '.join(map(repr, sorted(unknown)))}")
+    return kind(**values)
