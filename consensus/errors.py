@@ -71,6 +71,14 @@ class DataDamaged(StorageError):
     """Data that were synced to disk are missing or damaged. They are never repaired silently."""
 
 
+class UncertainError(ConsensusError):
+    """Raise it in a command, ``from`` an error that other members may not have had.
+
+    The members compare their outcomes. If the command has failed on all of them, its caller gets
+    the original error.
+    """
+
+
 class SnapshotFailed(ConsensusError):
     """The state machine could not be written as a snapshot. The member continues without one."""
 
