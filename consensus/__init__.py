@@ -10,6 +10,8 @@ from consensus.runtime.exports import export_lazily
 
 if TYPE_CHECKING:
     from consensus import context
+    from consensus.backup.file import BackupInfo
+    from consensus.calls.callers import MachineCaller
     from consensus.calls.proxies import proxy, with_options
     from consensus.calls.streams import Stream
     from consensus.calls.subscriptions import Event, GroupStatus, events, observe
@@ -48,16 +50,14 @@ if TYPE_CHECKING:
         Unsupported,
     )
     from consensus.handle import Handle
-    from consensus.hosting.backup import BackupInfo
     from consensus.hosting.backup_json import write_backup_json
-    from consensus.hosting.health import Health
-    from consensus.hosting.machine_caller import MachineCaller
     from consensus.hosting.restore import restore_backup
     from consensus.machines.codec import register_type
     from consensus.machines.durable import DurableMethodMachine
     from consensus.machines.machine_set import MachineSet
     from consensus.methods import MethodMachine, Refused, command, query
     from consensus.node.node import Node
+    from consensus.operations import Health
     from consensus.replica import Replica
     from consensus.statemachine import BytesSnapshot, StateMachine, StateSnapshot
     from consensus.types import (
@@ -175,9 +175,11 @@ export_lazily(
     ".machines.machine_set",
     ".node.node",
     ".machines.durable",
+    ".calls.callers",
     ".calls.proxies",
     ".calls.subscriptions",
     ".handle",
+    ".operations",
     ".client",
     ".hosting.replica",
     ".hosting.restore",

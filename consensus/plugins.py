@@ -3,8 +3,8 @@
 ``statemachines.sqlite`` is an example: it imports only ``consensus``, its errors and this module.
 """
 
+from consensus.backup.file import BackupInfo, BackupWriter, encode_backup, open_backup
 from consensus.group.snapshots import machine_states
-from consensus.hosting.backup import BackupInfo, BackupWriter, encode_backup, open_backup
 from consensus.machines.calls import encode_call
 from consensus.machines.durable import DurableMethodMachine, RolledBack
 from consensus.machines.frames import FileSnapshot

@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import inspect
 from collections.abc import Callable, Coroutine
-from typing import Any, Protocol, TypeVar
+from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, overload
+
+import attrs
 
 from consensus.calls.dispatcher import Dispatcher
 from consensus.calls.links import CallerLink, NodeLink, Route
+from consensus.errors import ConsensusError
 from consensus.node.node import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S, Node
 from consensus.runtime.loopthread import LoopThread
 from consensus.runtime.portal import Portal
 from consensus.types import Applied, Caller, Consistency
 
+P = ParamSpec("P")
 Result = TypeVar("Result")
 
 
@@ -68,8 +73,78 @@ class LoopDispatcher:
         return self._dispatcher
 
 
+class blocking(Generic[P, Result]):
+    """Declares the blocking form of a coroutine method: ``backup = blocking(Operations.backup)``.
+
+    The method of that name runs in the event loop of the owner's dispatcher.
+
+    Args:
+        method: gives the name, the signature and the documentation.
+        of: the owner's attribute whose method is called.
+        on_error: returns the result that replaces a ``ConsensusError``.
+    """
+
+    def __init__(
+        self,
+        method: Callable[Concatenate[Any, P], Coroutine[Any, Any, Result]],
+        of: str = "_operations",
+        on_error: Callable[[ConsensusError], Result] | None = None,
+    ) -> None:
+        functools.update_wrapper(self, method, updated=())
+        self.method, self.of, self.on_error = method, of, on_error
+
+    def __call__(self, owner: Any, /, *args: P.args, **named: P.kwargs) -> Result:
+        return BlockingMethod(self, owner)(*args, **named)
+
+    @overload
+    def __get__(self, owner: None, kind: type) -> blocking[P, Result]: ...
+
+    @overload
+    def __get__(self, owner: object, kind: type) -> BlockingMethod[P, Result]: ...
+
+    def __get__(self, owner: object, kind: type) -> Any:
+        return self if owner is None else BlockingMethod(self, owner)
+
+
+class BlockingMethod(Generic[P, Result]):
+    """A bound blocking method. Coroutines of any event loop await ``method.aio(...)``."""
+
+    def __init__(self, declared: blocking[P, Result], owner: Any) -> None:
+        self._declared, self._owner = declared, owner
+        self.__wrapped__ = declared.method.__get__(owner)
+        self.__name__, self.__doc__ = declared.method.__name__, declared.method.__doc__
+
+    def __call__(self, *args: P.args, **named: P.kwargs) -> Result:
+        try:
+            return self._portal().run(self._call(args, named))
+        except ConsensusError as error:
+            if self._declared.on_error is None:
+                raise
+            return self._declared.on_error(error)
+
+    async def aio(self, *args: P.args, **named: P.kwargs) -> Result:
+        """Call the method without blocking the running event loop."""
+        try:
+            return await self._portal().run_async(self._call(args, named))
+        except ConsensusError as error:
+            if self._declared.on_error is None:
+                raise
+            return self._declared.on_error(error)
+
+    def _portal(self) -> Portal:
+        owner: HasDispatcher = self._owner
+        return owner._get_dispatcher().portal
+
+    async def _call(self, args: tuple[Any, ...], named: dict[str, Any]) -> Result:
+        method = getattr(getattr(self._owner, self._declared.of), self.__name__)
+        result: Result = await method(*args, **named)
+        return result
+
+
 class BlockingCaller:
     """Blocking calls to an object whose methods are coroutines.
+
+    Coroutines await ``propose.aio(command)`` and ``query.aio(request)``.
 
     Args:
         caller: the object.
@@ -78,28 +153,52 @@ class BlockingCaller:
 
     def __init__(self, caller: Caller, name: str) -> None:
         self._caller = caller
-        self._thread = LoopThread(name)
         link = NodeLink(caller) if isinstance(caller, Node) else CallerLink(caller)
-        self._dispatcher = Dispatcher(link, self._thread)
+        self._dispatcher = Dispatcher(link, LoopThread(name))
 
-    def propose(self, command: bytes, timeout_s: float = PROPOSE_TIMEOUT_S) -> Applied:
-        """Replicate a command and return its result; see ``Node.propose``."""
-        return self._run(self._caller.propose(command, timeout_s))
-
-    def query(
-        self,
-        request: Any,
-        consistency: Consistency = Consistency.LINEARIZABLE,
-        timeout_s: float = READ_TIMEOUT_S,
-    ) -> Any:
-        """Return the answer to a read-only request; see ``Node.query``."""
-        return self._run(self._caller.query(request, consistency, timeout_s))
+    propose = blocking(Dispatcher.propose, "_caller")
+    """Replicate a command and return its result; see ``Node.propose``."""
+    query = blocking(Dispatcher.query, "_caller")
+    """Return the answer to a read-only request; see ``Node.query``."""
 
     def _get_dispatcher(self) -> Dispatcher:
         return self._dispatcher
 
-    def _run(self, call: Coroutine[Any, Any, Result]) -> Result:
-        return self._get_dispatcher().portal.run(call)
+
+class MachineCaller(BlockingCaller):
+    """What ``Replica.replicate`` returns for a machine that is not a ``MethodMachine``.
+
+    Without ``timeout_s``, a call has the timeout of the replica.
+    """
+
+    def __init__(
+        self, prefix: bytes, dispatcher: Callable[[], Dispatcher], default_timeout_s: float
+    ) -> None:
+        self._caller = _PrefixedCaller(prefix, dispatcher, default_timeout_s)
+        self._find_dispatcher = dispatcher
+
+    def _get_dispatcher(self) -> Dispatcher:
+        return self._find_dispatcher()
+
+
+@attrs.frozen
+class _PrefixedCaller:
+    prefix: bytes
+    dispatcher: Callable[[], Dispatcher]
+    timeout_s: float
+
+    async def propose(self, command: bytes, timeout_s: float | None = None) -> Applied:
+        command = self.prefix + command if self.prefix else command
+        return await self.dispatcher().propose(command, timeout_s or self.timeout_s)
+
+    async def query(
+        self,
+        request: Any,
+        consistency: Consistency = Consistency.LINEARIZABLE,
+        timeout_s: float | None = None,
+    ) -> Any:
+        request = self.prefix + request if self.prefix else request
+        return await self.dispatcher().query(request, consistency, timeout_s or self.timeout_s)
 
 
 class AwaitableCaller:
@@ -107,10 +206,10 @@ class AwaitableCaller:
 
     def __init__(self, blocking: BlockingCaller) -> None:
         self._blocking = blocking
+        self._get_dispatcher = blocking._get_dispatcher
 
     async def propose(self, command: bytes, timeout_s: float = PROPOSE_TIMEOUT_S) -> Applied:
-        portal = self._get_dispatcher().portal
-        return await portal.run_async(self._blocking._caller.propose(command, timeout_s))
+        return await self._blocking.propose.aio(command, timeout_s)
 
     async def query(
         self,
@@ -118,8 +217,4 @@ class AwaitableCaller:
         consistency: Consistency = Consistency.LINEARIZABLE,
         timeout_s: float = READ_TIMEOUT_S,
     ) -> Any:
-        portal = self._get_dispatcher().portal
-        return await portal.run_async(self._blocking._caller.query(request, consistency, timeout_s))
-
-    def _get_dispatcher(self) -> Dispatcher:
-        return self._blocking._get_dispatcher()
+        return await self._blocking.query.aio(request, consistency, timeout_s)

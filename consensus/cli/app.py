@@ -7,28 +7,34 @@ import sys
 from typing import Any
 
 import click
-import rich.box
-import rich.console
-import rich.table
 
 from consensus import __version__
-from consensus.calls.wire import BadRequest, UnsupportedResult
 from consensus.cli import operations
-from consensus.cli.common import (
-    EXIT_FAILED,
-    client_options,
-    fail,
-    run_with_client,
-)
+from consensus.cli.common import EXIT_UNKNOWN, fail, timeout_s, with_client
 from consensus.cli.members import member
 from consensus.cli.serve import serve
-from consensus.client import Client
-from consensus.errors import ConfigError
+from consensus.errors import ChangeRefused, ConfigError, ConsensusError, OutcomeUnknown
 from consensus.machines.calls import encode_call
+from consensus.remote.client import SyncClient
+from consensus.remote.wire import BadRequest, UnsupportedResult
 from consensus.types import Consistency
 
 
-@click.group(context_settings={"help_option_names": ["-h", "--help"]})
+class _Commands(click.Group):
+    """Prints the errors of all commands in one line."""
+
+    def invoke(self, ctx: click.Context) -> Any:
+        try:
+            return super().invoke(ctx)
+        except OutcomeUnknown as error:
+            fail(f"outcome unknown, it may have been applied: {error}", EXIT_UNKNOWN)
+        except ChangeRefused as error:
+            fail(str(error.__cause__ or error))  # the cause lacks the advice for Python programs
+        except ConsensusError as error:
+            fail(error)
+
+
+@click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__)
 def main() -> None:
     """Serve a replicated state machine and call it."""
@@ -70,26 +76,20 @@ def _print(result: Any) -> None:
 @click.argument("method")
 @click.argument("arguments", nargs=-1, metavar="[NAME=VALUE]...")
 @click.option("--raw", is_flag=True, help="METHOD is the complete command, as text.")
-@client_options
-def call(
-    method: str, arguments: tuple[str, ...], raw: bool, endpoints: str, timeout_s: float
-) -> None:
+@with_client
+def call(client: SyncClient, method: str, arguments: tuple[str, ...], raw: bool) -> None:
     """Run a command of the served machine and print its result as JSON.
 
     A VALUE is JSON, or otherwise text. Quote text that looks like a number: id='"7"'.
 
     Exits with 3 if the command may have been applied or not.
     """
-
-    async def propose(client: Client) -> Any:
-        try:
-            return (await client.propose(_encode(method, arguments, raw), timeout_s)).result
-        except UnsupportedResult as error:
-            return {"text": error.text}
-        except BadRequest as error:
-            fail(f"refused: {error}")
-
-    _print(run_with_client(endpoints, propose))
+    try:
+        _print(client.propose(_encode(method, arguments, raw), timeout_s()).result)
+    except UnsupportedResult as error:
+        _print({"text": error.text})
+    except BadRequest as error:
+        fail(f"refused: {error}")
 
 
 @main.command()
@@ -97,50 +97,16 @@ def call(
 @click.argument("arguments", nargs=-1, metavar="[NAME=VALUE]...")
 @click.option("--raw", is_flag=True, help="METHOD is the complete query, as text.")
 @click.option("--serializable", is_flag=True, help="Answer from one member, which may be behind.")
-@client_options
+@with_client
 def query(
-    method: str,
-    arguments: tuple[str, ...],
-    raw: bool,
-    serializable: bool,
-    endpoints: str,
-    timeout_s: float,
+    client: SyncClient, method: str, arguments: tuple[str, ...], raw: bool, serializable: bool
 ) -> None:
     """Run a query of the served machine and print its result as JSON."""
     consistency = Consistency.SERIALIZABLE if serializable else Consistency.LINEARIZABLE
-
-    async def run(client: Client) -> Any:
-        try:
-            return await client.query(_encode(method, arguments, raw), consistency, timeout_s)
-        except UnsupportedResult as error:
-            return {"text": error.text}
-
-    _print(run_with_client(endpoints, run))
-
-
-@main.command()
-@click.option("--json", "as_json", is_flag=True, help="Print all fields as JSON.")
-@client_options
-def status(as_json: bool, endpoints: str, timeout_s: float) -> None:
-    """Show the status of each member. Exits with 1 if one does not answer."""
-    found: dict[str, dict[str, Any]] = run_with_client(
-        endpoints, lambda client: client.status(timeout_s)
-    )
-    if as_json:
-        click.echo(json.dumps(found, indent=1))
-    else:
-        table = rich.table.Table(box=rich.box.SIMPLE)
-        for column in ("endpoint", "name", "role", "term", "leader", "applied", "state"):
-            table.add_column(column, no_wrap=column != "state", overflow="fold")
-        for endpoint, fields in found.items():
-            keys = ("name", "role", "term", "leader", "applied_index")
-            row = [str(fields.get(key, "")) for key in keys]
-            state = fields.get("error") or fields.get("halted")
-            state = state or "; ".join(fields.get("problems", ())) or "ok"
-            table.add_row(endpoint.removeprefix("http://"), *row, state)
-        rich.console.Console(markup=False, emoji=False).print(table)
-    if any("error" in fields for fields in found.values()):
-        sys.exit(EXIT_FAILED)
+    try:
+        _print(client.query(_encode(method, arguments, raw), consistency, timeout_s()))
+    except UnsupportedResult as error:
+        _print({"text": error.text})
 
 
 for command in (serve, member, *operations.COMMANDS):

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
+import functools
 import sys
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, NoReturn
 
 import click
+import rich.box
+import rich.console
+import rich.table
 
 from consensus.cli.flags import read_secret
-from consensus.client import Client
-from consensus.errors import ConsensusError, OutcomeUnknown
+from consensus.errors import ConsensusError
 from consensus.node.node import PROPOSE_TIMEOUT_S
+from consensus.remote.client import SyncClient
 
 DEFAULT_CLIENT_URL: Final = "http://localhost:2379"
 EXIT_FAILED: Final = 1
@@ -32,47 +35,41 @@ def fail(error: ConsensusError | str, code: int = EXIT_FAILED) -> NoReturn:
     sys.exit(code)
 
 
-def client_options(function: Callable[..., None]) -> Callable[..., None]:
-    """Add ``--endpoints``, ``--timeout`` and the options of TLS."""
-    endpoints = click.option(
+def print_table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
+    """Print a table in which only the last column is wrapped."""
+    table = rich.table.Table(box=rich.box.SIMPLE)
+    for column in columns:
+        table.add_column(column, no_wrap=column != columns[-1], overflow="fold")
+    for row in rows:
+        table.add_row(*row)
+    rich.console.Console(markup=False, emoji=False).print(table)
+
+
+def timeout_s() -> float:
+    """Return the value of ``--timeout``."""
+    return float(click.get_current_context().params["timeout"])
+
+
+def with_client(function: Callable[..., None]) -> Callable[..., None]:
+    """Add ``--endpoints``, ``--timeout`` and the options of TLS, and pass a client first."""
+
+    @functools.wraps(function)
+    def command(endpoints: str, timeout: float, secret_file: str | None, **options: Any) -> None:
+        files = {name: options.pop(name) for name in ("cacert", "cert", "key")}
+        secret = read_secret(secret_file) if secret_file or not any(files.values()) else None
+        with SyncClient(endpoints, secret=secret, operation_timeout_s=timeout, **files) as client:
+            function(client, **options)
+
+    for name, text in _TLS_OPTIONS.items():
+        variable = f"RAFTYARD_{name.upper().replace('-', '_')}"
+        click.option(f"--{name}", metavar="PATH", envvar=variable, help=text)(command)
+    click.option("--timeout", default=PROPOSE_TIMEOUT_S, show_default=True, help="Seconds.")(
+        command
+    )
+    return click.option(
         "--endpoints",
         default=DEFAULT_CLIENT_URL,
         show_default=True,
         envvar="RAFTYARD_ENDPOINTS",
         help="Client addresses of some members, separated by commas.",
-    )
-    timeout = click.option(
-        "--timeout", "timeout_s", default=PROPOSE_TIMEOUT_S, show_default=True, help="Seconds."
-    )
-    for name, text in _TLS_OPTIONS.items():
-        function = click.option(
-            f"--{name}",
-            metavar="PATH",
-            envvar=f"RAFTYARD_{name.upper().replace('-', '_')}",
-            expose_value=False,
-            callback=_keep_in_context,
-            help=text,
-        )(function)
-    return endpoints(timeout(function))
-
-
-def _keep_in_context(context: click.Context, option: click.Parameter, path: str | None) -> None:
-    context.meta.setdefault(__name__, {})[option.name] = path
-
-
-def run_with_client(endpoints: str, call: Callable[[Client], Coroutine[Any, Any, Any]]) -> Any:
-    """Return the result of ``call``; print an error and exit if it fails."""
-    files = click.get_current_context().meta[__name__].copy()
-
-    async def run() -> Any:
-        path = files.pop("secret_file")
-        secret = read_secret(path) if path or not any(files.values()) else None
-        async with Client(endpoints, secret=secret, **files) as client:
-            return await call(client)
-
-    try:
-        return asyncio.run(run())
-    except OutcomeUnknown as error:
-        fail(f"outcome unknown, it may have been applied: {error}", EXIT_UNKNOWN)
-    except ConsensusError as error:
-        fail(error)
+    )(command)

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import json
 import sys
 from pathlib import Path
+from typing import Any
 
 import click
 
-from consensus.cli.common import EXIT_FAILED, client_options, fail, run_with_client
+from consensus.backup.file import BackupInfo, open_backup
+from consensus.cli.common import EXIT_FAILED, print_table, timeout_s, with_client
 from consensus.cli.flags import parse_founders
-from consensus.errors import ConsensusError
-from consensus.hosting.backup import BackupInfo, open_backup
 from consensus.hosting.backup_json import write_backup_json
 from consensus.hosting.restore import restore_backup
+from consensus.remote.client import SyncClient
 from consensus.types import Consistency
 
 _file = click.argument("file", type=click.Path(path_type=Path))
@@ -26,13 +28,11 @@ def backup() -> None:
 @backup.command()
 @_file
 @click.option("--serializable", is_flag=True, help="Need no majority; the member may be behind.")
-@client_options
-def save(file: Path, serializable: bool, endpoints: str, timeout_s: float) -> None:
+@with_client
+def save(client: SyncClient, file: Path, serializable: bool) -> None:
     """Write the state of a running group to FILE."""
     consistency = Consistency.SERIALIZABLE if serializable else Consistency.LINEARIZABLE
-    info = run_with_client(
-        endpoints, lambda client: client.backup(file, consistency=consistency, timeout_s=timeout_s)
-    )
+    info = client.backup(file, consistency=consistency)
     click.echo(f"saved {_summary(file, info)}")
 
 
@@ -40,21 +40,15 @@ def save(file: Path, serializable: bool, endpoints: str, timeout_s: float) -> No
 @_file
 def verify(file: Path) -> None:
     """Check the checksum of a backup."""
-    try:
-        with open_backup(file) as opened:
-            click.echo(f"verified {_summary(file, opened.info)}")
-    except ConsensusError as error:
-        fail(error)
+    with open_backup(file) as opened:
+        click.echo(f"verified {_summary(file, opened.info)}")
 
 
 @backup.command()
 @_file
 def show(file: Path) -> None:
     """Print the state in a backup as JSON. The machines' classes are not needed."""
-    try:
-        write_backup_json(file, sys.stdout)
-    except ConsensusError as error:
-        fail(error)
+    write_backup_json(file, sys.stdout)
 
 
 @backup.command()
@@ -74,11 +68,8 @@ def restore(
 
     Run it for each member, with the same FILE and --initial-cluster.
     """
-    try:
-        members = parse_founders(initial_cluster)
-        info = restore_backup(file, name, members, data_dir, cluster=initial_cluster_token)
-    except ConsensusError as error:
-        fail(error)
+    members = parse_founders(initial_cluster)
+    info = restore_backup(file, name, members, data_dir, cluster=initial_cluster_token)
     click.echo(f"restored {_summary(file, info)} for the member {name}")
 
 
@@ -88,31 +79,52 @@ def _summary(file: Path, info: BackupInfo) -> str:
 
 @click.command()
 @click.argument("name", required=False)
-@client_options
-def snapshot(name: str | None, endpoints: str, timeout_s: float) -> None:
+@with_client
+def snapshot(client: SyncClient, name: str | None) -> None:
     """Let the member NAME write a snapshot and shorten its log."""
-    index = run_with_client(endpoints, lambda client: client.save_snapshot(name, timeout_s))
+    index = client.save_snapshot(name)
     click.echo(f"saved a snapshot at index {index}")
 
 
 @click.command("transfer-leadership")
 @click.argument("name", required=False)
-@client_options
-def transfer_leadership(name: str | None, endpoints: str, timeout_s: float) -> None:
+@with_client
+def transfer_leadership(client: SyncClient, name: str | None) -> None:
     """Make NAME the leader, or else any other voter."""
-    leader = run_with_client(endpoints, lambda client: client.transfer_leadership(name, timeout_s))
+    leader = client.transfer_leadership(name)
     click.echo(f"{leader} is the leader")
 
 
 @click.command()
-@client_options
-def health(endpoints: str, timeout_s: float) -> None:
+@with_client
+def health(client: SyncClient) -> None:
     """Check each member. Exits with 1 unless all are ready and have no problems."""
-    found = run_with_client(endpoints, lambda client: client.health(timeout_s))
+    found = client.health(timeout_s())
     for endpoint, each in found.items():
         click.echo(f"{endpoint}: {'healthy' if each else '; '.join(each.problems) or 'not ready'}")
     if not all(found.values()):
         sys.exit(EXIT_FAILED)
 
 
-COMMANDS = (backup, snapshot, transfer_leadership, health)
+@click.command()
+@click.option("--json", "as_json", is_flag=True, help="Print all fields as JSON.")
+@with_client
+def status(client: SyncClient, as_json: bool) -> None:
+    """Show the status of each member. Exits with 1 if one does not answer."""
+    found = client.status(timeout_s())
+    if as_json:
+        click.echo(json.dumps(found, indent=1))
+    else:
+        columns = ("endpoint", "name", "role", "term", "leader", "applied", "state")
+        print_table(columns, (_status_row(*item) for item in found.items()))
+    if any("error" in fields for fields in found.values()):
+        sys.exit(EXIT_FAILED)
+
+
+def _status_row(endpoint: str, fields: dict[str, Any]) -> list[str]:
+    row = [str(fields.get(key, "")) for key in ("name", "role", "term", "leader", "applied_index")]
+    state = fields.get("error") or fields.get("halted") or "; ".join(fields.get("problems", ()))
+    return [endpoint.removeprefix("http://"), *row, state.removeprefix(f"{endpoint} ") or "ok"]
+
+
+COMMANDS = (status, backup, snapshot, transfer_leadership, health)

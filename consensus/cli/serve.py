@@ -16,7 +16,6 @@ from consensus.cli.flags import (
     metrics_addresses,
     read_secret,
 )
-from consensus.errors import ConfigError, StorageError
 from consensus.hosting.launcher import create_launcher
 from consensus.hosting.loading import cluster_token, load_machine
 from consensus.hosting.port import ClientPort, MetricsPort
@@ -147,10 +146,5 @@ def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
     open_standard_streams()
     log_to_stdout()
     descriptors.raise_fd_limit()
-    try:
-        reason = uvloop.run(run())
-    except (ConfigError, StorageError) as error:
-        fail(error)
-    else:
-        if reason:
-            fail(f"stopped: {reason}")
+    if reason := uvloop.run(run()):
+        fail(f"stopped: {reason}")

@@ -10,7 +10,14 @@ from typing import Any, Final
 
 import attrs
 
-from consensus.calls.wire import (
+from consensus.errors import CommandFailed, FeatureUnavailable, QueueFull, Refused, Stopped
+from consensus.group import headers
+from consensus.hosting.monitoring import MonitoringApplication
+from consensus.hosting.routing import Response
+from consensus.hosting.runner import Runner
+from consensus.machines.results import ErrorResult, raise_error
+from consensus.node.node import PROPOSE_TIMEOUT_S, Node
+from consensus.remote.wire import (
     ANSWERED,
     APPLIED,
     CHANGED,
@@ -19,19 +26,7 @@ from consensus.calls.wire import (
     decode_command,
     encode_result,
 )
-from consensus.errors import CommandFailed, FeatureUnavailable, QueueFull, Refused, Removed, Stopped
-from consensus.group import headers
-from consensus.hosting.export import backup_blocks
-from consensus.hosting.leader import transfer_leadership
-from consensus.hosting.monitoring import MonitoringApplication
-from consensus.hosting.routing import Response
-from consensus.hosting.runner import Runner
-from consensus.machines.results import ErrorResult, raise_error
-from consensus.node.node import PROPOSE_TIMEOUT_S, Node
-from consensus.runtime.logs import get_logger
 from consensus.types import Consistency, NodeStatus
-
-log = get_logger(__name__)
 
 TIMEOUT_S_MAX: Final = 60.0
 LEADER_TIMEOUT_S: Final = 1.0
@@ -146,10 +141,7 @@ class ClientApplication(MonitoringApplication):
         changes, timeout_s = decode_changes(request), _timeout_s(request)
         if self._runner.status().removed:
             raise Stopped("this member was removed from the group")
-        try:
-            await self._node.change_membership(changes, timeout_s)
-        except Removed as error:
-            log.info("a client removed this member", reason=str(error))
+        await self._operations.change_membership(changes, timeout_s)
         return {"outcome": CHANGED}
 
     async def _backup(self, request: Any) -> Response:
@@ -164,27 +156,25 @@ class ClientApplication(MonitoringApplication):
             raise QueueFull(f"this member is sending {BACKUPS_MAX} backups already")
         self._backups += 1
         try:
-            async with aclosing(backup_blocks(self._runner, consistency, timeout_s)) as blocks:
+            async with aclosing(self._operations.backup_blocks(consistency, timeout_s)) as blocks:
                 async for block in blocks:
                     yield block
         finally:
             self._backups -= 1
 
     async def _snapshot(self, request: Any) -> dict[str, Any]:
-        index = await self._runner.save_snapshot(_timeout_s(request, OPERATION_TIMEOUT_S_MAX))
+        index = await self._operations.save_snapshot(_timeout_s(request, OPERATION_TIMEOUT_S_MAX))
         return {"outcome": CHANGED, "index": index}
 
     async def _transfer_leadership(self, request: Any) -> dict[str, Any]:
         timeout_s = _timeout_s(request, OPERATION_TIMEOUT_S_MAX)
         if not isinstance(target := request.get("target"), str | None):
             raise BadRequest("'target' must be the name of a member")
-        return {
-            "outcome": CHANGED,
-            "leader": await transfer_leadership(self._node, target, timeout_s),
-        }
+        leader = await self._operations.transfer_leadership(target, timeout_s)
+        return {"outcome": CHANGED, "leader": leader}
 
     async def _rebuild(self, request: Any) -> dict[str, Any]:
-        await self._runner.rebuild(_timeout_s(request, OPERATION_TIMEOUT_S_MAX))
+        await self._operations.rebuild(_timeout_s(request, OPERATION_TIMEOUT_S_MAX))
         return {"outcome": CHANGED}
 
 

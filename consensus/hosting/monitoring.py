@@ -5,9 +5,10 @@ from __future__ import annotations
 from http import HTTPStatus
 
 from consensus.hosting import metrics
-from consensus.hosting.health import Health
+from consensus.hosting.operations import LocalOperations
 from consensus.hosting.routing import Response, Router, json_response
 from consensus.hosting.runner import Runner
+from consensus.operations import Health
 
 
 class MonitoringApplication(Router):
@@ -20,6 +21,7 @@ class MonitoringApplication(Router):
     def __init__(self, runner: Runner, *, shows_problems: bool = False) -> None:
         super().__init__()
         self._runner = runner
+        self._operations = LocalOperations(runner)
         self._shows_problems = shows_problems
         self.routes |= {
             ("GET", "/livez"): self._live,
@@ -32,16 +34,15 @@ class MonitoringApplication(Router):
         return json_response(_status(self._runner.is_live), {"live": self._runner.is_live})
 
     async def _ready(self, _: None) -> Response:
-        health = await self._runner.health()
+        health = await self._operations.health()
         return json_response(_status(health.ready), self._describe(health))
 
     async def _health(self, _: None) -> Response:
-        health = await self._runner.health()
+        health = await self._operations.health()
         return json_response(_status(health.healthy), self._describe(health))
 
     async def _metrics(self, _: None) -> Response:
-        collector = metrics.MemberCollector(lambda: metrics.read_metrics(self._runner))
-        return Response(collector.text(), metrics.CONTENT_TYPE)
+        return Response(metrics.metrics_text(self._runner), metrics.CONTENT_TYPE)
 
     def _describe(self, health: Health) -> dict[str, object]:
         problems = {"problems": health.problems} if self._shows_problems else {}

@@ -13,9 +13,8 @@ import attrs
 
 from consensus.calls.links import NodeLink
 from consensus.engine import Engine
-from consensus.errors import ConsensusError, Halted, ReadFailed, SnapshotFailed, Stopped
-from consensus.hosting.health import HEALTH_TIMEOUT_S, Health
-from consensus.hosting.leader import POLL_S, LeaderService, prepare_rebuild
+from consensus.errors import ConsensusError, Halted, ReadFailed, Stopped
+from consensus.hosting.leader import POLL_S, LeaderService
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_machine import MethodMachine
 from consensus.node.node import Node
@@ -210,38 +209,10 @@ class Runner:
         )
         return attrs.evolve(status, problems=problems, halted=self._failure or status.halted)
 
-    async def health(self, timeout_s: float = HEALTH_TIMEOUT_S) -> Health:
-        """Check whether this member can answer calls now."""
-        try:
-            await self.wait_ready(timeout_s)
-        except ConsensusError as error:
-            return Health(self.is_live, False, (str(error), *self.status().problems))
-        return Health(True, True, self.status().problems)
-
-    async def rebuild(self, timeout_s: float) -> None:
-        """Replace this member's state with that of the leader; see ``Replica.rebuild``."""
-        ends_s = time.monotonic() + timeout_s
-        await prepare_rebuild(self.node, timeout_s)
+    def begin_rebuild(self, reason: str) -> None:
+        """Discard the state on an operator's request, however often that has happened."""
         self._rebuilt_s.clear()
-        self.node.rebuild("A rebuild of this member was requested.")
-        try:
-            await self.wait_ready(max(POLL_S, ends_s - time.monotonic()))
-        except ReadFailed:
-            raise ReadFailed(
-                f"the rebuild has not ended after {timeout_s:g} s. It continues: wait until the "
-                "member is ready"
-            ) from None
-
-    async def save_snapshot(self, timeout_s: float) -> int:
-        """Write a snapshot and compact the log; return an index that the snapshot includes."""
-        if self.node.is_halted():
-            raise Halted(self.status().halted)
-        index = self.node.status().applied_index
-        try:
-            await asyncio.wait_for(self.node.engine.save_snapshot(), timeout_s)
-        except TimeoutError:
-            raise SnapshotFailed(f"the snapshot is not complete after {timeout_s:g} s") from None
-        return index
+        self.node.rebuild(reason)
 
     def _task_failed(self, error: Exception) -> None:
         self.node.halt(str(error))

@@ -10,7 +10,7 @@ from typing import Any, Literal
 import attrs
 
 from consensus.errors import ConfigError
-from consensus.runtime.addresses import split_address
+from consensus.runtime.addresses import check_address as check_address
 
 EngineName = Literal["native", "pysyncobj", "local"]
 Members = Iterable[str] | Mapping[str, str]
@@ -44,17 +44,6 @@ class MemberSettings:
     def listen(self) -> str:
         """Where this member listens for the others."""
         return self.options.get("listen") or self.address
-
-
-def check_address(argument: str, address: object) -> None:
-    """Raise ``ConfigError`` unless ``address`` is "host:port"."""
-    try:
-        if isinstance(address, str) and "://" not in address:
-            split_address(address)
-            return
-    except ConfigError:
-        pass
-    raise ConfigError(f'{argument}: {address!r} is not an address such as "10.0.0.1:7001"')
 
 
 def named_members(name: str, members: Members) -> tuple[str, dict[str, str]]:

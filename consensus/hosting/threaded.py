@@ -1,16 +1,28 @@
-"""A runner in a thread of its own, for programs that do not give it an event loop."""
+"""What ``Replica`` and ``SyncNode`` share: a member in a thread of its own."""
 
 from __future__ import annotations
 
+import abc
 import atexit
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
+from typing import TYPE_CHECKING, Self, TypeVar
 
+from consensus.calls.callers import blocking
 from consensus.calls.dispatcher import Dispatcher
+from consensus.errors import ConsensusError
+from consensus.hosting.operations import LocalOperations
 from consensus.hosting.runner import Runner
+from consensus.operations import TIMEOUT_S, BlockingOperations, Health
+from consensus.runtime.extras import needs_extra
 from consensus.runtime.loopthread import LoopThread
 from consensus.runtime.starvation import watch_starvation
+from consensus.runtime.threads import in_thread
+
+if TYPE_CHECKING:
+    from prometheus_client import Metric
+
+    from consensus.hosting.metrics import MemberCollector
 
 T = TypeVar("T")
 
@@ -52,3 +64,84 @@ class RunnerThread:
             await self.runner.stop()
         finally:
             await self.dispatcher.close()
+
+
+def _metrics_text(runner: Runner | None) -> str:
+    with needs_extra("server"):
+        from consensus.hosting.metrics import metrics_text
+
+    return metrics_text(runner).decode()
+
+
+class _HostOperations(LocalOperations):
+    async def metrics(self) -> str:
+        """Return this member's metrics in the text format of Prometheus."""
+        return _metrics_text(self._runner)
+
+
+class ThreadedMember(BlockingOperations, abc.ABC):
+    """A member in a thread of its own, with blocking operations."""
+
+    _host: RunnerThread | None = None
+    _timeout_s = TIMEOUT_S
+
+    wait_ready = blocking(LocalOperations.wait_ready)
+    status = blocking(LocalOperations.status)
+    health = blocking(
+        LocalOperations.health,
+        on_error=lambda error: Health(False, False, (f"the member does not run: {error}",)),
+    )
+    save_snapshot = blocking(LocalOperations.save_snapshot)
+    rebuild = blocking(LocalOperations.rebuild)
+    metrics = blocking(_HostOperations.metrics, on_error=lambda _: _metrics_text(None))
+
+    @abc.abstractmethod
+    def start(self) -> None:
+        """Start the member."""
+
+    def stop(self) -> None:
+        """Stop this member; it remains a member of the group.
+
+        Safe to call twice, from any thread, and in a signal handler.
+        """
+        if self._host is not None:
+            self._host.stop()
+
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(self, *exc_info: object) -> None:
+        self.stop()
+
+    async def __aenter__(self) -> Self:
+        await in_thread(self.start)
+        return self
+
+    async def __aexit__(self, *exc_info: object) -> None:
+        await in_thread(self.stop)
+
+    def collector(self) -> MemberCollector:
+        """Return the metrics for ``prometheus_client.REGISTRY.register``."""
+        with needs_extra("server"):
+            from consensus.hosting.metrics import MemberCollector, read_metrics
+
+        def read() -> list[Metric]:
+            try:
+                return self._started().read(read_metrics)
+            except ConsensusError:
+                return read_metrics(None)
+
+        return MemberCollector(read)
+
+    @property
+    def _operations(self) -> LocalOperations:
+        return _HostOperations(self._started().runner, self._timeout_s)
+
+    def _started(self) -> RunnerThread:
+        if self._host is None:
+            raise ConsensusError("the replica was not started: use `with replica:` or start()")
+        return self._host
+
+    def _get_dispatcher(self) -> Dispatcher:
+        return (self._host or self._started()).dispatcher

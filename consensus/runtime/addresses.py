@@ -57,3 +57,14 @@ def split_members(text: str, source: str, form: str = "NAME=PEER_URL") -> list[t
             raise AddressError(f"{source}: expected {form}, got {item[:SHOWN_MAX]!r}")
         pairs.append((name, address))
     return pairs
+
+
+def check_address(argument: str, address: object) -> None:
+    """Raise ``ConfigError`` unless ``address`` is "host:port"."""
+    try:
+        if isinstance(address, str) and "://" not in address:
+            split_address(address)
+            return
+    except ConfigError:
+        pass
+    raise ConfigError(f'{argument}: {address!r} is not an address such as "10.0.0.1:7001"')

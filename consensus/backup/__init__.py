@@ -1,0 +1,1 @@
+"""Backups: the file, and what reads it without a running member."""

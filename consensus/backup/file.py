@@ -1,0 +1,152 @@
+"""The backup file.
+
+It has the line ``MAGIC``, a line of JSON (``BackupInfo``), the node's snapshot, and the SHA-256 of
+all of that.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import json
+import os
+import tempfile
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any, BinaryIO, Final, Self
+
+import attrs
+
+from consensus.errors import DataDamaged, StorageError
+from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX
+from consensus.storage.durable import sync_directory, sync_file
+
+FORMAT_NAME: Final = b"raftyard backup "
+MAGIC: Final = FORMAT_NAME + b"1\n"
+CHECKSUM_BYTES: Final = 32
+INFO_BYTES_MAX: Final = 16 * 1024 * 1024
+
+
+@attrs.frozen(kw_only=True)
+class BackupInfo:
+    """Describes a backup.
+
+    Args:
+        index, term, clock_ms: the ``Position`` of its last command.
+        created: when it was taken, in ISO 8601.
+        cluster: the name of the group; empty if its engine has none.
+        members: the addresses of the group's members at that time.
+        machine: the content of ``machine.json``, which names the classes; None if there was none.
+    """
+
+    index: int
+    term: int
+    clock_ms: int
+    created: str
+    cluster: str
+    members: dict[str, str]
+    machine: dict[str, Any] | None = attrs.field(repr=False)
+
+
+def encode_backup(info: BackupInfo, snapshot: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield the content of a backup file."""
+    header = MAGIC + json.dumps(attrs.asdict(info)).encode() + b"\n"
+    checksum = hashlib.sha256(header)
+    yield header
+    for chunk in snapshot:
+        checksum.update(chunk)
+        yield chunk
+    yield checksum.digest()
+
+
+class BackupReader:
+    """A backup whose checksum is correct; ``name`` describes the file in errors.
+
+    Raises:
+        DataDamaged: the file is incomplete, was changed, or is not a backup.
+        StorageError: a later release wrote it.
+    """
+
+    def __init__(self, file: BinaryIO, name: object) -> None:
+        self._file = file
+        self._name = name
+        self._end = file.seek(0, os.SEEK_END) - CHECKSUM_BYTES
+        file.seek(0)
+        magic = file.readline(2 * len(MAGIC))
+        if not magic.startswith(FORMAT_NAME):
+            raise DataDamaged(f"{name} is not a backup of Raftyard, or its beginning is damaged")
+        line = file.readline(INFO_BYTES_MAX)
+        self._header = magic + line
+        file.seek(max(0, self._end))
+        self.checksum = file.read()
+        for _ in self.chunks():
+            pass
+        if magic != MAGIC:
+            raise StorageError(f"{name} has a newer format: use the release that wrote it")
+        fields = json.loads(line)
+        self.info = BackupInfo(**{key: fields[key] for key in attrs.fields_dict(BackupInfo)})
+
+    def chunks(self) -> Iterator[bytes]:
+        """Yield the snapshot, and verify the checksum again at its end."""
+        checksum = hashlib.sha256(self._header)
+        for offset in range(len(self._header), self._end, SNAPSHOT_CHUNK_BYTES_MAX):
+            self._file.seek(offset)
+            chunk = self._file.read(min(SNAPSHOT_CHUNK_BYTES_MAX, self._end - offset))
+            checksum.update(chunk)
+            yield chunk
+        if checksum.digest() != self.checksum:
+            raise DataDamaged(f"{self._name} is damaged or incomplete: its checksum is wrong")
+
+
+@contextlib.contextmanager
+def open_backup(path: Path | str) -> Iterator[BackupReader]:
+    """Open and verify a backup; raise ``StorageError`` if it cannot be used."""
+    with contextlib.ExitStack() as files:
+        with storage_errors(f"cannot read the backup {path}"):
+            reader = BackupReader(files.enter_context(open(path, "rb")), path)
+        yield reader
+
+
+class BackupWriter:
+    """Writes a file that only its owner can read. An existing file is replaced by ``finish``."""
+
+    def __init__(self, path: Path | str) -> None:
+        self._failed = f"cannot write the backup {path}"
+        with storage_errors(self._failed):
+            if Path(path).exists() and not Path(path).is_file():
+                raise StorageError(f"{self._failed}: it is not a regular file")
+            self._path = Path(path).resolve()
+            descriptor, name = tempfile.mkstemp(".part", f"{self._path.name}.", self._path.parent)
+        self._temporary = Path(name)
+        self._file = os.fdopen(descriptor, "w+b")
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exc_info: object) -> None:
+        self._temporary.unlink(missing_ok=True)
+        with contextlib.suppress(OSError):  # it repeats the error of a write
+            self._file.close()
+
+    def write(self, data: bytes) -> None:
+        with storage_errors(self._failed):
+            self._file.write(data)
+
+    def finish(self) -> BackupInfo:
+        """Sync the file, verify it by reading it back, and give it its name."""
+        with storage_errors(self._failed):
+            self._file.flush()
+            sync_file(self._file.fileno())
+            info = BackupReader(self._file, "the received backup").info
+            self._temporary.replace(self._path)
+            sync_directory(self._path.parent)
+        return info
+
+
+@contextlib.contextmanager
+def storage_errors(failed: str) -> Iterator[None]:
+    """Convert an ``OSError`` to a ``StorageError`` whose message begins with ``failed``."""
+    try:
+        yield
+    except OSError as error:
+        raise StorageError(f"{failed}: {error.strerror or error}") from None

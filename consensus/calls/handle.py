@@ -1,0 +1,71 @@
+"""Calls the methods of a replicated ``MethodMachine``."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from consensus.calls.callers import AnyCaller, dispatcher_getter
+from consensus.calls.channels import JsonChannel
+from consensus.calls.options import CallOptions
+from consensus.calls.proxies import target_of
+from consensus.calls.retries import Retry
+from consensus.machines.method_machine import MethodMachine
+from consensus.machines.signatures import Method
+from consensus.node.node import PROPOSE_TIMEOUT_S
+from consensus.types import Caller, Consistency
+
+
+class Handle:
+    """The commands and queries of a replicated machine as coroutines, without static types.
+
+    Arguments arrive as described in ``MethodMachine.encode``. See ``proxy`` for typed and blocking
+    calls.
+
+    Example::
+
+        counter = Handle(node, Counter)
+        await counter.add(amount=5)
+        await counter.read()
+
+    Calls are repeated as those of a proxy are.
+
+    Args:
+        caller: a ``Node``, ``Client``, ``Session``, ``SyncNode`` or ``SyncClient``.
+        machine: the machine's class.
+        consistency: consistency of queries.
+        timeout_s: how long a call may take with all retries, in seconds.
+
+    Raises (by each method, besides the errors of ``Node.propose`` and ``Node.query``):
+        AttributeError: the machine has no such command or query.
+        TypeError: the arguments do not match the method, or have an unsupported type.
+        Refused: the command or query was refused; the message says why.
+        CommandFailed: the command raised an exception; what it had changed before remains.
+    """
+
+    def __init__(
+        self,
+        caller: AnyCaller,
+        machine: type[MethodMachine],
+        *,
+        consistency: Consistency | str = Consistency.LINEARIZABLE,
+        timeout_s: float = PROPOSE_TIMEOUT_S,
+    ) -> None:
+        self._machine = machine
+        self._channel = JsonChannel(machine, target_of(machine), dispatcher_getter(caller))
+        self._options = CallOptions(consistency, timeout_s)
+
+    def __getattr__(self, method: str) -> Callable[..., Awaitable[Any]]:
+        found = self._machine._methods.get(method)
+        if found is None:
+            raise AttributeError(f"{self._machine.__name__} has no command or query {method!r}")
+        return functools.partial(self._call, found)
+
+    async def _call(self, method: Method, /, *args: Any, **named: Any) -> Any:
+        return await self._channel.invoke_async(method, args, named, self._options)
+
+
+async def propose_with_retries(caller: Caller, command: bytes, timeout_s: float) -> Any:
+    """Return the result of a command; propose it again while it was certainly not applied."""
+    return (await Retry(timeout_s).run(functools.partial(caller.propose, command))).result

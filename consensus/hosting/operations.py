@@ -1,0 +1,163 @@
+"""The operations inside a member, for its host and for its client port."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import datetime
+import json
+import time
+from collections.abc import AsyncGenerator, Collection, Sequence
+from pathlib import Path
+from typing import Final
+
+from consensus.backup.file import BackupInfo, encode_backup
+from consensus.errors import ConsensusError, Halted, ReadFailed, Removed, SnapshotFailed
+from consensus.hosting import leader
+from consensus.hosting.runner import Runner
+from consensus.machines.machine_record import FILE_NAME
+from consensus.node.node import Node
+from consensus.operations import TIMEOUT_S, Health, Operations, save_backup
+from consensus.storage.directory import stored_group
+from consensus.types import Consistency, Member, MemberChange, NodeStatus, Position, RemoveMember
+
+HEALTH_TIMEOUT_S: Final = 0.8
+"""Seconds that a check waits for the group; less than the default timeout of Kubernetes' probes."""
+
+BLOCK_BYTES: Final = 512 * 1024
+
+
+class LocalOperations(Operations):
+    """Operates the member of ``runner``, in its event loop."""
+
+    def __init__(self, runner: Runner, timeout_s: float = TIMEOUT_S) -> None:
+        self._runner = runner
+        self._timeout_s = timeout_s
+
+    async def wait_ready(self, timeout_s: float = TIMEOUT_S) -> None:
+        """Wait until the group has a leader and this member has joined and caught up.
+
+        Raises:
+            ReadFailed: that did not happen within ``timeout_s`` seconds.
+        """
+        await self._runner.wait_ready(timeout_s)
+
+    async def status(self) -> NodeStatus:
+        """Return the status of this member; ``status().engine.leader`` is the leader's name."""
+        return self._runner.status()
+
+    async def health(self, timeout_s: float = HEALTH_TIMEOUT_S) -> Health:
+        """Check whether this member runs and can answer calls. It raises no ``ConsensusError``."""
+        runner = self._runner
+        try:
+            await runner.wait_ready(timeout_s)
+        except ConsensusError as error:
+            return Health(runner.is_live, False, (str(error), *runner.status().problems))
+        return Health(True, True, runner.status().problems)
+
+    async def save_snapshot(self, timeout_s: float | None = None) -> int:
+        """Write a snapshot into this member's directory and shorten its log; return the index.
+
+        Raises:
+            SnapshotFailed: the state cannot be stored, or not within the timeout.
+        """
+        node, timeout_s = self._runner.node, timeout_s or self._timeout_s
+        if node.is_halted():
+            raise Halted(self._runner.status().halted)
+        index = node.status().applied_index
+        try:
+            await asyncio.wait_for(node.engine.save_snapshot(), timeout_s)
+        except TimeoutError:
+            raise SnapshotFailed(f"the snapshot is not complete after {timeout_s:g} s") from None
+        return index
+
+    async def rebuild(self, timeout_s: float | None = None) -> None:
+        """Discard this member's state and log, and wait until it has the leader's.
+
+        A leader transfers its leadership first. Proxies remain valid.
+
+        Raises:
+            GroupUnhealthy: the other members are no majority. Nothing was discarded.
+            ReadFailed: the member has not caught up in time; it continues to.
+        """
+        timeout_s = timeout_s or self._timeout_s
+        ends_s = time.monotonic() + timeout_s
+        await leader.prepare_rebuild(self._runner.node, timeout_s)
+        self._runner.begin_rebuild("A rebuild of this member was requested.")
+        try:
+            await self._runner.wait_ready(max(leader.POLL_S, ends_s - time.monotonic()))
+        except ReadFailed:
+            raise ReadFailed(
+                f"the rebuild has not ended after {timeout_s:g} s. It continues: wait until the "
+                "member is ready"
+            ) from None
+
+    async def backup(
+        self,
+        path: Path | str,
+        *,
+        consistency: Consistency = Consistency.LINEARIZABLE,
+        timeout_s: float | None = None,
+    ) -> BackupInfo:
+        blocks = self.backup_blocks(Consistency(consistency), timeout_s or self._timeout_s)
+        return await save_backup(path, blocks)
+
+    async def backup_blocks(
+        self, consistency: Consistency, timeout_s: float
+    ) -> AsyncGenerator[bytes, None]:
+        """Yield the content of a backup file. The member applies commands meanwhile."""
+        if consistency is Consistency.LINEARIZABLE:
+            await self._runner.wait_ready(timeout_s)
+        elif self._runner.is_catching_up:
+            raise ReadFailed("this member has not received the state yet: use another one")
+        node = self._runner.node
+        position, snapshot = await node.take_snapshot()
+        try:
+            block = bytearray()
+            for chunk in encode_backup(_describe(node, position), snapshot.chunks()):
+                block += chunk
+                if len(block) >= BLOCK_BYTES:
+                    yield bytes(block)
+                    block.clear()
+                await asyncio.sleep(0)
+            yield bytes(block)
+        finally:
+            snapshot.release()
+
+    async def transfer_leadership(
+        self, target: str | None = None, timeout_s: float | None = None
+    ) -> str:
+        timeout_s = timeout_s or self._timeout_s
+        return await leader.transfer_leadership(self._runner.node, target, timeout_s)
+
+    async def list_members(self) -> tuple[Member, ...]:
+        return self._runner.node.status().engine.members
+
+    async def _try_changes(self, changes: Sequence[MemberChange], timeout_s: float) -> None:
+        node = self._runner.node
+        try:
+            await node.change_membership(changes, timeout_s)
+        except Removed:
+            if RemoveMember(node.engine.node_id) not in changes:
+                raise
+
+    async def _wait_for_members(self) -> Collection[str]:
+        await self._runner.node.read_index(self._timeout_s)
+        return [self._runner.node.engine.node_id]
+
+
+def _describe(node: Node, position: Position) -> BackupInfo:
+    machine = stored = None
+    if (directory := node.engine.data_directory) is not None:
+        stored = stored_group(directory)
+        with contextlib.suppress(FileNotFoundError):
+            machine = json.loads((directory / FILE_NAME).read_text())
+    return BackupInfo(
+        index=position.index,
+        term=position.term,
+        clock_ms=position.clock_ms,
+        created=datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds"),
+        cluster=stored.cluster if stored else "",
+        members={member.id: member.address for member in node.engine.status().members},
+        machine=machine,
+    )

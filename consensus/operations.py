@@ -1,0 +1,262 @@
+"""The operations on a group, which all hosts, both clients and the ``raftyard`` command share.
+
+``LocalOperations`` implements them inside a member and ``RemoteOperations`` in a client, which
+reaches the local ones through a route of ``ClientApplication``. ``BlockingOperations`` makes either
+implementation blocking.
+"""
+
+from __future__ import annotations
+
+import abc
+import asyncio
+import contextlib
+import time
+from collections.abc import AsyncGenerator, Collection, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+import attrs
+
+from consensus import errors
+from consensus.backup.file import BackupInfo, BackupWriter
+from consensus.calls.callers import blocking
+from consensus.node.node import CHANGE_TIMEOUT_S
+from consensus.runtime.addresses import check_address
+from consensus.runtime.threads import in_thread
+from consensus.types import (
+    AddMember,
+    Consistency,
+    Member,
+    MemberChange,
+    PromoteMember,
+    RemoveMember,
+    UpdateMember,
+)
+
+TIMEOUT_S: Final = 30.0
+RETRY_S: Final = 0.05
+
+_ADVICE: Final[dict[type[errors.ChangeRefused], str]] = {
+    errors.MemberExists: "name= must be new",
+    errors.MemberWasRemoved: "name= must not be that of a removed member",
+    errors.UnknownMember: "members() returns the names",
+    errors.AddressTaken: "pass another address=, or call replace_member()",
+    errors.GroupUnhealthy: "see replace_member() and remove_member()",
+    errors.NotEnoughStarted: "an added member starts with Replica(..., join=True)",
+    errors.TooManyLearners: "see promote_member() and Replica(..., learners_max=)",
+}
+
+
+@attrs.frozen
+class Health:
+    """The result of a health check. It is true if the member is ``healthy``.
+
+    Args:
+        live: the member runs. If not, its process should be restarted.
+        ready: it has confirmed a read with a majority, so it can answer calls.
+        problems: why it is not live or not ready, and everything else that needs attention.
+    """
+
+    live: bool
+    ready: bool
+    problems: tuple[str, ...] = ()
+
+    @property
+    def healthy(self) -> bool:
+        """Whether the member is ready and has no problems."""
+        return self.ready and not self.problems
+
+    def __bool__(self) -> bool:
+        return self.healthy
+
+
+class Operations(abc.ABC):
+    """The operations on a group and its members.
+
+    The first four concern one member. A host applies them to its own member. A client takes the
+    name of a member, or returns a result for each endpoint.
+    """
+
+    _timeout_s = TIMEOUT_S
+    """Seconds for an operation whose caller gives no timeout."""
+
+    @abc.abstractmethod
+    async def status(self) -> Any: ...
+
+    @abc.abstractmethod
+    async def health(self) -> Any: ...
+
+    @abc.abstractmethod
+    async def save_snapshot(self, *, timeout_s: float | None = None) -> int: ...
+
+    @abc.abstractmethod
+    async def rebuild(self, *, timeout_s: float | None = None) -> None: ...
+
+    @abc.abstractmethod
+    async def backup(
+        self,
+        path: Path | str,
+        *,
+        consistency: Consistency = Consistency.LINEARIZABLE,
+        timeout_s: float | None = None,
+    ) -> BackupInfo:
+        """Write the state of all machines to a file on this host that only this user can read.
+
+        An existing file is replaced once the new one is complete, synced and verified.
+
+        Args:
+            path: the file.
+            consistency: ``SERIALIZABLE`` saves the state of one member, also without a majority.
+            timeout_s: how long to wait for a majority; writing may take longer.
+
+        Raises:
+            ReadFailed: there is no majority.
+            SnapshotFailed, StorageError: the state or the file cannot be written.
+        """
+
+    @abc.abstractmethod
+    async def transfer_leadership(
+        self, target: str | None = None, timeout_s: float | None = None
+    ) -> str:
+        """Make ``target`` the leader, or else any other voter; return the new leader.
+
+        Raises:
+            BadTransferTarget: there is no such voter.
+            ProposalDropped: it did not become the leader in time.
+        """
+
+    @abc.abstractmethod
+    async def list_members(self) -> tuple[Member, ...]:
+        """Return the members as this member knows them, or the most current one that answers."""
+
+    async def members(self) -> dict[str, str]:
+        """Return the address of each member by its name."""
+        return {member.id: member.address for member in await self.list_members()}
+
+    async def change_membership(
+        self, changes: Sequence[MemberChange], timeout_s: float = CHANGE_TIMEOUT_S
+    ) -> None:
+        """Make all changes or none; see ``Node.change_membership``."""
+        await self._try_changes(changes, timeout_s)
+
+    async def add_member(
+        self, name: str, address: str | None = None, *, learner: bool = False
+    ) -> dict[str, str]:
+        """Add a member. Then start it with ``Replica(name, members, join=True)``.
+
+        A group of one has no majority until its second voter runs: add that one as a learner.
+
+        Args:
+            name: a name that no member of this group has ever had.
+            address: "host:port"; by default ``name``.
+            learner: add it without a vote; see ``promote_member``.
+
+        Returns:
+            the ``members`` for the new replica.
+
+        Raises:
+            ChangeRefused: the change is invalid, or could cost the group its majority.
+        """
+        check_address("address", address := address or name)
+        before, added = await self.list_members(), Member(name, address)
+        # A second voter must run before its addition commits. The only voter's log decides it.
+        is_second = sum(not member.learner for member in before) == 1 and added not in before
+        adding = asyncio.create_task(self._change(AddMember(name, address, learner)))
+        try:
+            while is_second and not adding.done():
+                await asyncio.wait([adding], timeout=RETRY_S)
+                if added in await self.list_members():
+                    return await self.members()
+            await adding
+        finally:
+            adding.cancel()
+        return await self.members()
+
+    async def promote_member(self, name: str) -> None:
+        """Wait until a learner has caught up, and give it a vote."""
+        await self._change(PromoteMember(name))
+
+    async def update_member(self, name: str, address: str) -> None:
+        """Change the address at which the others reach a member."""
+        check_address("address", address)
+        await self._change(UpdateMember(name, address))
+
+    async def remove_member(self, name: str) -> None:
+        """Remove a member. Its name and its data directory cannot be used again."""
+        await self._change(RemoveMember(name))
+
+    async def replace_member(
+        self, old: str, name: str, address: str | None = None
+    ) -> dict[str, str]:
+        """Remove the member ``old``, which may be lost, and add another as ``add_member`` does.
+
+        The new member can have the address of the old one. If the call fails, it can be repeated.
+        """
+        check_address("address", address := address or name)
+        if {*await self._wait_for_members()} == {old}:
+            raise errors.ChangeRefused(f"old={old!r} would remove itself: call another member")
+        members = await self.members()
+        if name in (*members, old):
+            raise errors.MemberExists(f"name={name!r} is in use: a new member needs a new name")
+        for other, taken in members.items():
+            if taken == address and other != old:
+                raise errors.AddressTaken(f"address={address!r} belongs to the member {other!r}")
+        try:  # changes nothing: the kind of refusal tells whether the name was used before
+            await self.promote_member(name)
+        except errors.UnknownMember as error:
+            if isinstance(error, errors.MemberWasRemoved):
+                raise
+        # In this order the majority never needs a lost member.
+        with contextlib.suppress(errors.MemberWasRemoved):  # by a call that failed in its last step
+            await self.remove_member(old)
+        return await self.add_member(name, address)
+
+    @abc.abstractmethod
+    async def _try_changes(self, changes: Sequence[MemberChange], timeout_s: float) -> None:
+        """Request changes once, and raise the errors of ``Node.change_membership``."""
+
+    @abc.abstractmethod
+    async def _wait_for_members(self) -> Collection[str]:
+        """Wait until ``list_members`` is current; return the members that take the operations."""
+
+    async def _change(self, change: MemberChange) -> None:
+        """Make one change; repeat it while the leader is not ready for it."""
+        ends_s = time.monotonic() + self._timeout_s
+        while True:
+            try:
+                return await self._try_changes([change], ends_s - time.monotonic())
+            except (errors.ProposalDropped, errors.LearnerNotReady):
+                if time.monotonic() + 2 * RETRY_S >= ends_s:
+                    raise
+            except errors.ChangeRefused as error:
+                if type(error) not in _ADVICE:
+                    raise
+                raise type(error)(f"{error} ({_ADVICE[type(error)]})") from error
+            await asyncio.sleep(RETRY_S)
+
+
+class BlockingOperations:
+    """The operations that concern the whole group, as blocking methods."""
+
+    backup = blocking(Operations.backup)
+    transfer_leadership = blocking(Operations.transfer_leadership)
+    list_members = blocking(Operations.list_members)
+    members = blocking(Operations.members)
+    change_membership = blocking(Operations.change_membership)
+    add_member = blocking(Operations.add_member)
+    promote_member = blocking(Operations.promote_member)
+    update_member = blocking(Operations.update_member)
+    remove_member = blocking(Operations.remove_member)
+    replace_member = blocking(Operations.replace_member)
+
+
+async def save_backup(path: Path | str, blocks: AsyncGenerator[bytes, None]) -> BackupInfo:
+    """Write the content of a backup to a file, without blocking the event loop."""
+    async with contextlib.aclosing(blocks):
+        writer = await in_thread(BackupWriter, path)
+        try:
+            async for block in blocks:
+                await in_thread(writer.write, block)
+            return await in_thread(writer.finish)
+        finally:
+            await in_thread(writer.__exit__)

@@ -1,0 +1,196 @@
+"""Clients of members with a client port: ``raftyard serve``, or a ``Replica`` that opens one."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, cast
+
+from consensus.calls.callers import BlockingCaller, LoopDispatcher, blocking
+from consensus.calls.dispatcher import Dispatcher
+from consensus.errors import ConfigError
+from consensus.machines.results import raise_failure
+from consensus.node.node import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
+from consensus.operations import TIMEOUT_S, BlockingOperations
+from consensus.remote.endpoints import ClientConfig, Endpoints, endpoint_url
+from consensus.remote.operations import RemoteOperations
+from consensus.runtime.loopthread import LoopThread, ProcessLoopThread
+from consensus.runtime.tls import TlsFiles, client_context
+from consensus.types import Applied, Consistency
+
+if TYPE_CHECKING:
+    import httpx
+
+
+class Client(RemoteOperations):
+    """A client of one group.
+
+    It uses one member at a time, and the next one if that member cannot answer. Concurrent calls
+    share one connection. It belongs to the event loop in which it is first used.
+
+    Example::
+
+        async with Client(["10.0.0.1:2379", "10.0.0.2:2379", "10.0.0.3:2379"]) as client:
+            await proxy(client, Counter).add.aio(5)
+
+    Args:
+        endpoints: client addresses of the members, "host:port" or URLs. Without a scheme,
+            TLS is used if a certificate or a secret is given.
+        cacert: file with the CA of the members' certificates; by default the system's CAs.
+        cert, key: files with this client's certificate and its private key.
+        secret: the shared secret of the group, instead of certificates.
+        operation_timeout_s: how long an operation such as ``add_member`` may take, in seconds.
+
+    Raises:
+        ConfigError: there is no endpoint, one is not an address, or a file cannot be used.
+    """
+
+    def __init__(
+        self,
+        endpoints: Sequence[str],
+        *,
+        cacert: Path | str | None = None,
+        cert: Path | str | None = None,
+        key: Path | str | None = None,
+        secret: str | bytes | None = None,
+        operation_timeout_s: float = TIMEOUT_S,
+    ) -> None:
+        if isinstance(endpoints, str):
+            endpoints = endpoints.split(",")
+        cert, key, cacert = (Path(path) if path else None for path in (cert, key, cacert))
+        files = TlsFiles(cert=cert, key=key, trusted_ca=cacert, flags=("cert", "key", "cacert"))
+        secure = not files.empty or secret is not None
+        texts = [text for each in endpoints if (text := str(each).strip())]
+        if secret is not None:  # members use TLS, whatever scheme their URLs have
+            texts = [text.removeprefix("http://") for text in texts]
+        self._endpoints = [endpoint_url(text, secure) for text in texts]
+        if not self._endpoints:
+            raise ConfigError("a client needs at least one endpoint, host:port")
+        self._timeout_s = operation_timeout_s
+        config = _configure(self._endpoints, files, secret)
+        self._dispatcher = LoopDispatcher(lambda: Endpoints(config))
+
+    async def __aenter__(self) -> Client:
+        return self
+
+    async def __aexit__(self, *exc_info: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Close all connections."""
+        await self._route.close()
+        await self._get_dispatcher().close()
+
+    async def propose(self, command: bytes, timeout_s: float = PROPOSE_TIMEOUT_S) -> Applied:
+        """Replicate a command and return its result.
+
+        Unlike the call of a proxy, it is sent again only if it was certainly not applied.
+
+        Args:
+            command: as from ``MethodMachine.encode``.
+            timeout_s: how long it may take with all retries, in seconds.
+
+        Raises:
+            ProposalDropped: the command was not applied; its subclasses name the reason.
+            OutcomeUnknown: the command may have been applied, or may be applied later.
+            CommandFailed: the command raised an exception; what it had changed before remains.
+            BadRequest: the machine does not accept the command; it was not logged.
+        """
+        applied = await self._get_dispatcher().propose(command, timeout_s)
+        raise_failure(applied.result)
+        return applied
+
+    async def query(
+        self,
+        request: Any,
+        consistency: Consistency = Consistency.LINEARIZABLE,
+        timeout_s: float = READ_TIMEOUT_S,
+    ) -> Any:
+        """Return the machine's answer to a read-only request.
+
+        Args:
+            request: bytes, as from ``MethodMachine.encode``.
+            consistency: whether the answer must include every write acknowledged before.
+            timeout_s: how long it may take with all retries, in seconds.
+
+        Raises:
+            ReadFailed: no member answered within ``timeout_s`` seconds.
+            BadRequest: the machine raised an exception.
+        """
+        dispatcher = self._get_dispatcher()
+        return await dispatcher.portal.run_async(dispatcher.query(request, consistency, timeout_s))
+
+    def _get_dispatcher(self) -> Dispatcher:
+        return self._dispatcher.get()
+
+    @property
+    def _route(self) -> Endpoints:
+        return cast(Endpoints, self._get_dispatcher().route)
+
+    @property
+    def _http(self) -> httpx.AsyncClient:
+        self._route.check_open()
+        return self._route.http
+
+
+def _configure(endpoints: list[str], files: TlsFiles, secret: str | bytes | None) -> ClientConfig:
+    if secret is not None:
+        from consensus.runtime.secret import secret_contexts
+
+        if not files.empty:
+            raise ConfigError("pass either secret or cacert, cert and key")
+        return ClientConfig(endpoints, secret_contexts(secret).client, "another secret")
+    secure = any(endpoint.startswith("https:") for endpoint in endpoints)
+    tls = client_context(files) if secure else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    hint = f"{'another' if files.cert else 'a'} client certificate (cert and key)"
+    return ClientConfig(endpoints, tls, hint)
+
+
+class SyncClient(BlockingCaller, BlockingOperations):
+    """A ``Client`` with blocking calls. It can be shared by threads, and works after ``fork``.
+
+    Args:
+        endpoints, cacert, cert, key, secret, operation_timeout_s: see ``Client``.
+    """
+
+    def __init__(
+        self,
+        endpoints: Sequence[str],
+        *,
+        cacert: Path | str | None = None,
+        cert: Path | str | None = None,
+        key: Path | str | None = None,
+        secret: str | bytes | None = None,
+        operation_timeout_s: float = TIMEOUT_S,
+    ) -> None:
+        self._operations = self._caller = Client(
+            endpoints,
+            cacert=cacert,
+            cert=cert,
+            key=key,
+            secret=secret,
+            operation_timeout_s=operation_timeout_s,
+        )
+        self._threads = ProcessLoopThread("raftyard client")
+        self._dispatcher = self._operations._dispatcher.bind(self._threads.get())
+
+    status = blocking(Client.status)
+    health = blocking(Client.health)
+    save_snapshot = blocking(Client.save_snapshot)
+    rebuild = blocking(Client.rebuild)
+
+    def _get_dispatcher(self) -> Dispatcher:
+        if self._dispatcher.portal.is_forked:
+            self._dispatcher = self._operations._dispatcher.bind(self._threads.get())
+        return self._dispatcher
+
+    def __enter__(self) -> SyncClient:
+        return self
+
+    def __exit__(self, *exc_info: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close all connections. Safe to call twice."""
+        cast(LoopThread, self._get_dispatcher().portal).close(self._operations.close())

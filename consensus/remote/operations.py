@@ -1,0 +1,281 @@
+"""The operations of a client: requests to the routes of ``ClientApplication``."""
+
+from __future__ import annotations
+
+import abc
+import asyncio
+import contextlib
+import ssl
+import time
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Sequence
+from http import HTTPStatus
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from consensus import errors
+from consensus.backup.file import BackupInfo
+from consensus.calls.retries import Retry
+from consensus.node.node import CHANGE_TIMEOUT_S
+from consensus.operations import Health, Operations, save_backup
+from consensus.remote.http import CONNECT_TIMEOUT_S, TIMEOUT_S_MAX
+from consensus.remote.wire import BadRequest, decode_error, decode_result, encode_changes
+from consensus.runtime.extras import needs_extra
+from consensus.types import Consistency, Member, MemberChange
+
+if TYPE_CHECKING:
+    import httpx
+
+T = TypeVar("T")
+Answer = dict[str, Any]
+
+CHECK_TIMEOUT_S: Final = 3.0
+"""Seconds for a connection or a health check, and for a response after its request's timeout."""
+RETRY_S: Final = 0.1
+
+_REFUSALS: Final = (
+    *(errors.BadTransferTarget, errors.ChangeRefused, errors.ChangeUnderWay),
+    *(errors.SnapshotFailed, errors.Unsupported),
+)
+"""Errors that a client raises with the class that the member has raised."""
+
+
+class RemoteOperations(Operations):
+    """Operates a group through the client ports at ``_endpoints``."""
+
+    _endpoints: list[str]
+
+    @property
+    @abc.abstractmethod
+    def _http(self) -> httpx.AsyncClient: ...
+
+    async def status(self, timeout_s: float = CONNECT_TIMEOUT_S) -> dict[str, dict[str, Any]]:
+        """Return the status of each endpoint, or ``{"error": reason}`` if it does not answer."""
+        return await self._ask_all("/status", "name", timeout_s)
+
+    async def health(self, timeout_s: float = CHECK_TIMEOUT_S) -> dict[str, Health]:
+        """Return the health of each endpoint. One that does not answer is not live."""
+        found = await self._ask_all("/health", "live", timeout_s)
+        return {endpoint: _health_of(answer) for endpoint, answer in found.items()}
+
+    async def save_snapshot(self, member: str | None = None, timeout_s: float | None = None) -> int:
+        """Let a member write a snapshot; return its index. See ``Replica.save_snapshot``.
+
+        Args:
+            member: its name; not needed if the client has one endpoint.
+        """
+        answer = await self._post(await self._endpoint_of(member), "/snapshot", {}, timeout_s)
+        return int(answer["index"])
+
+    async def rebuild(self, member: str | None = None, timeout_s: float | None = None) -> None:
+        """Replace a member's state with the leader's; see ``Replica.rebuild``.
+
+        Args:
+            member: its name; not needed if the client has one endpoint.
+        """
+        await self._post(await self._endpoint_of(member), "/rebuild", {}, timeout_s)
+
+    async def backup(
+        self,
+        path: Path | str,
+        *,
+        consistency: Consistency = Consistency.LINEARIZABLE,
+        timeout_s: float | None = None,
+    ) -> BackupInfo:
+        consistency = Consistency(consistency)
+
+        async def download(endpoint: str, left_s: float) -> AsyncGenerator[bytes, None]:
+            url, body = (
+                f"{endpoint}/backup",
+                {"consistency": consistency.value, "timeout_s": left_s},
+            )
+            # A member may need minutes to copy a large state, and reports its own timeouts.
+            timeout = _timeouts(max(left_s, 600))
+            with _unreachable(endpoint):
+                async with self._http.stream("POST", url, json=body, timeout=timeout) as response:
+                    if not response.is_success:
+                        await response.aread()
+                        raise _error_of(endpoint, response)
+                    async for data in response.aiter_bytes(1024 * 1024):
+                        yield data
+
+        return await self._on_any_member(
+            lambda endpoint, left_s: save_backup(path, download(endpoint, left_s)),
+            timeout_s,
+            ready=consistency is Consistency.LINEARIZABLE,
+        )
+
+    async def transfer_leadership(
+        self, target: str | None = None, timeout_s: float | None = None
+    ) -> str:
+        def transfer(endpoint: str, left_s: float) -> Awaitable[Answer]:
+            return self._post(endpoint, "/leader", {"target": target}, left_s)
+
+        return str((await self._on_any_member(transfer, timeout_s, ready=True))["leader"])
+
+    async def list_members(self) -> tuple[Member, ...]:
+        statuses = await Retry(self._timeout_s).run(lambda _: self._statuses())
+        newest = max(statuses, key=lambda each: int(each["commit_index"]))
+        return tuple(
+            Member(each["id"], each["address"], each["learner"], decode_result(each["context"]))
+            for each in newest["members"]
+        )
+
+    async def change_membership(
+        self, changes: Sequence[MemberChange], timeout_s: float = CHANGE_TIMEOUT_S
+    ) -> None:
+        """Make all changes or none; see ``Node.change_membership``.
+
+        Raises:
+            ProposalDropped: nothing was changed; its subclasses name the reason.
+            OutcomeUnknown: the change may have been made, or may be made later.
+            BadRequest: the change was refused; the message says why.
+        """
+        try:
+            await self._try_changes(changes, timeout_s)
+        except (errors.ChangeRefused, errors.Unsupported) as error:
+            raise BadRequest(str(error)) from None
+
+    async def _try_changes(self, changes: Sequence[MemberChange], timeout_s: float) -> None:
+        def change(endpoint: str, left_s: float) -> Awaitable[Answer]:
+            body, left_s = encode_changes(changes), min(left_s, TIMEOUT_S_MAX)
+            return self._post(endpoint, "/members", body, left_s, lost=errors.OutcomeUnknown)
+
+        try:
+            await self._on_any_member(change, timeout_s, ready=False)
+        except errors.ReadFailed as error:
+            raise errors.NotLeader(None, str(error)) from None
+
+    async def _wait_for_members(self) -> Collection[str]:
+        statuses = await self._on_any_member(lambda *_: self._statuses(), None, ready=True)
+        return [status["name"] for status in statuses]
+
+    async def _statuses(self) -> list[Answer]:
+        """Return the status of each member that answers, at least one."""
+        found = (await self.status(CHECK_TIMEOUT_S)).values()
+        if statuses := [status for status in found if "error" not in status]:
+            return statuses
+        raise errors.ReadFailed(f"no member answers: {'; '.join(each['error'] for each in found)}")
+
+    async def _endpoint_of(self, member: str | None) -> str:
+        if member is None:
+            if len(self._endpoints) > 1:
+                raise errors.ConfigError("name the member: there are several endpoints")
+            return self._endpoints[0]
+        seen = []
+        for endpoint, status in (await self.status(CHECK_TIMEOUT_S)).items():
+            if status.get("name") == member:
+                return endpoint
+            seen.append(status.get("error") or f"{endpoint} is {status['name']!r}")
+        raise errors.UnknownMember(f"no endpoint is the member {member!r}: {'; '.join(seen)}")
+
+    async def _on_any_member(
+        self, call: Callable[[str, float], Awaitable[T]], timeout_s: float | None, *, ready: bool
+    ) -> T:
+        """Call the ready members, or all that answer, until one succeeds; healthy ones first."""
+        ends_s = time.monotonic() + (timeout_s or self._timeout_s)
+        while True:
+            reasons: list[str] = []
+            answers = await self._ask_all("/health", "live", CHECK_TIMEOUT_S)
+            found = {endpoint: _health_of(answer) for endpoint, answer in answers.items()}
+            for endpoint in sorted(found, key=lambda at: (not found[at], not found[at].ready)):
+                if "error" in answers[endpoint] or (ready and not found[endpoint].ready):
+                    reasons += found[endpoint].problems[:1]
+                    continue
+                try:
+                    return await call(endpoint, max(1.0, ends_s - time.monotonic()))
+                except (
+                    errors.ReadFailed,
+                    errors.QueueFull,
+                    errors.Halted,
+                    errors.Stopped,
+                ) as error:
+                    reasons.append(str(error))
+            if time.monotonic() >= ends_s:
+                raise errors.ReadFailed(f"no member is ready: {'; '.join(reasons)}")
+            await asyncio.sleep(RETRY_S)
+
+    async def _ask_all(self, path: str, expected: str, timeout_s: float) -> dict[str, Answer]:
+        """Return each endpoint's answer, which has the field ``expected`` or else ``error``."""
+        http = self._http
+
+        async def ask(endpoint: str) -> Answer:
+            try:
+                with _unreachable(endpoint):
+                    response = await http.get(endpoint + path, timeout=timeout_s)
+            except errors.ReadFailed as error:
+                return {"error": str(error)}
+            answer = _json_of(response)
+            return answer if expected in answer else {"error": str(_error_of(endpoint, response))}
+
+        found = await asyncio.gather(*map(ask, self._endpoints))
+        return dict(zip(self._endpoints, found, strict=True))
+
+    async def _post(
+        self,
+        endpoint: str,
+        path: str,
+        body: dict[str, Any],
+        timeout_s: float | None,
+        lost: type[errors.ConsensusError] = errors.ReadFailed,
+    ) -> Answer:
+        """Return a successful answer; raise ``lost`` if the request was sent, but not answered."""
+        body = {**body, "timeout_s": timeout_s or self._timeout_s}
+        timeout = _timeouts(body["timeout_s"] + 2 * CHECK_TIMEOUT_S)
+        with _unreachable(endpoint, lost):
+            response = await self._http.post(endpoint + path, json=body, timeout=timeout)
+        answer = _json_of(response)
+        if response.is_server_error and "outcome" not in answer:  # from an HTTP proxy
+            raise lost(f"{endpoint} answered with status {response.status_code}")
+        if not response.is_success or "outcome" not in answer:
+            raise _error_of(endpoint, response)
+        return answer
+
+
+def _health_of(answer: Answer) -> Health:
+    if "error" in answer:
+        return Health(False, False, (answer["error"],))
+    return Health(answer["live"], answer["ready"], tuple(answer.get("problems", ())))
+
+
+def _timeouts(response_s: float) -> tuple[float, float, float, float]:
+    """Return httpx's timeouts to connect, read, write, and get a pooled connection."""
+    return CHECK_TIMEOUT_S, response_s, response_s, response_s
+
+
+@contextlib.contextmanager
+def _unreachable(
+    endpoint: str, lost: type[errors.ConsensusError] = errors.ReadFailed
+) -> Iterator[None]:
+    with needs_extra("client"):
+        import httpx
+
+    try:
+        yield
+    except (httpx.HTTPError, ssl.SSLError) as error:
+        reason = str(error) or type(error).__name__
+        is_refused = isinstance(error, httpx.ConnectError) and "attempts failed" in reason
+        if not (is_refused or isinstance(error, httpx.TimeoutException)):
+            reason += " (does it need another secret or certificate?)"
+        is_unsent = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout)
+        kind = errors.ReadFailed if is_unsent else lost
+        raise kind(f"{endpoint} did not answer: {reason}") from None
+
+
+def _json_of(response: httpx.Response) -> dict[str, Any]:
+    try:
+        return dict(response.json())
+    except (ValueError, TypeError):
+        return {}
+
+
+def _error_of(endpoint: str, response: httpx.Response) -> errors.ConsensusError:
+    answer = _json_of(response)
+    if response.status_code == HTTPStatus.NOT_FOUND or "outcome" not in answer:
+        return errors.Unsupported(
+            f"{endpoint} has no route {response.url.path}: it is not a client port, or runs an "
+            "older release"
+        )
+    kind = vars(errors).get(str(answer.get("error")))
+    if isinstance(kind, type) and issubclass(kind, _REFUSALS):
+        return kind(answer.get("message"))
+    return decode_error(answer)
