@@ -54,7 +54,7 @@ class Connection:
         try:
             return len(tables.read_migrations(session.run))
         except sqlite3.Error as error:
-            raise session.explain(error) from None
+            session.fail(error)
 
     def commit(self) -> NoReturn:
         """Refuse to end the transaction."""
@@ -137,7 +137,7 @@ class Cursor:
         try:
             raw = session.execute(sql, parameters, many)
         except (sqlite3.Error, MemoryError) as error:
-            raise session.explain(error) from None
+            session.fail(error)
         self.description = raw.description
         if self.description is not None:
             unfinished = connection._unfinished
@@ -177,4 +177,4 @@ def _read_rows(raw: sqlite3.Cursor, connection: Connection, factory: Any) -> Ite
         if connection._session is None:
             raise
         raw.close()
-        raise session.explain(error) from None
+        session.fail(error)

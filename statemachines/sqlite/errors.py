@@ -1,10 +1,17 @@
-"""Separates the errors of a statement, which all members have, from those of one member."""
+"""Separates the errors of a statement, which all members have, from those of one member.
+
+The result code alone does not separate them. SQLite reports ``SQLITE_CORRUPT`` for an intact file
+whose index does not match its table, and ``SQLITE_FULL`` for a table that has no rowid left. Both
+codes therefore count as a fault of this member only after a check has confirmed the fault.
+"""
 
 from __future__ import annotations
 
+import os
 import sqlite3
-from collections.abc import Iterator
-from contextlib import contextmanager
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -22,6 +29,12 @@ _OF_THE_STATEMENT: Final = (
     sqlite3.SQLITE_SCHEMA,
     sqlite3.SQLITE_TOOBIG,
 )
+_OF_DAMAGE: Final = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
+_BROKEN_PAGES: Final = "*** in database main ***"
+"""Begins what ``PRAGMA quick_check`` says about pages, as opposed to the values in them."""
+_PROBE_BYTES: Final = 1024 * 1024
+
+Connect = Callable[[Path], sqlite3.Connection]
 
 
 def code_of(error: BaseException) -> int:
@@ -36,10 +49,47 @@ def is_statement_error(error: sqlite3.Error) -> bool:
     return code & 0xFF in _OF_THE_STATEMENT or code == sqlite3.SQLITE_CORRUPT_VTAB
 
 
-def storage_error(error: BaseException, path: Path) -> StorageError:
-    """Return the error that stops this member."""
-    if code_of(error) & 0xFF in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB):
-        return DataDamaged(f"{path} is damaged: {error}")
+def suggests_damage(error: BaseException) -> bool:
+    return code_of(error) & 0xFF in _OF_DAMAGE
+
+
+def confirmed_fault(
+    error: BaseException, path: Path, connect: Connect = sqlite3.connect
+) -> StorageError | None:
+    """Return the error that stops this member, or None if a statement may be the cause.
+
+    Args:
+        error: an error for which ``is_statement_error`` is false.
+        path: the database. After an error that suggests damage, the whole file is read.
+        connect: opens the database with the functions that its schema needs.
+    """
+    if isinstance(error, MemoryError):
+        return None
+    if suggests_damage(error):
+        is_damaged = _has_broken_pages(path, connect)
+        return DataDamaged(f"{path} is damaged: {error}") if is_damaged else None
+    if code_of(error) & 0xFF == sqlite3.SQLITE_FULL and _has_space(path.parent):
+        return None
+    return _unusable(error, path)
+
+
+def storage_error(
+    error: BaseException, path: Path, connect: Connect = sqlite3.connect
+) -> StorageError:
+    """Return the error that stops this member after a failure that no statement has caused."""
+    return confirmed_fault(error, path, connect) or _unusable(error, path)
+
+
+@contextmanager
+def storage_errors(path: Path, connect: Connect = sqlite3.connect) -> Iterator[None]:
+    """Raise ``storage_error`` for all errors of SQLite and of the system."""
+    try:
+        yield
+    except (sqlite3.Error, OSError) as error:
+        raise storage_error(error, path, connect) from error
+
+
+def _unusable(error: BaseException, path: Path) -> StorageError:
     if code_of(error) & 0xFF == sqlite3.SQLITE_FULL:
         return StorageError(
             f"cannot use {path}: its disk is full, or that of SQLite's temporary files "
@@ -48,10 +98,23 @@ def storage_error(error: BaseException, path: Path) -> StorageError:
     return StorageError(f"cannot use {path}: {str(error) or type(error).__name__}")
 
 
-@contextmanager
-def storage_errors(path: Path) -> Iterator[None]:
-    """Raise ``storage_error`` for all errors of SQLite and of the system."""
+def _has_broken_pages(path: Path, connect: Connect) -> bool:
+    if not path.is_file():
+        return False
     try:
-        yield
-    except (sqlite3.Error, OSError) as error:
-        raise storage_error(error, path) from error
+        with closing(connect(path)) as connection:
+            (verdict,) = connection.execute("PRAGMA quick_check(1)").fetchone()
+    except sqlite3.Error as error:
+        return code_of(error) in _OF_DAMAGE
+    return str(verdict).startswith(_BROKEN_PAGES)
+
+
+def _has_space(directory: Path) -> bool:
+    """Write a file, because the free space that the system reports ignores quotas."""
+    try:
+        with tempfile.TemporaryFile(dir=directory) as file:
+            file.write(os.urandom(_PROBE_BYTES))
+            file.flush()
+    except OSError:
+        return False
+    return True

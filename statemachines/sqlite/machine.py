@@ -142,10 +142,12 @@ class SqliteMachine(DurableMethodMachine):
             can_fail = store.writer.must_commit
             try:
                 store.writer.store_batch(position, outcomes, obsolete_index)
-                store.writer.run("COMMIT")
+                store.writer.commit()
             except sqlite3.Error as error:
-                if not (can_fail and is_statement_error(error)):
+                if not can_fail:
                     raise
+                if not is_statement_error(error):
+                    store.writer.fail(error)
                 migrations.failed(error)
                 raise RolledBack(error) from None
             store.committed(position, migrated=bool(migrations.running))

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Final
 
-from consensus.errors import StorageError
+from consensus.errors import StorageError, UncertainError
 from statemachines.sqlite.connection import Connection
 from statemachines.sqlite.migrations import Migrations
 from statemachines.sqlite.session import Session
@@ -40,7 +40,7 @@ class Scope:
         if (
             failure is not error
             and failure
-            and (error is None or isinstance(failure, StorageError))
+            and (error is None or isinstance(failure, StorageError | UncertainError))
         ):
             raise failure
         if type(error) is sqlite3.OperationalError and (
@@ -75,7 +75,7 @@ class CommandScope(Scope):
         try:
             with self:
                 yield
-            writer.run("COMMIT")
+            writer.commit()
         finally:
             writer.rollback()
         self._store.committed(self._store.position, migrated=True)
@@ -86,7 +86,7 @@ class QueryScope(Scope):
 
     def _begin(self) -> Session:
         self._reader = self._store.take_reader()
-        self._reader.begin()
+        self._reader.begin(self._store.writer.schema_changes)
         return self._reader
 
     def _end(self, *, succeeded: bool) -> None:

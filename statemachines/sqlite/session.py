@@ -10,12 +10,19 @@ from pathlib import Path
 from typing import Any, ClassVar, Final, NamedTuple, NoReturn
 
 from consensus.errors import ReadFailed
-from statemachines.sqlite.errors import code_of, is_statement_error, storage_error
+from statemachines.sqlite.errors import (
+    code_of,
+    confirmed_fault,
+    is_statement_error,
+    suggests_damage,
+)
 from statemachines.sqlite.functions import TimeFunctions, refuse_unsafe_functions
 from statemachines.sqlite.rules import RESERVED_PREFIX, refusal
 
 ROW_BYTES_MAX: Final = 64 * 1024 * 1024
 
+_CHECK_TIME_SHARE: Final = 0.05
+"""The part of its time that a connection spends on checking an intact file for failing queries."""
 _OWN: Final = f" /* {secrets.token_hex(8)} */"
 """Ends the package's own statements. A user's statement with the same text would come from the
 cache of compiled statements, without being authorized."""
@@ -71,7 +78,7 @@ class Session:
             self._is_own = False
 
     def execute(self, sql: str, parameters: Any, many: bool) -> sqlite3.Cursor:
-        """Begin a statement of the user. Pass its errors to ``explain``."""
+        """Begin a statement of the user. Pass its errors to ``fail``."""
         self._refusal = ""
         return (self._raw.executemany if many else self._raw.execute)(sql, parameters)
 
@@ -79,9 +86,18 @@ class Session:
         """Return what to raise for the error of a user's statement."""
         reason, self._refusal = self._refusal, ""
         if isinstance(error, MemoryError) or not is_statement_error(error):
-            self.failure = storage_error(error, self.path)
+            self.failure = self._fault(error)
             return self.failure
         return sqlite3.NotSupportedError(reason) if reason else error
+
+    def fail(self, error: sqlite3.Error | MemoryError) -> NoReturn:
+        """Raise the result of ``explain``. A fault keeps SQLite's error as its cause."""
+        explained = self.explain(error)
+        raise explained from explained.__cause__
+
+    def _fault(self, error: Exception) -> Exception:
+        """Return what ends the call after an error that other members may not have."""
+        raise NotImplementedError
 
     def close(self) -> None:
         if self._times:
@@ -123,14 +139,24 @@ class Reader(Session):
     def __init__(self, path: Path, settings: Settings, *, context_time: bool) -> None:
         super().__init__(path, settings)
         self._deadline_s = math.inf
+        self._next_check_s = 0.0
+        self._schema_changes = 0
         self._raw.set_progress_handler(self._must_stop, 20_000)
         self.run("PRAGMA query_only = ON")
         if context_time:
             self._times = TimeFunctions(self._raw, None)
 
-    def begin(self) -> None:
-        """Begin a query. All its statements see the same state."""
+    def begin(self, schema_changes: int) -> None:
+        """Begin a query. All its statements see the same state.
+
+        Args:
+            schema_changes: see ``Writer``. SQLite notices a new schema only in statements that read
+                a table, and never notices new statistics.
+        """
         self.failure = None
+        if schema_changes != self._schema_changes:
+            self.run("PRAGMA writable_schema = RESET")
+            self._schema_changes = schema_changes
         self.run("BEGIN")
         self._deadline_s = time.monotonic() + self.settings.query_timeout_s
 
@@ -151,6 +177,14 @@ class Reader(Session):
                 f"the query took more than {self.settings.query_timeout_s} s (query_timeout_s)"
             )
         return self.failure
+
+    def _fault(self, error: Exception) -> Exception:
+        began_s = time.monotonic()
+        if suggests_damage(error) and began_s < self._next_check_s:
+            return error
+        fault = confirmed_fault(error, self.path)
+        self._next_check_s = began_s + (time.monotonic() - began_s) / _CHECK_TIME_SHARE
+        return fault or error
 
     def _must_stop(self) -> bool:
         return not self._is_own and (self.is_interrupted or time.monotonic() > self._deadline_s)

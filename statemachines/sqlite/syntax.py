@@ -23,6 +23,23 @@ def quoted(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
 
 
+def literal(text: str) -> str:
+    """Return text as a string literal."""
+    return "'" + text.replace("'", "''") + "'"
+
+
+def unquoted(token: str) -> str:
+    """Return the name for which a token stands. SQLite accepts four kinds of quotes."""
+    if token[0] == "[":
+        return token[1:-1]
+    return token[1:-1].replace(token[0] * 2, token[0]) if token[0] in "\"'`" else token
+
+
+def words_of(sql: str) -> Iterator[str]:
+    """Yield the tokens of a statement in lower case, with their quotes."""
+    return (token[0].lower() for token in _tokens(sql))
+
+
 def first_word(sql: str) -> str:
     """Return the keyword with which a statement begins, in lower case."""
     return next((token[0].lower() for token in _tokens(sql) if token[0].isalpha()), "")

@@ -8,9 +8,15 @@ from pathlib import Path
 from typing import Any, Final
 
 from consensus import Position
-from consensus.errors import StorageError
+from consensus.errors import StorageError, UncertainError
 from statemachines.sqlite import guards, indexes, tables
-from statemachines.sqlite.errors import code_of, is_statement_error, storage_error, storage_errors
+from statemachines.sqlite.errors import (
+    code_of,
+    confirmed_fault,
+    is_statement_error,
+    storage_error,
+    storage_errors,
+)
 from statemachines.sqlite.functions import reads_clock, replicate_functions
 from statemachines.sqlite.rules import RESERVED, RESERVED_PREFIX
 from statemachines.sqlite.session import ROW_BYTES_MAX, Session, Settings
@@ -62,6 +68,8 @@ class Writer(Session):
         self._schema_changed = True
         self._statistics_changed = False
         self._obsolete_index = 0
+        self.schema_changes = 0
+        """Counts the commits that may have changed the schema or the statistics."""
         try:
             self._times = replicate_functions(self._raw, self._refuse)
             self._raw.create_function(guards.READS_CLOCK, -1, reads_clock)
@@ -108,6 +116,10 @@ class Writer(Session):
         finally:
             self._raw.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, ROW_BYTES_MAX)
 
+    def commit(self) -> None:
+        self.run("COMMIT")
+        self.schema_changes += self._schema_changed
+
     def rollback(self) -> None:
         if self._raw.in_transaction:
             self.run("ROLLBACK")
@@ -126,7 +138,7 @@ class Writer(Session):
             raise storage_error(error, self.path) from error
 
     def end_command(self, *, keep: bool) -> None:
-        if isinstance(self.failure, StorageError) or not self._raw.in_transaction:
+        if isinstance(self.failure, StorageError | UncertainError) or not self._raw.in_transaction:
             return
         try:
             if not keep:
@@ -135,11 +147,13 @@ class Writer(Session):
             if self._statistics_changed:
                 self._reload_schema()
         except sqlite3.Error as error:
-            if self._commit_can_fail and is_statement_error(error):
-                with storage_errors(self.path):
-                    self.rollback()
-                raise
-            raise storage_error(error, self.path) from error
+            if not self._commit_can_fail:
+                raise storage_error(error, self.path) from error
+            if not is_statement_error(error):
+                raise self._fault(error) from error
+            with storage_errors(self.path):
+                self.rollback()
+            raise
 
     def execute(self, sql: str, parameters: Any, many: bool) -> sqlite3.Cursor:
         self._steps = 0
@@ -148,23 +162,25 @@ class Writer(Session):
         word, text = first_word(sql), sql.lower()
         self._schema_changed = True
         self._statistics_changed |= word == "analyze" or "sqlite_stat" in text
-        checked = guards.installed_guards(self.run)
+        checked: set[str] | None = None
+        affected: guards.Tables = ()
+        if word in ("create", "alter", "drop"):
+            affected = guards.affected_tables(self.run, sql)
+            checked = guards.installed_guards(self.run, affected)
         altered: indexes.Definitions = {}
         if word == "alter":
             if RESERVED_PREFIX in text:  # the authorizer does not see new names
                 self._refuse(RESERVED)
-            guards.remove_clock_guards(self.run)
+            guards.remove_guards(self.run, checked or set())
             if "add" in names_in(sql):
                 altered = indexes.table_definitions(self.run)
         try:
             return super().execute(sql, parameters, many)
         except (sqlite3.Error, MemoryError) as error:
-            raise self.explain(error) from None
+            self.fail(error)
         finally:
             if self.failure is None:
-                self._check_schema(
-                    checked if word in ("create", "alter", "drop") else None, altered
-                )
+                self._check_schema(text, checked, affected, altered)
 
     def explain(self, error: sqlite3.Error | MemoryError) -> Exception:
         explained: Exception
@@ -179,18 +195,31 @@ class Writer(Session):
             self.failure = explained
         return explained
 
-    def _check_schema(self, checked: set[str] | None, altered: indexes.Definitions) -> None:
+    def _fault(self, error: Exception) -> Exception:
+        fault = confirmed_fault(error, self.path) or UncertainError(str(error) or "out of memory")
+        fault.__cause__ = error
+        return fault
+
+    def _check_schema(
+        self,
+        sql: str,
+        checked: set[str] | None,
+        affected: guards.Tables,
+        altered: indexes.Definitions,
+    ) -> None:
         """Follow a statement that was not ordinary. If that fails, so does the command."""
         try:
             if altered:
                 indexes.rebuild_affected_indexes(self.run, altered)
             if checked is not None:
-                guards.update_guards(self.run, checked)
-            self._commit_can_fail |= self._finds_deferred_work()
+                guards.update_guards(self.run, checked, affected)
+                self._statistics_changed |= bool(self.run("PRAGMA main.table_info(sqlite_stat1)"))
+            if not self._commit_can_fail and ("virtual" in sql or "defer" in sql):
+                self._commit_can_fail = self._finds_deferred_work()
             guards.check_sequences(self.run)
         except (sqlite3.Error, MemoryError) as error:
             self.failure = self.explain(error)
-            raise self.failure from None
+            raise self.failure from self.failure.__cause__
 
     def _finds_deferred_work(self) -> bool:
         if self.run("SELECT 1 FROM sqlite_master WHERE sql LIKE 'CREATE VIRTUAL%'"):
