@@ -46,6 +46,16 @@ def add(client: SyncClient, named_peer: str, learner: bool) -> None:
     _print_start(name, url, client.add_member(name, urlsplit(url).netloc, learner=learner))
 
 
+@member.command()
+@click.argument("old")
+@_named_peer
+@with_client
+def replace(client: SyncClient, old: str, named_peer: str) -> None:
+    """Remove the member OLD, which may be lost, and add another. It can have the same URL."""
+    name, url = parse_member(named_peer, "NAME=URL")
+    _print_start(name, url, client.replace_member(old, name, urlsplit(url).netloc))
+
+
 def _print_start(name: str, url: str, members: dict[str, str]) -> None:
     scheme = urlsplit(url).scheme
     cluster = ",".join(f"{each}={scheme}://{address}" for each, address in members.items())
