@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import sys
-from typing import Any
+from importlib.metadata import entry_points
+from typing import Any, Final, cast
 
 import click
 
@@ -19,9 +21,31 @@ from consensus.remote.client import SyncClient
 from consensus.remote.wire import BadRequest, UnsupportedResult
 from consensus.types import Consistency
 
+COMMANDS_GROUP: Final = "raftyard.commands"
+"""The group of entry points by which other packages add a ``click.Command``."""
+
 
 class _Commands(click.Group):
-    """Prints the errors of all commands in one line."""
+    """Finds the commands of other packages, and prints the errors of all commands in one line."""
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return sorted({*self.commands, *entry_points(group=COMMANDS_GROUP).names})
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        if cmd_name in self.commands:
+            return self.commands[cmd_name]
+        for entry in entry_points(group=COMMANDS_GROUP, name=cmd_name):
+            try:
+                return cast(click.Command, entry.load())
+            except Exception as error:
+                reason = f"The command {cmd_name} cannot be loaded: {error}"
+                return click.Command(
+                    cmd_name,
+                    {"ignore_unknown_options": True, "allow_extra_args": True},
+                    functools.partial(fail, reason),
+                    help=reason,
+                )
+        return None
 
     def invoke(self, ctx: click.Context) -> Any:
         try:
