@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import functools
+import io
 import json
+import os
+import re
 import sys
 from importlib.metadata import entry_points
 from typing import Any, Final, cast
@@ -23,6 +26,9 @@ from consensus.types import Consistency
 
 COMMANDS_GROUP: Final = "raftyard.commands"
 """The group of entry points by which other packages add a ``click.Command``."""
+
+_LABELLED_TEXT: Final = re.compile(r'\s*[\[{][^\[\]{}"]*[\]}].*[^\]}\s]\s*', re.DOTALL)
+"""Text such as "[urgent] call back", which nobody has meant as JSON."""
 
 
 class _Commands(click.Group):
@@ -62,6 +68,8 @@ class _Commands(click.Group):
 @click.version_option(__version__)
 def main() -> None:
     """Serve a replicated state machine and call it."""
+    if isinstance(sys.stdout, io.TextIOWrapper):  # results and problems can contain any text
+        sys.stdout.reconfigure(errors="backslashreplace")
 
 
 def _arguments(values: tuple[str, ...]) -> dict[str, Any]:
@@ -73,7 +81,13 @@ def _arguments(values: tuple[str, ...]) -> dict[str, Any]:
             raise ConfigError(f"argument {value!r} is not name=value")
         try:
             arguments[name] = json.loads(text)
-        except ValueError:
+        except (ValueError, RecursionError) as error:
+            if text.lstrip().startswith(("{", "[")) and not _LABELLED_TEXT.fullmatch(text):
+                raise ConfigError(
+                    f"the value of {name} is not valid JSON: {error}. Nothing was sent. Protect "
+                    f"JSON from the shell, as in {name}='{{\"a\": 1}}', or quote it as text, as in "
+                    f"{name}='\"[a]\"'"
+                ) from None
             arguments[name] = text
     return arguments
 
@@ -82,7 +96,7 @@ def _encode(method: str, arguments: tuple[str, ...], raw: bool) -> bytes:
     if raw:
         if arguments:
             raise ConfigError("--raw takes one text, and no arguments")
-        return method.encode()
+        return os.fsencode(method)
     return encode_call(method, _arguments(arguments))
 
 
@@ -93,7 +107,12 @@ def _print(result: Any) -> None:
         return
     if isinstance(result, dict) and result.keys() - {"$exception"} == {"refused"}:
         fail(f"refused: {result['refused']}")
-    click.echo(json.dumps(result, ensure_ascii=False, default=repr))
+    text = json.dumps(result, ensure_ascii=False, default=repr)
+    try:
+        text.encode(sys.stdout.encoding)
+    except UnicodeEncodeError:  # a lone surrogate, or a terminal without UTF-8
+        text = json.dumps(result, default=repr)
+    click.echo(text)
 
 
 @main.command()
@@ -104,7 +123,8 @@ def _print(result: Any) -> None:
 def call(client: SyncClient, method: str, arguments: tuple[str, ...], raw: bool) -> None:
     """Run a command of the served machine and print its result as JSON.
 
-    A VALUE is JSON, or otherwise text. Quote text that looks like a number: id='"7"'.
+    A VALUE is JSON, or otherwise text. Quote text that looks like a number: id='"7"'. Malformed
+    JSON that begins with { or [ is refused.
 
     Exits with 3 if the command may have been applied or not.
     """

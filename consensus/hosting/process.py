@@ -31,8 +31,9 @@ async def run_process(runner: Runner, client_addresses: Sequence[str]) -> str:
     try:
         with contextlib.suppress(Stopped):
             await runner.start()
-            log.info("ready", name=runner.node.engine.node_id, clients=list(client_addresses))
-            systemd.ready("Serving clients")
+            if runner.is_live:  # it may have halted while it applied its log
+                log.info("ready", name=runner.node.engine.node_id, clients=list(client_addresses))
+                systemd.ready("Serving clients")
         reason = await runner.wait_ended()
         systemd.stopping()
         return reason

@@ -30,6 +30,7 @@ class LoopThread(Portal):
     """Runs coroutines for other threads; ``name`` is the name of the thread."""
 
     def __init__(self, name: str) -> None:
+        self.closed_reason = f"the {name} was stopped or closed: create a new one"
         self._ended = Flag()
         self._errors: list[BaseException] = []
         self._last: dict[str, Coroutine[Any, Any, object] | None] = {}
