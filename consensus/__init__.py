@@ -52,6 +52,7 @@ if TYPE_CHECKING:
     from consensus.handle import Handle
     from consensus.hosting.backup_json import write_backup_json
     from consensus.hosting.restore import restore_backup
+    from consensus.hosting.settings import MemberSettings
     from consensus.machines.codec import register_type
     from consensus.machines.durable import DurableMethodMachine
     from consensus.machines.machine_set import MachineSet
@@ -120,6 +121,7 @@ __all__ = [
     "Member",
     "MemberChange",
     "MemberExists",
+    "MemberSettings",
     "MemberWasRemoved",
     "MethodMachine",
     "Node",

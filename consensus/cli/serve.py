@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, get_args
 
+import attrs
 import click
 import uvloop
 
@@ -17,11 +18,11 @@ from consensus.cli.flags import (
     read_secret,
 )
 from consensus.hosting.launcher import create_launcher
-from consensus.hosting.loading import cluster_token, load_machine
+from consensus.hosting.loading import cluster_token, load_engine_factory, load_machine
 from consensus.hosting.port import ClientPort, MetricsPort
 from consensus.hosting.process import run_process
 from consensus.hosting.runner import Runner
-from consensus.hosting.settings import data_directory
+from consensus.hosting.settings import EngineName, data_directory
 from consensus.runtime import descriptors
 from consensus.runtime.logoutput import open_standard_streams
 from consensus.runtime.logs import log_to_stdout
@@ -74,10 +75,11 @@ DEFAULT_PEER_URL: Final = "http://localhost:2380"
 @click.option("--checking", is_flag=True, help="Report calls that break the rules. For tests.")
 @click.option(
     "--engine",
-    type=click.Choice(["native", "pysyncobj", "local"]),
+    metavar="[native|pysyncobj|local|MODULE:NAME]",
     default="native",
     show_default=True,
-    help="pysyncobj does not sync to disk. local is one member in memory.",
+    help="pysyncobj does not sync to disk. local is one member in memory. MODULE:NAME "
+    "creates an engine of another package.",
 )
 @click.option("--election-timeout", default=1000, show_default=True, help="Milliseconds.")
 @click.option("--heartbeat-interval", default=100, show_default=True, help="Milliseconds.")
@@ -129,6 +131,8 @@ def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
         clients, certificates = client_addresses(flags), load_certificates(flags)
         loaded = load_machine(machine, directory / "machine")
         settings = member_settings(flags, directory, certificates, cluster_token(machine, loaded))
+        if flags["engine"] not in get_args(EngineName):
+            settings = attrs.evolve(settings, engine=load_engine_factory(flags["engine"]))
         runner = Runner(
             loaded,
             create_launcher(settings),

@@ -12,6 +12,7 @@ from consensus.engines.local import LocalEngine
 from consensus.engines.native import NativeEngine
 from consensus.engines.native.options import EngineOptions
 from consensus.errors import ConfigError
+from consensus.hosting.exposure import check_peer_port
 from consensus.hosting.settings import MemberSettings
 from consensus.runtime.secret import secret_bytes, secret_contexts
 
@@ -24,16 +25,29 @@ def create_engine(settings: MemberSettings) -> Engine:
     """Return an engine that is not started; raise ``ConfigError`` for wrong settings."""
     if settings.engine == "native":
         return native_engine(settings)
-    if settings.engine not in ("pysyncobj", "local"):
-        raise ConfigError(f'engine={settings.engine!r}: use "native", "pysyncobj" or "local"')
+    if not callable(settings.engine) and settings.engine not in ("pysyncobj", "local"):
+        raise ConfigError(
+            f'engine={settings.engine!r}: use "native", "pysyncobj", "local", or a function that '
+            "creates an engine from MemberSettings"
+        )
     if settings.join or settings.restore:
         raise ConfigError(f"{'join' if settings.join else 'restore'} needs the native engine")
+    if callable(settings.engine):
+        return checked_engine(settings.engine(settings))
     if settings.engine == "pysyncobj":
         return _pysyncobj_engine(settings)
     if len(settings.members) > 1:
         raise ConfigError("the local engine is one member in memory; it cannot be a cluster")
     _check_names(settings, ())
     return LocalEngine(settings.name)
+
+
+def checked_engine(engine: object) -> Engine:
+    """Return an engine that a program has created; raise ``ConfigError`` if it cannot be used."""
+    if not isinstance(engine, Engine):
+        raise ConfigError(f"the engine factory returned {engine!r}, which is not an Engine")
+    check_peer_port(engine)
+    return engine
 
 
 def native_engine(

@@ -1,4 +1,4 @@
-"""Creates a state machine from ``module:Machine`` on a command line."""
+"""Loads the machine and the engine that a command line names as ``module:name``."""
 
 from __future__ import annotations
 
@@ -9,7 +9,9 @@ import sys
 from pathlib import Path
 from typing import Any
 
+from consensus.engine import Engine
 from consensus.errors import ConfigError
+from consensus.hosting.settings import EngineFactory
 from consensus.machines.adapter import adapter_of
 from consensus.statemachine import StateMachine
 
@@ -25,29 +27,7 @@ def load_machine(name: str, directory: Path) -> StateMachine:
     Raises:
         ConfigError: it cannot be imported or created, or is not a state machine.
     """
-    module_name, colon, path = name.partition(":")
-    if not colon or not module_name or not path:
-        raise ConfigError(f"{name!r} is not module:Machine, as in examples.counter:Counter")
-    if os.getcwd() not in sys.path:
-        sys.path.insert(0, os.getcwd())
-    try:
-        found: Any = importlib.import_module(module_name)
-    except ImportError as error:
-        raise ConfigError(
-            f"cannot import {module_name!r}: {error}. Check the spelling, and that it is installed "
-            f"or located in {os.getcwd()}"
-        ) from None
-    except Exception as error:
-        raise ConfigError(
-            f"importing {module_name!r} failed: {type(error).__name__}: {error}. "
-            f"Run `python -c 'import {module_name}'` to see where"
-        ) from None
-    for part in path.split("."):
-        if not hasattr(found, part):
-            machines = ", ".join(_machine_classes(sys.modules[module_name]))
-            has = f"it has the machines {machines}" if machines else "it has no state machine"
-            raise ConfigError(f"{module_name!r} has no {path!r}; {has}")
-        found = getattr(found, part)
+    found = _find(name, "module:Machine, as in examples.counter:Counter", StateMachine, "machine")
     if isinstance(found, StateMachine):
         return found
     if not callable(found):
@@ -67,13 +47,49 @@ def load_machine(name: str, directory: Path) -> StateMachine:
     return machine
 
 
-def _machine_classes(module: Any) -> list[str]:
+def load_engine_factory(name: str) -> EngineFactory:
+    """Return the class or function that "module:name" refers to; raise ``ConfigError``."""
+    found: EngineFactory = _find(name, "native, pysyncobj, local or module:name", Engine, "engine")
+    try:
+        inspect.signature(found).bind(None)
+    except (TypeError, ValueError) as error:
+        raise ConfigError(f"{name} must create an engine from MemberSettings: {error}") from None
+    return found
+
+
+def _find(name: str, form: str, kind: type, noun: str) -> Any:
+    """Import "module:name". The other arguments describe what is expected, for errors."""
+    module_name, colon, path = name.partition(":")
+    if not colon or not module_name or not path:
+        raise ConfigError(f"{name!r} is not {form}")
+    if os.getcwd() not in sys.path:
+        sys.path.insert(0, os.getcwd())
+    try:
+        found: Any = importlib.import_module(module_name)
+    except ImportError as error:
+        raise ConfigError(
+            f"cannot import {module_name!r}: {error}. Check the spelling, and that it is installed "
+            f"or located in {os.getcwd()}"
+        ) from None
+    except Exception as error:
+        raise ConfigError(
+            f"importing {module_name!r} failed: {type(error).__name__}: {error}. "
+            f"Run `python -c 'import {module_name}'` to see where"
+        ) from None
+    for part in path.split("."):
+        if not hasattr(found, part):
+            names = ", ".join(_classes(sys.modules[module_name], kind))
+            has = f"it has the {noun}s {names}" if names else f"it has no {noun}"
+            raise ConfigError(f"{module_name!r} has no {path!r}; {has}")
+        found = getattr(found, part)
+    return found
+
+
+def _classes(module: Any, kind: type) -> list[str]:
     return [
         name
         for name, found in vars(module).items()
-        if inspect.isclass(found)
-        and issubclass(found, StateMachine)
-        and not inspect.isabstract(found)
+        if inspect.isclass(found) and issubclass(found, kind) and not inspect.isabstract(found)
     ]
 
 

@@ -17,6 +17,7 @@ from consensus.errors import ConfigError, Stopped
 from consensus.hosting.launcher import create_launcher
 from consensus.hosting.runner import Runner
 from consensus.hosting.settings import (
+    EngineFactory,
     EngineName,
     Members,
     MemberSettings,
@@ -70,7 +71,8 @@ class Replica(ThreadedMember):
         client_tls: TLS of the client port, instead of the secret.
         metrics_address: "host:port" on which to serve only health and metrics, in plain HTTP.
         restore: a backup with which a new group begins. It is read only at the first start.
-        engine: "native", "pysyncobj", or "local" for one member in memory.
+        engine: "native", "pysyncobj", "local" for one member in memory, or a function that
+            creates an ``Engine`` from ``MemberSettings``.
         checking: report commands and queries that break the rules of replication. For tests.
         clock: the source of the commands' time. For tests.
         switch_interval_s: passed to ``sys.setswitchinterval`` while the member runs.
@@ -94,7 +96,7 @@ class Replica(ThreadedMember):
         client_tls: ssl.SSLContext | None = None,
         metrics_address: str | None = None,
         restore: Path | str | None = None,
-        engine: EngineName = "native",
+        engine: EngineName | EngineFactory = "native",
         checking: bool = False,
         clock: Clock | None = None,
         switch_interval_s: float | None = None,

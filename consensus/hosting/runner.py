@@ -33,13 +33,21 @@ REBUILD_PERIOD_S: Final = 600.0
 
 
 class Launcher:
-    """Provides the engine of a member. This base class has one engine, for one start."""
+    """Provides the engine for each start of a member.
+
+    Args:
+        engine: that of the first start.
+        create: returns that of a later start. Without it the member is never restarted.
+    """
 
     can_restart = False
 
-    def __init__(self, engine: Engine) -> None:
+    def __init__(self, engine: Engine, create: Callable[[], Engine] | None = None) -> None:
         self.engine = engine
         self.problems: dict[str, str] = {}
+        self.can_restart |= create is not None
+        self._create = create
+        self._is_used = False
 
     @property
     def is_joining(self) -> bool:
@@ -48,6 +56,9 @@ class Launcher:
 
     async def prepare(self) -> Engine:
         """Return the engine for the next start."""
+        if self._is_used and self._create is not None:
+            self.engine = self._create()
+        self._is_used = True
         return self.engine
 
     async def started(self, node: Node, tasks: TaskSupervisor) -> None:

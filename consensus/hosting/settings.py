@@ -3,32 +3,38 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any, Literal
 
 import attrs
 
+from consensus.engine import Engine
 from consensus.errors import ConfigError
 from consensus.runtime.addresses import check_address as check_address
 
 EngineName = Literal["native", "pysyncobj", "local"]
+EngineFactory = Callable[["MemberSettings"], Engine]
 Members = Iterable[str] | Mapping[str, str]
 
 
 @attrs.frozen(kw_only=True)
 class MemberSettings:
-    """See ``Replica`` for the fields.
+    """The settings of a member, which an engine factory receives. See ``Replica`` for the fields.
 
     Args:
+        members: the peer address of each founding member by its name, including this member.
+        directory: the data directory, which may not exist yet.
+        secret: the engine must protect its connections with it, or raise ``ConfigError``.
         default_cluster: the name of a new group if ``options`` has no ``cluster``.
-        options: keyword arguments of the engine.
+        options: the further keyword arguments of ``Replica``, or the flags of ``raftyard serve``
+            under the names of ``EngineOptions``.
     """
 
     name: str
     members: Mapping[str, str]
     directory: Path
-    engine: EngineName = "native"
+    engine: EngineName | EngineFactory = "native"
     join: bool | str = False
     restore: Path | None = None
     secret: str | bytes | None = attrs.field(default=None, repr=False)

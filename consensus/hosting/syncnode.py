@@ -7,7 +7,8 @@ program slows down the node: servers should use ``Node``.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from typing import cast
 
 from consensus.calls.callers import BlockingCaller
 from consensus.engine import Engine
@@ -28,24 +29,29 @@ class SyncNode(ThreadedMember, BlockingCaller):
             print(node.query(Counter.encode("read")))
 
     Args:
-        machine, engine, skip_calls, checking: see ``Node``.
+        machine, skip_calls, checking: see ``Node``.
+        engine: an engine, or a function that creates one. Only with a function does the node
+            continue after ``rebuild``; otherwise it halts, and is rebuilt at its next start.
         switch_interval_s: see ``Replica``.
     """
 
     def __init__(
         self,
         machine: StateMachine,
-        engine: Engine,
+        engine: Engine | Callable[[], Engine],
         *,
         skip_calls: Sequence[str] = (),
         checking: bool = False,
         switch_interval_s: float | None = None,
     ) -> None:
         check_switch_interval(switch_interval_s)
-        check_peer_port(engine)
-        runner = Runner(machine, Launcher(engine), skip_calls=skip_calls, checking=checking)
-        self._host = RunnerThread(runner, f"node {engine.node_id}", switch_interval_s)
-        self._caller = runner.node
+        create = engine if callable(engine) else None
+        first = create() if create else cast(Engine, engine)
+        check_peer_port(first)
+        runner = Runner(machine, Launcher(first, create), skip_calls=skip_calls, checking=checking)
+        self._host = RunnerThread(runner, f"node {first.node_id}", switch_interval_s)
+        # The dispatcher follows the runner to the node of the next start.
+        self._caller = runner.node if create is None else self._host.dispatcher
 
     def start(self) -> None:
         """Start the node; see ``Node.start``."""
