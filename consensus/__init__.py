@@ -81,7 +81,7 @@ if TYPE_CHECKING:
         UpdateMember,
     )
 
-__version__ = "0.2.0"
+__version__ = "0.3.0"
 
 __all__ = [
     "AddMember",
