@@ -8,14 +8,18 @@ records a handshake sees that name and can test guesses against it: a secret mus
 
 from __future__ import annotations
 
+import codecs
+import contextlib
 import datetime
 import functools
 import hashlib
 import hmac
 import importlib.util
+import os
 import secrets
 import ssl
 import tempfile
+from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
 from consensus.errors import ConfigError
@@ -58,12 +62,21 @@ def secret_contexts(secret: str | bytes) -> SecretContexts:
     """
     if not HAS_CRYPTO:
         raise ConfigError("a secret needs the package cryptography: pip install cryptography")
-    return derive_contexts(secret_bytes(secret), _SALT, "raftyard")
+    # An editor may have put a byte order mark into some copies of a secret file. Members of 0.2.0
+    # take the mark as a part of the secret, so clients keep it, and servers accept both forms.
+    data, mark = secret_bytes(secret), codecs.BOM_UTF8
+    other = data.removeprefix(mark).strip() if data.startswith(mark) else mark + data
+    return derive_contexts(data, _SALT, "raftyard", other)
 
 
 @functools.lru_cache(maxsize=8)
-def derive_contexts(secret: bytes, salt: bytes, common_name: str) -> SecretContexts:
-    """Return contexts that accept only those derived from the same arguments."""
+def derive_contexts(
+    secret: bytes, salt: bytes, common_name: str, other: bytes | None = None
+) -> SecretContexts:
+    """Return contexts that accept only those derived from the same arguments.
+
+    The server also accepts clients with the secret ``other``.
+    """
     derived = hashlib.scrypt(secret, salt=salt, n=2**14, r=8, p=1, dklen=_KEY_BYTES + _NAME_BYTES)
     server_name = f"{derived[_KEY_BYTES:].hex()}.invalid"
     passphrase = secrets.token_hex().encode()
@@ -71,22 +84,51 @@ def derive_contexts(secret: bytes, salt: bytes, common_name: str) -> SecretConte
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     client = VerifyingContext(ssl.PROTOCOL_TLS_CLIENT)
     client.server_name, client.authorities = server_name, "the shared secret"
-    with tempfile.NamedTemporaryFile(buffering=0) as file:  # ssl reads keys from files only
-        file.write(certificate + key)
+    with _as_file(certificate + key) as path:  # ssl reads keys from files only
         for context in (server, client):
             context.minimum_version = ssl.TLSVersion.TLSv1_3
             context.check_hostname = False
             context.verify_mode = ssl.CERT_REQUIRED
             context.load_verify_locations(cadata=certificate.decode())
-            context.load_cert_chain(file.name, password=passphrase)
+            context.load_cert_chain(path, password=passphrase)
+
+    @functools.cache
+    def other_contexts() -> SecretContexts:
+        return derive_contexts(other, salt, common_name)
 
     def check_name(connection: Any, name: str | None, context: Any) -> int | None:
-        matches = hmac.compare_digest((name or "").encode(), server_name.encode())
-        return None if matches else ssl.ALERT_DESCRIPTION_ACCESS_DENIED
+        asked = (name or "").encode()
+        if hmac.compare_digest(asked, server_name.encode()):
+            return None
+        if other and hmac.compare_digest(asked, other_contexts().server_name.encode()):
+            connection.context = other_contexts().server
+            return None
+        return ssl.ALERT_DESCRIPTION_ACCESS_DENIED
 
     server.sni_callback = check_name
     server.num_tickets = 0
     return SecretContexts(server, client, server_name)
+
+
+@contextlib.contextmanager
+def _as_file(data: bytes) -> Iterator[str]:
+    """Yield the path of a file with ``data``. On Linux it is in memory and needs no directory."""
+    with contextlib.ExitStack() as opened:
+        path = ""
+        with contextlib.suppress(AttributeError, OSError):
+            memory = opened.enter_context(open(os.memfd_create("raftyard"), "wb", buffering=0))
+            memory.write(data)
+            path = f"/proc/self/fd/{memory.fileno()}"
+        if not os.access(path, os.R_OK):
+            try:
+                file = opened.enter_context(tempfile.NamedTemporaryFile(buffering=0))
+                file.write(data)
+            except OSError as error:
+                raise ConfigError(
+                    f"a secret needs a temporary file: set TMPDIR to a writable directory ({error})"
+                ) from None
+            path = file.name
+        yield path
 
 
 def _certificate_and_key(seed: bytes, common_name: str, passphrase: bytes) -> tuple[bytes, bytes]:
