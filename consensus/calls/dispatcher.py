@@ -249,5 +249,5 @@ class Dispatcher:
         if batch.commands:
             if self.open_batches.get(batch.kind) is batch:
                 del self.open_batches[batch.kind]
-            error = OutcomeUnknown("it was closed during the call")
+            error = OutcomeUnknown("the member or client was stopped during the call")
             self._settle(batch, [error] * len(batch.commands), Retry(0))

@@ -83,7 +83,7 @@ class EventHistory:
         def lines() -> Iterator[Any]:
             yield "", self._start, []
             for name, dropped, events in copies:
-                for first in range(0, len(events), LINE_ITEMS):
+                for first in range(0, len(events) or 1, LINE_ITEMS):
                     yield name, dropped, events[first : first + LINE_ITEMS]
 
         return LinesSnapshot(lines)

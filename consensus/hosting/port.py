@@ -6,73 +6,42 @@ import asyncio
 import socket
 import ssl
 from collections.abc import Sequence
-from typing import Final
 
 from consensus.errors import ConfigError
 from consensus.hosting.application import ClientApplication
+from consensus.hosting.call_routes import CallRoutes
 from consensus.hosting.exposure import warn_if_unprotected
 from consensus.hosting.monitoring import MonitoringApplication
 from consensus.hosting.runner import Runner
 from consensus.remote.server import CallServer
 from consensus.runtime import forksafety
 from consensus.runtime.addresses import split_address
-from consensus.runtime.closing import close_servers
-from consensus.runtime.http1 import App, Http1
+from consensus.runtime.http1 import App, Http1Server
 from consensus.runtime.sockets import listen
 
-STOP_TIMEOUT_S: Final = 2.0
 
-
-class _HttpPort:
+class _HttpPort(Http1Server):
     """Serves an ASGI application; ``purpose`` describes the port in errors."""
 
     def __init__(
         self, app: App, addresses: Sequence[str], tls: ssl.SSLContext | None, purpose: str
     ) -> None:
-        self._http1 = Http1(app)
+        super().__init__(app, tls=tls)
         self._addresses = addresses
-        self.tls = tls
         self._purpose = purpose
-        self._sockets: list[socket.socket] = []
-        self._servers: list[asyncio.Server] = []
 
     def bind(self) -> None:
         for address in self._addresses:
             try:
-                self._sockets.append(listen(*split_address(address, listen=True)))
+                bound = listen(*split_address(address, listen=True), backlog=socket.SOMAXCONN)
             except OSError as error:
                 self.close()
                 reason = error.strerror or error
                 raise ConfigError(
                     f"cannot listen for {self._purpose} on {address}: {reason}"
                 ) from None
-            forksafety.close_in_children(self._sockets[-1].fileno())
-
-    async def start(self) -> None:
-        loop = asyncio.get_running_loop()
-        for bound in self._sockets:
-            server = await loop.create_server(
-                self._protocol, sock=bound, ssl=self.tls, backlog=socket.SOMAXCONN
-            )
-            self._servers.append(server)
-
-    async def stop(self) -> None:
-        await close_servers(self._servers)
-        self.close()
-        await self._drain()
-
-    def close(self) -> None:
-        """Accept no further connections."""
-        for server in self._servers:
-            server.close()
-        for bound in self._sockets:
-            bound.close()
-
-    async def _drain(self) -> None:
-        await self._http1.drain(STOP_TIMEOUT_S)
-
-    def _protocol(self) -> asyncio.Protocol:
-        return self._http1.protocol()
+            self.sockets.append(bound)
+            forksafety.close_in_children(bound.fileno())
 
 
 class MetricsPort(_HttpPort):
@@ -88,7 +57,9 @@ class ClientPort(_HttpPort):
     def __init__(
         self, runner: Runner, addresses: Sequence[str], tls: ssl.SSLContext | None = None
     ) -> None:
-        super().__init__(ClientApplication(runner), addresses, tls, "clients")
+        application = ClientApplication(runner)
+        application.routes |= CallRoutes(runner.link).routes
+        super().__init__(application, addresses, tls, "clients")
         self._calls = CallServer(runner.link)
 
     async def start(self) -> None:
@@ -96,8 +67,8 @@ class ClientPort(_HttpPort):
             warn_if_unprotected("client", address, self.tls)
         await super().start()
 
-    async def _drain(self) -> None:
-        await asyncio.gather(self._calls.close(), super()._drain())
+    async def drain(self, timeout_s: float) -> None:
+        await asyncio.gather(self._calls.close(timeout_s), super().drain(timeout_s))
 
-    def _protocol(self) -> asyncio.Protocol:
-        return self._calls.protocol(self._http1.protocol)
+    def protocol(self) -> asyncio.Protocol:
+        return self._calls.protocol(super().protocol)

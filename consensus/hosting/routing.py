@@ -4,19 +4,26 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import difflib
+import ipaddress
 import json
 from collections.abc import AsyncGenerator, Awaitable, Callable, MutableMapping
 from http import HTTPStatus
 from typing import Any, Final, NamedTuple
+from urllib.parse import urlsplit
 
-from consensus.errors import ConsensusError
+from consensus.errors import ConsensusError, QueueFull
 from consensus.remote.wire import REQUEST_BYTES_MAX, BadRequest, encode_error
 from consensus.runtime.logs import get_logger, without_message
+from consensus.runtime.request_limits import TOO_MANY_BYTES, UnfinishedRequest, request_memory
 
 log = get_logger(__name__)
 
 STALLED_S: Final = 60.0
 """Seconds after which a long response ends if its client does not read."""
+LARGE_BYTES: Final = 1 << 20
+PAUSE_S: Final = 0.02
+"""Seconds that the event loop gets for other work before each step of a large request."""
 
 Receive = Callable[[], Awaitable[MutableMapping[str, Any]]]
 Send = Callable[[MutableMapping[str, Any]], Awaitable[None]]
@@ -35,8 +42,32 @@ def json_response(status: HTTPStatus, body: dict[str, Any]) -> Response:
     return Response(json.dumps(body).encode(), status=status)
 
 
+class Request(dict[str, Any]):
+    """The body of a POST. It records which fields the route reads; any other is reported."""
+
+    def __init__(self, headers: dict[str, str], turn: asyncio.Lock | None) -> None:
+        self.headers = headers
+        self.warnings: list[str] = []
+        self.known_fields: set[str] = set()
+        self._turn = turn
+
+    def __getitem__(self, name: str) -> Any:
+        self.known_fields.add(name)
+        return super().__getitem__(name)
+
+    def get(self, name: str, default: Any = None) -> Any:
+        self.known_fields.add(name)
+        return super().get(name, default)
+
+    async def pause(self) -> None:
+        """Let the member send heartbeats before the next pass over a large request."""
+        if self._turn is not None:
+            async with self._turn:
+                await asyncio.sleep(PAUSE_S)
+
+
 Route = Callable[[Any], Awaitable[Response | dict[str, Any]]]
-"""Receives the body of a POST, or None."""
+"""Receives the ``Request`` of a POST, or None."""
 
 
 class Router:
@@ -44,13 +75,17 @@ class Router:
 
     def __init__(self) -> None:
         self.routes: dict[tuple[str, str], Route] = {}
+        self._large_turn = asyncio.Lock()
+        self._misspelled: set[str] = set()
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Receive, send: Send) -> None:
         if scope["type"] != "http":
             return
         body, content_type, status, rest = await self._respond(scope, receive)
         try:
-            headers = [(b"content-type", content_type)]
+            headers = [(b"content-type", content_type), (b"x-content-type-options", b"nosniff")]
+            if status is HTTPStatus.REQUEST_TIMEOUT:
+                headers.append((b"connection", b"close"))
             await send({"type": "http.response.start", "status": int(status), "headers": headers})
             await send({"type": "http.response.body", "body": body, "more_body": rest is not None})
             if rest is not None:
@@ -60,21 +95,84 @@ class Router:
                 await rest.aclose()
 
     async def _respond(self, scope: MutableMapping[str, Any], receive: Receive) -> Response:
+        headers = {name.decode(): text.decode(errors="replace") for name, text in scope["headers"]}
+        if is_from_other_site(headers):
+            return _refusal(
+                HTTPStatus.FORBIDDEN,
+                "web pages of other sites cannot use this port. A proxy that has checked the "
+                "page can remove the headers Origin and Sec-Fetch-Site",
+            )
         method = "GET" if scope["method"] == "HEAD" else scope["method"]
         route = self.routes.get((method, scope["path"]))
         if route is None:
             known = ", ".join(" ".join(each) for each in self.routes)
-            _, body = encode_error(BadRequest(f"unknown route; available: {known}"))
-            return json_response(HTTPStatus.NOT_FOUND, body)
+            return _refusal(HTTPStatus.NOT_FOUND, f"unknown route; available: {known}")
         try:
-            answer = await route(await _read_json(receive) if method == "POST" else None)
+            if method != "POST":
+                answer = await route(None)
+            elif (body := await _read_body(receive)) is None:
+                return _refusal(HTTPStatus.REQUEST_TIMEOUT, "the body did not arrive in time")
+            else:
+                answer = await self._post(route, headers, body)
             return answer if isinstance(answer, Response) else json_response(HTTPStatus.OK, answer)
         except ConsensusError as error:
-            status, body = encode_error(error)
-            return json_response(status, {"error": type(error).__name__, **body})
+            status, fields = encode_error(error)
+            return json_response(status, {"error": type(error).__name__, **fields})
         except Exception as error:  # raised by the machine's query
             log.error("request failed", path=scope["path"], exc_info=without_message(error))
-            return json_response(*encode_error(BadRequest(f"{type(error).__name__}: {error}")))
+            return _refusal(HTTPStatus.BAD_REQUEST, f"{type(error).__name__}: {error}")
+
+    async def _post(
+        self, route: Route, headers: dict[str, str], body: bytearray
+    ) -> Response | dict[str, Any]:
+        memory = request_memory()
+        if not memory.reserve(len(body)):
+            raise QueueFull(TOO_MANY_BYTES)
+        try:
+            request = Request(headers, self._large_turn if len(body) > LARGE_BYTES else None)
+            await request.pause()
+            request.update(_parse_object(body))
+            await request.pause()
+            answer = await route(request)
+        finally:
+            memory.release(len(body))
+        self._warn_of_unknown_fields(request)
+        if request.warnings and not isinstance(answer, Response):
+            return {**answer, "warnings": request.warnings}
+        return answer
+
+    def _warn_of_unknown_fields(self, request: Request) -> None:
+        for name in sorted(request.keys() - request.known_fields)[:10]:
+            warning = f"the field {name[:100]!r} was ignored"
+            for meant in difflib.get_close_matches(name[:100], request.known_fields, 1):
+                warning += f"; did you mean {meant!r}?"
+                if meant not in self._misspelled:
+                    self._misspelled.add(meant)
+                    log.warning("a request has a misspelled field, which is ignored", meant=meant)
+            request.warnings.append(warning)
+
+
+def is_from_other_site(headers: dict[str, str]) -> bool:
+    """Return whether a browser has sent a request for a page that may belong to another site.
+
+    An ``Origin`` that equals ``Host`` is not enough: a site can point its own name at this host
+    (DNS rebinding). That is impossible with an IP address, with localhost and with HTTPS.
+    """
+    site = headers.get("sec-fetch-site")
+    if "origin" not in headers:
+        return site in ("cross-site", "same-site") and headers.get("sec-fetch-mode") != "navigate"
+    try:
+        origin = urlsplit(headers["origin"])
+        if origin.scheme != "https" and origin.hostname != "localhost":
+            ipaddress.ip_address(origin.hostname or "")
+    except ValueError:
+        return True
+    # Behind a proxy only Sec-Fetch-Site is reliable, because the proxy may replace Host.
+    return site != "same-origin" if site else origin.netloc != headers.get("host")
+
+
+def _refusal(status: HTTPStatus, message: str) -> Response:
+    return json_response(status, encode_error(BadRequest(message))[1])
 
 
 async def _stream(blocks: AsyncGenerator[bytes, None], receive: Receive, send: Send) -> None:
@@ -94,18 +192,44 @@ async def _stream(blocks: AsyncGenerator[bytes, None], receive: Receive, send: S
         disconnected.cancel()
 
 
-async def _read_json(receive: Receive) -> Any:
+async def _read_body(receive: Receive) -> bytearray | None:
+    """Return the body, or None if the client has stalled; see ``UnfinishedRequest``."""
     data = bytearray()
-    more = True
-    while more:
-        message = await receive()
-        if message["type"] == "http.disconnect":
-            raise BadRequest("the client disconnected")
-        data += message.get("body", b"")
-        if len(data) > REQUEST_BYTES_MAX:
-            raise BadRequest(f"a request may have {REQUEST_BYTES_MAX} bytes")
-        more = message.get("more_body", False)
+    is_displaced = False
+
+    def interrupt(*, displaced: bool = False) -> None:
+        nonlocal is_displaced
+        is_displaced = displaced
+        data.clear()
+        reading.reschedule(0)
+
+    unfinished = UnfinishedRequest(interrupt, lambda: interrupt(displaced=True))
     try:
-        return json.loads(bytes(data))
+        async with asyncio.timeout(None) as reading:
+            more = True
+            while more and reading.when() is None:
+                unfinished.update(len(data))
+                message = await receive()
+                if message["type"] == "http.disconnect":
+                    raise BadRequest("the client disconnected")
+                data += message.get("body", b"")
+                if len(data) > REQUEST_BYTES_MAX:
+                    raise BadRequest(f"a request may have {REQUEST_BYTES_MAX} bytes")
+                more = message.get("more_body", False)
+    except TimeoutError:
+        pass
+    finally:
+        unfinished.finish()
+    if is_displaced:
+        raise QueueFull(TOO_MANY_BYTES)
+    return data if reading.when() is None else None
+
+
+def _parse_object(body: bytearray) -> dict[str, Any]:
+    try:
+        fields = json.loads(body)
     except (ValueError, RecursionError) as error:
         raise BadRequest(f"the body is not JSON: {error}") from None
+    if not isinstance(fields, dict):
+        raise BadRequest("the body must be a JSON object")
+    return fields

@@ -11,7 +11,6 @@ from typing import Any, Final, NamedTuple
 from consensus.calls.links import Link, Outcome
 from consensus.calls.polls import Poll, PollResult
 from consensus.errors import (
-    CommandTooLarge,
     ConsensusError,
     NotLeader,
     OutcomeUnknown,
@@ -169,8 +168,7 @@ class Connection(FrameProtocol, Link):
     ) -> Any:
         is_write = fields[0] == "propose"
         if len(data) > wire.REQUEST_BYTES_MAX:
-            error = CommandTooLarge(f"a request may have {wire.REQUEST_BYTES_MAX} bytes")
-            raise wire.decode_error(wire.encode_error(error)[1])
+            raise wire.CommandTooLarge(f"a request may have {wire.REQUEST_BYTES_MAX} bytes")
         if self.transport.is_closing():
             raise (ProposalDropped if is_write else ReadFailed)(f"{self.endpoint} has disconnected")
         self._number = number = self._number + 1

@@ -55,12 +55,17 @@ class FrameProtocol(asyncio.Protocol):
         self.received = bytearray()
         self.upgraded = False
         self.unsent = bytearray()
+        self._skipped_bytes = 0
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
         forksafety.close_connection_in_children(transport)
 
     def data_received(self, data: bytes) -> None:
+        if self._skipped_bytes:
+            skipped = min(self._skipped_bytes, len(data))
+            self._skipped_bytes -= skipped
+            data = data[skipped:]
         self.received += data
         if not self.upgraded:
             self.read_upgrade()
@@ -91,6 +96,20 @@ class FrameProtocol(asyncio.Protocol):
         unsent, self.unsent = self.unsent, bytearray()
         if unsent and not self.transport.is_closing():
             self.transport.write(unsent)
+
+    def skip_frame(self) -> Any:
+        """Discard the unfinished frame, also the part that arrives later; return its list.
+
+        Raises:
+            ValueError: the list has not arrived completely.
+        """
+        received, self.received = self.received, bytearray()
+        text_bytes, data_bytes = _LENGTHS.unpack_from(received)
+        middle = _LENGTHS.size + text_bytes
+        if not self.upgraded or len(received) < middle:
+            raise ValueError("the frame cannot be skipped")
+        self._skipped_bytes = middle + data_bytes - len(received)
+        return json.loads(received[_LENGTHS.size : middle])
 
     def _read_frame(self) -> bool:
         received = self.received

@@ -22,8 +22,7 @@ if TYPE_CHECKING:
     import httpx
 
 CONNECT_TIMEOUT_S: Final = 1.0
-TIMEOUT_S_MAX: Final = 60.0
-"""The longest timeout that members accept."""
+TIMEOUT_S_MAX: Final = wire.TIMEOUT_S_MAX
 
 
 def new_pool(tls: ssl.SSLContext) -> httpx.AsyncClient:
@@ -78,7 +77,7 @@ class HttpCaller:
         try:
             http_response = await self._pool.post(
                 self._endpoint + path,
-                json={**body, "timeout_s": min(timeout_s, TIMEOUT_S_MAX)},
+                json={**body, "timeout_s": min(timeout_s, wire.TIMEOUT_S_MAX)},
                 timeout=httpx.Timeout(
                     timeout_s + wire.RESPONSE_MARGIN_S, connect=CONNECT_TIMEOUT_S
                 ),

@@ -16,6 +16,7 @@ from consensus.errors import ConsensusError, QueueFull, ReadFailed, Stopped
 from consensus.remote import wire
 from consensus.remote.frames import UPGRADE_REQUEST, UPGRADE_RESPONSE, FrameProtocol, encode_frame
 from consensus.runtime.logs import get_logger, without_message
+from consensus.runtime.request_limits import TOO_MANY_BYTES, UnfinishedRequest, request_memory
 from consensus.types import Consistency
 
 log = get_logger(__name__)
@@ -25,7 +26,6 @@ REQUESTS_MAX: Final = 20_000
 BUFFER_BYTES_MAX: Final = 64 << 20
 """Unanswered requests of one connection, and responses that its client has not read, in bytes."""
 HEADER_BYTES_MAX: Final = 64 << 10
-STOP_TIMEOUT_S: Final = 2.0
 
 ProtocolFactory = Callable[[], asyncio.Protocol]
 
@@ -43,7 +43,7 @@ class CallServer:
         """Return the protocol of a new connection; ``http`` creates that of any other client."""
         return _ServerConnection(self, http)
 
-    async def close(self, timeout_s: float = STOP_TIMEOUT_S) -> None:
+    async def close(self, timeout_s: float) -> None:
         """Refuse new requests, wait for the results of commands, and close all connections."""
         self.closed = True
         if self.proposing:
@@ -108,12 +108,22 @@ class _ServerConnection(FrameProtocol):
         self._http = http
         self._requests: dict[int, asyncio.Task[None]] = {}
         self._request_bytes = 0
+        self._memory = request_memory()
+        self._unfinished = UnfinishedRequest(lambda: self.transport.abort(), self._displaced)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
         self._server.connections.add(self)
+        self._unfinished.update(0)
+
+    def data_received(self, data: bytes) -> None:
+        super().data_received(data)
+        if self.received and not self.transport.is_closing():
+            self._unfinished.update(len(self.received))
 
     def connection_lost(self, exc: Exception | None) -> None:
+        self._unfinished.finish()
+        self.received.clear()
         self._server.connections.discard(self)
         for task in self._requests.values():
             task.cancel()
@@ -125,14 +135,18 @@ class _ServerConnection(FrameProtocol):
         self.transport.resume_reading()
 
     def read_upgrade(self) -> None:
-        received = self.received
-        if not UPGRADE_REQUEST.startswith(received[: len(UPGRADE_REQUEST)]):
+        received, end = self.received, self.received.find(b"\r\n\r\n")
+        is_upgrade = UPGRADE_REQUEST.startswith(received[: len(UPGRADE_REQUEST)])
+        if not is_upgrade or (end >= 0 and b"\r\norigin:" in received[:end].lower()):
             self._server.connections.discard(self)
+            self._unfinished.finish()
+            self.received = bytearray()
             http = self._http()
             self.transport.set_protocol(http)
             http.connection_made(self.transport)
             http.data_received(bytes(received))
-        elif (end := received.find(b"\r\n\r\n")) >= 0:
+        elif end >= 0:
+            self._unfinished.finish()
             del received[: end + 4]
             self.upgraded = True
             self.transport.write(UPGRADE_RESPONSE)
@@ -140,6 +154,7 @@ class _ServerConnection(FrameProtocol):
             self.transport.abort()
 
     def frame_received(self, fields: list[Any], data: bytes) -> None:
+        self._unfinished.finish()
         number, operation, timeout_s, *rest = fields
         if operation == "cancel":
             if number in self._requests:
@@ -150,6 +165,8 @@ class _ServerConnection(FrameProtocol):
             self._refuse(number, Stopped("the member is stopping"))
         elif len(self._requests) >= REQUESTS_MAX or self._request_bytes > BUFFER_BYTES_MAX:
             self._refuse(number, QueueFull("this client has too many pending calls and watches"))
+        elif not self._memory.reserve(len(data)):
+            self._refuse(number, QueueFull(TOO_MANY_BYTES))
         else:
             task = self.loop.create_task(self._respond(number, operation, timeout_s, rest, data))
             self._requests[number] = task
@@ -170,12 +187,19 @@ class _ServerConnection(FrameProtocol):
         except Exception as error:
             self._refuse(number, error)
 
+    def _displaced(self) -> None:
+        try:
+            self._refuse(self.skip_frame()[0], QueueFull(TOO_MANY_BYTES))
+        except (ValueError, TypeError, LookupError, RecursionError):
+            self.transport.abort()
+
     def _refuse(self, number: int, error: Exception) -> None:
         self.send(encode_frame([number, self._server.clock_ms(), None, _encode_error(error)]))
 
     def _forget(self, number: int, size: int, task: asyncio.Task[None]) -> None:
         del self._requests[number]
         self._request_bytes -= size
+        self._memory.release(size)
         self._server.proposing.discard(task)
 
 

@@ -1,18 +1,4 @@
-"""The HTTP API of a served machine, in JSON.
-
-| request | body | response |
-|---|---|---|
-| ``POST /propose`` | a command | ``{"outcome": "applied", "term", "index", "result"}`` |
-| ``POST /query`` | a query, ``"consistency"`` | ``{"outcome": "answered", "result"}`` |
-| ``POST /members`` | ``{"changes": [...]}`` | ``{"outcome": "changed"}`` |
-| ``GET /status`` | | the member's status |
-| ``GET /hash`` | | the applied index and the hash of the state, for tests |
-
-A command or query is ``{"command": <base64>}``, or ``{"method": "add", "args": {"amount": 5}}`` for
-a ``MethodMachine``. A change of members is ``{"change": "add", "node_id": "d", "address":
-"host:port"}``, or ``promote``, ``update`` or ``remove``. All requests may have ``"timeout_s"``.
-Errors have another ``outcome`` and a ``message``.
-"""
+"""Calls, results and errors as JSON, for the HTTP API (docs/HTTP.md) and for frames."""
 
 from __future__ import annotations
 
@@ -26,13 +12,12 @@ from typing import Any, Final
 
 import attrs
 
+from consensus import errors
 from consensus.errors import (
     CommandFailed,
-    CommandTooLarge,
     ConsensusError,
     EventsCompacted,
     Halted,
-    InvalidCommand,
     NotLeader,
     OutcomeUnknown,
     ProposalDropped,
@@ -43,10 +28,21 @@ from consensus.errors import (
 from consensus.machines.calls import encode_call
 from consensus.machines.codec import InvalidValue, ValueCodec
 from consensus.machines.results import EncodedResult
-from consensus.types import AddMember, MemberChange, PromoteMember, RemoveMember, UpdateMember
+from consensus.node.node import PROPOSE_TIMEOUT_S
+from consensus.types import (
+    AddMember,
+    Consistency,
+    MemberChange,
+    PromoteMember,
+    RemoveMember,
+    UpdateMember,
+)
 
 REQUEST_BYTES_MAX: Final = 24 * 1024 * 1024
 """Largest request body: the longest command of an engine in base64."""
+
+TIMEOUT_S_MAX: Final = 60.0
+"""The longest timeout of a call over HTTP."""
 
 RESPONSE_MARGIN_S: Final = 1.0
 """Seconds that a response may arrive after the timeout of its request, so that the server can
@@ -79,12 +75,12 @@ class BadRequest(ConsensusError):
     """The request is invalid on every member. The message says why."""
 
 
-class _InvalidCommand(InvalidCommand, BadRequest):
-    pass
+class InvalidCommand(errors.InvalidCommand, BadRequest):
+    """A member has refused an invalid call."""
 
 
-class _CommandTooLarge(CommandTooLarge, BadRequest):
-    pass
+class CommandTooLarge(errors.CommandTooLarge, BadRequest):
+    """A command exceeds the limit of the member or of the protocol."""
 
 
 class UnsupportedResult(CommandFailed):
@@ -100,8 +96,8 @@ class UnsupportedResult(CommandFailed):
 
 
 _BAD_REQUESTS: Final[dict[type[ConsensusError], type[ConsensusError]]] = {
-    InvalidCommand: _InvalidCommand,
-    CommandTooLarge: _CommandTooLarge,
+    errors.InvalidCommand: InvalidCommand,
+    errors.CommandTooLarge: CommandTooLarge,
     EventsCompacted: EventsCompacted,
 }
 """Errors of a node that keep their class, with the class that a client raises."""
@@ -150,11 +146,12 @@ def client_error(response: dict[str, Any], *, write: bool) -> ConsensusError:
     return error
 
 
-def encode_result(result: Any) -> Any:
+def encode_result(result: Any, *, allow_nan: bool = True) -> Any:
     """Return a result as JSON.
 
     Bytes become ``{"base64": ...}``. Other values that JSON lacks become ``{"text": <their repr>,
-    "$value": <their text with tagged types, or null>}``.
+    "$value": <their text with tagged types, or null>}``. With ``allow_nan``, infinite numbers
+    and NaN stay as they are; Python reads them, but they are not JSON.
     """
     if type(result) is EncodedResult:
         return result
@@ -162,7 +159,7 @@ def encode_result(result: Any) -> Any:
         return {"base64": base64.b64encode(result).decode()}
     if not (isinstance(result, dict) and result.keys() in ({"base64"}, {"text", _VALUE})):
         with contextlib.suppress(TypeError, ValueError, RecursionError):
-            json.dumps(result)
+            json.dumps(result, allow_nan=allow_nan)
             return result
     encoded = {"text": f"{type(result).__name__}: it cannot be written as text", _VALUE: None}
     with contextlib.suppress(Exception):  # a number with thousands of digits, any ``__repr__``
@@ -199,8 +196,6 @@ def decode_command(request: Any) -> bytes:
     Raises:
         BadRequest: it contains none.
     """
-    if not isinstance(request, dict):
-        raise BadRequest("the body must be a JSON object")
     if isinstance(request.get("command"), str):
         try:
             return base64.b64decode(request["command"], validate=True)
@@ -210,6 +205,23 @@ def decode_command(request: Any) -> bytes:
     if isinstance(method, str) and isinstance(arguments, dict):
         return encode_call(method, arguments)
     raise BadRequest("the body must have 'command' (base64), or 'method' and 'args'")
+
+
+def decode_consistency(request: dict[str, Any]) -> Consistency:
+    """Return the consistency in a request body; raise ``BadRequest`` if it is unknown."""
+    try:
+        return Consistency(request.get("consistency", Consistency.LINEARIZABLE.value))
+    except ValueError:
+        names = ", ".join(known.value for known in Consistency)
+        raise BadRequest(f"'consistency' must be one of: {names}") from None
+
+
+def decode_timeout_s(request: dict[str, Any], limit_s: float = TIMEOUT_S_MAX) -> float:
+    """Return the timeout in a request body; raise ``BadRequest`` if it is invalid."""
+    timeout_s = request.get("timeout_s", PROPOSE_TIMEOUT_S)
+    if not isinstance(timeout_s, int | float) or not 0 < timeout_s <= limit_s:
+        raise BadRequest(f"'timeout_s' must be a number of seconds, at most {limit_s:g}")
+    return float(timeout_s)
 
 
 def encode_changes(changes: Sequence[MemberChange]) -> dict[str, Any]:

@@ -1,7 +1,7 @@
-"""Limits of file descriptors.
+"""Accepts connections without using the last file descriptors of the process.
 
-A member that cannot open a file must stop. The process therefore raises its own limit, and refuses
-clients before no descriptors are left, as etcd does.
+A member that cannot open a file must stop. Every port therefore closes new connections while only
+the reserved descriptors are free, as etcd does.
 """
 
 from __future__ import annotations
@@ -9,9 +9,29 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import resource
+import socket
+import ssl
+import time
+from collections.abc import Callable
 from typing import Final
 
-RESERVED: Final = 150  # descriptors for the log, snapshots and other members (etcd's number)
+from consensus.runtime import forksafety
+from consensus.runtime.logs import get_logger
+
+log = get_logger(__name__)
+
+RESERVED: Final = 150
+"""Descriptors for the log, snapshots and other members (etcd's number); at most a third of the
+limit. Connections to the peer port may use half of them."""
+ACCEPTS_MAX: Final = 64
+"""Connections that one port accepts in one event-loop iteration."""
+HANDSHAKES_MAX: Final = 512
+"""Unfinished TLS handshakes of one port. A further handshake ends the oldest one."""
+HANDSHAKE_TIMEOUT_S: Final = 30.0
+ACCEPT_PAUSE_S: Final = 0.1
+WARNING_INTERVAL_S: Final = 60.0
+
+_next_warning_s = 0.0
 
 
 def raise_fd_limit() -> None:
@@ -21,11 +41,109 @@ def raise_fd_limit() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
-def uses_reserved_fd(accepted: asyncio.BaseTransport) -> bool:
-    """Return whether a new connection uses one of the reserved descriptors.
+def may_keep(descriptor: int, *, is_peer: bool = False) -> bool:
+    """Return whether a new connection leaves the reserved descriptors free; warn if it does not.
 
-    The system assigns the lowest free number, which is thus the number of descriptors in use.
+    The system assigns the lowest free number, so all lower descriptors are in use.
     """
+    global _next_warning_s
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    number: int = accepted.get_extra_info("socket").fileno()
-    return limit != resource.RLIM_INFINITY and number >= limit - RESERVED
+    reserved = min(RESERVED, limit // 3) // (2 if is_peer else 1)
+    if limit == resource.RLIM_INFINITY or descriptor < limit - reserved:
+        return True
+    if time.monotonic() >= _next_warning_s:
+        _next_warning_s = time.monotonic() + WARNING_INTERVAL_S
+        log.warning(
+            "there are too many connections for this process's limit of open files, so new ones "
+            "are closed. Raise the limit (ulimit -n, LimitNOFILE=)",
+            limit=limit,
+        )
+    return False
+
+
+class Acceptor:
+    """Accepts the connections of a listening socket in the running event loop, until ``close``.
+
+    ``loop.create_server`` would accept all waiting connections before any of them can be refused.
+
+    Args:
+        bound: the listening socket.
+        new_protocol: returns the protocol of a connection.
+        tls, handshake_timeout_s: for TLS.
+        is_peer: whether this is a peer port; see ``RESERVED``.
+        hand_off: may pass a descriptor to another process, and returns whether it did.
+    """
+
+    def __init__(
+        self,
+        bound: socket.socket,
+        new_protocol: Callable[[], asyncio.BaseProtocol],
+        tls: ssl.SSLContext | None = None,
+        *,
+        handshake_timeout_s: float = HANDSHAKE_TIMEOUT_S,
+        is_peer: bool = False,
+        hand_off: Callable[[int], bool] = lambda _: False,
+    ) -> None:
+        self._bound = bound
+        self._new_protocol = new_protocol
+        self._tls = tls
+        self._handshake_timeout_s = handshake_timeout_s if tls else None
+        self._is_peer = is_peer
+        self._hand_off = hand_off
+        self._loop = asyncio.get_running_loop()
+        self._starting: dict[asyncio.Task[None], None] = {}
+        """Connections that have no protocol yet, the oldest first."""
+        bound.setblocking(False)
+        forksafety.close_in_children(bound.fileno())
+        self._resume()
+
+    def close(self) -> None:
+        """Close the listening socket, and end the unfinished handshakes."""
+        if self._bound.fileno() >= 0:
+            self._loop.remove_reader(self._bound.fileno())
+            self._bound.close()
+            for task in self._starting:
+                self._loop.call_soon(task.cancel)  # after its transport has taken the socket
+
+    async def stop(self) -> None:
+        """Like ``close``; afterwards no further protocol is created."""
+        self.close()
+        if self._starting:
+            await asyncio.wait(self._starting)
+
+    def _resume(self) -> None:
+        if self._bound.fileno() >= 0:
+            self._loop.add_reader(self._bound.fileno(), self._accept)
+
+    def _accept(self) -> None:
+        for _ in range(ACCEPTS_MAX):
+            try:
+                connection, _address = self._bound.accept()
+            except (BlockingIOError, ConnectionError):
+                return
+            except OSError:  # the process or the system has no descriptors or buffers
+                self._loop.remove_reader(self._bound.fileno())
+                self._loop.call_later(ACCEPT_PAUSE_S, self._resume)
+                return
+            descriptor = connection.fileno()
+            if self._hand_off(descriptor) or not may_keep(descriptor, is_peer=self._is_peer):
+                connection.close()
+                continue
+            if len(self._starting) >= HANDSHAKES_MAX:
+                oldest = next(iter(self._starting))
+                del self._starting[oldest]
+                oldest.cancel()
+            task = self._loop.create_task(self._start(connection))
+            self._starting[task] = None
+            task.add_done_callback(lambda done: self._starting.pop(done, None))
+
+    async def _start(self, connection: socket.socket) -> None:
+        try:
+            await self._loop.connect_accepted_socket(
+                self._new_protocol,
+                connection,
+                ssl=self._tls,
+                ssl_handshake_timeout=self._handshake_timeout_s,
+            )
+        except OSError:  # the client has disconnected, or its handshake has failed
+            connection.close()

@@ -20,6 +20,8 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.server import ServerState
 
 from consensus.runtime import forksafety
+from consensus.runtime.descriptors import Acceptor
+from consensus.runtime.request_limits import UnfinishedRequest
 from consensus.runtime.sockets import client_host
 
 App = Callable[[Any, Any, Any], Awaitable[None]]
@@ -37,6 +39,7 @@ HEADER_LINES_MAX: Final = 5_000
 LINGER_S: Final = 1.0
 """Seconds before the connection of a refused client is closed. Closing it at once would reset the
 connection, and the client might not receive the reason."""
+STOP_TIMEOUT_S: Final = 2.0
 TOO_LARGE: Final = (
     f"431 Request Header Fields Too Large: a request may have {HEADER_BYTES_MAX} bytes and "
     f"{HEADER_LINES_MAX} lines of headers"
@@ -104,9 +107,16 @@ class _Connection(H11Protocol):
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         self.conn = _Parser(h11.SERVER, HEADER_BYTES_MAX)
         super().connection_made(transport)
+        forksafety.close_connection_in_children(transport)
+        self._header = UnfinishedRequest(transport.abort, transport.abort)
+        self._header.update(0)
         if self.client is not None:
             # The IPv4 address of an IPv4 client, also on an IPv6 socket.
             self.client = client_host(self.client[0]), self.client[1]
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._header.finish()
+        super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
         if self._refused:
@@ -129,10 +139,13 @@ class _Connection(H11Protocol):
     def _parse(self, data: bytes) -> None:
         part, self._unparsed = data[:PARSE_BYTES], data[PARSE_BYTES:]
         super().data_received(part)
+        if self._refused or self.conn.their_state is not h11.IDLE:
+            self._header.finish()
         if self._refused:
             self._unparsed = b""
             return
         if self.conn.their_state is h11.IDLE:
+            self._header.update(self._header.size + len(part))
             self._header_lines += part.count(b"\n")
             if self._header_lines > HEADER_LINES_MAX:
                 self._refuse(431, TOO_LARGE)
@@ -245,32 +258,31 @@ class Http1:
                     connection.transport.abort()
 
 
-class Http1Server:
-    """Serves an application on listening sockets.
+class Http1Server(Http1):
+    """Serves an application on listening sockets, which ``stop`` closes."""
 
-    Args:
-        app: the ASGI application.
-        sockets: closed by ``stop``.
-    """
+    def __init__(
+        self, app: App, sockets: Sequence[socket.socket] = (), tls: ssl.SSLContext | None = None
+    ) -> None:
+        super().__init__(app)
+        self.sockets = list(sockets)
+        self.tls = tls
+        self._acceptors: list[Acceptor] = []
 
-    def __init__(self, app: App, sockets: Sequence[socket.socket]) -> None:
-        self._http1 = Http1(app)
-        self._sockets = tuple(sockets)
-        self._servers: list[asyncio.Server] = []
+    async def start(self) -> None:
+        """Accept connections."""
+        self._acceptors = [Acceptor(each, self.protocol, self.tls) for each in self.sockets]
 
-    async def start(self, tls: ssl.SSLContext | None = None) -> None:
-        """Accept connections, with TLS if a context is given."""
-        loop = asyncio.get_running_loop()
-        for listening in self._sockets:
-            forksafety.close_in_children(listening.fileno())
-            self._servers.append(
-                await loop.create_server(self._http1.protocol, sock=listening, ssl=tls)
-            )
+    def close(self) -> None:
+        """Accept no further connections."""
+        for acceptor in self._acceptors:
+            acceptor.close()
+        for bound in self.sockets:
+            bound.close()
 
-    async def stop(self, timeout_s: float) -> None:
+    async def stop(self, timeout_s: float = STOP_TIMEOUT_S) -> None:
         """Accept no further connections, and wait up to ``timeout_s`` seconds for responses."""
-        for server in self._servers:
-            server.close()
-        for listening in self._sockets:
-            listening.close()
-        await self._http1.drain(timeout_s)
+        self.close()
+        for acceptor in self._acceptors:
+            await acceptor.stop()
+        await self.drain(timeout_s)

@@ -9,7 +9,7 @@ import asyncio
 from functools import partial
 from typing import Any, Final, cast
 
-from consensus.runtime import descriptors, forksafety
+from consensus.runtime import forksafety
 from consensus.runtime.deferred_http1 import Http1
 from consensus.runtime.logs import get_logger
 from kvstore.http2.connection import STREAMS_NO_LIMIT, Http2Connection
@@ -26,7 +26,6 @@ ALPN_PROTOCOLS: Final = ("h2", "http/1.1")
 TLS_HANDSHAKE: Final = 0x16
 """First byte of a TLS connection."""
 USE_HTTP: Final = "this port does not speak TLS: use http://"
-TOO_MANY: Final = "there are too many connections for this process's limit of open files"
 REFUSALS_LOGGED_MAX: Final = 1024
 
 
@@ -135,9 +134,6 @@ class ProtocolDetector(asyncio.Protocol):
         """Wait for the first bytes, at most ``FIRST_BYTES_TIMEOUT_S``."""
         self._transport = transport = cast(asyncio.Transport, transport)
         forksafety.close_connection_in_children(transport)
-        if not self._aborted and descriptors.uses_reserved_fd(transport):
-            self._listener.refusals.add(None, TOO_MANY)
-            self._aborted = True
         if self._aborted:
             transport.abort()
             return

@@ -17,10 +17,10 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final, cast
 
-from consensus.runtime import descriptors, forksafety
+from consensus.runtime import forksafety
 from consensus.runtime.logs import get_logger
 from consensus.transport.tls import CLOSED_WITHOUT_ALERT, tls_error_reason
-from kvstore.http2.listener import TLS_HANDSHAKE, TOO_MANY, RefusalLog, bad_request
+from kvstore.http2.listener import TLS_HANDSHAKE, RefusalLog, bad_request
 
 log = get_logger(__name__)
 
@@ -131,10 +131,7 @@ class TlsConnection(asyncio.Protocol, asyncio.Transport):
         """Wait for the client's handshake."""
         transport = self._socket
         forksafety.close_connection_in_children(transport)
-        if descriptors.uses_reserved_fd(transport):
-            self._listener.refusals.add(None, TOO_MANY)
-            transport.abort()
-        elif not self._listener.begin_handshake(self):
+        if not self._listener.begin_handshake(self):
             transport.abort()
         else:
             self._timer = asyncio.get_running_loop().call_later(

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from consensus.errors import ConfigError
-from consensus.runtime import forksafety
+from consensus.runtime.descriptors import Acceptor, may_keep
 from consensus.runtime.sockets import listen
 from kvstore.flags.urls import Url
 from kvstore.http2.connection import STREAMS_NO_LIMIT
@@ -122,10 +122,13 @@ class Listeners:
             self._accept[both] = partial(self._tls_listener.accept, optional=True)
             for bound in tls_sockets:
                 self._sockets[bound] = both if bound in sockets else Clients.TLS
-        self._servers: list[asyncio.Server] = []
+        self._acceptors: list[Acceptor] = []
 
     async def adopt(self, connection: socket.socket, clients: Clients) -> None:
         """Serve a connection that another process has accepted."""
+        if not may_keep(connection.fileno()):
+            connection.close()
+            return
         try:
             loop = asyncio.get_running_loop()
             await loop.connect_accepted_socket(self._accept[clients], connection)
@@ -134,42 +137,19 @@ class Listeners:
 
     async def start(self) -> None:
         """Start to accept connections."""
-        loop = asyncio.get_running_loop()
         for bound, clients in self._sockets.items():
-            accept = self._accept[clients]
-            if self._hand_off is not None:
-                accept = partial(_HandOffProtocol, self._hand_off, clients, accept)
-            forksafety.close_in_children(bound.fileno())
-            serve = (
-                loop.create_unix_server if bound.family == socket.AF_UNIX else loop.create_server
-            )
-            self._servers.append(await serve(accept, sock=bound, backlog=BACKLOG))
+            hand_off = partial(self._passes_on, clients)
+            self._acceptors.append(Acceptor(bound, self._accept[clients], hand_off=hand_off))
+
+    def _passes_on(self, clients: Clients, descriptor: int) -> bool:
+        return self._hand_off is not None and self._hand_off(descriptor, clients)
 
     async def stop(self) -> None:
         """Stop accepting connections, and send pending responses for up to ``STOP_TIMEOUT_S``."""
-        for server in self._servers:
-            server.close()
+        for acceptor in self._acceptors:
+            await acceptor.stop()
         if self._tls_listener is not None:
             self._tls_listener.close()
         await self._listener.drain(STOP_TIMEOUT_S)
         for bound in self._sockets:
             bound.close()
-
-
-class _HandOffProtocol(asyncio.Protocol):
-    """Passes a connection on before anything is read, or else serves it with ``accept()``."""
-
-    def __init__(
-        self, hand_off: HandOff, clients: Clients, accept: Callable[[], asyncio.Protocol]
-    ) -> None:
-        self._hand_off = hand_off
-        self._clients = clients
-        self._accept = accept
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        if self._hand_off(transport.get_extra_info("socket").fileno(), self._clients):
-            transport.close()  # only this process's descriptor
-        else:
-            protocol = self._accept()
-            transport.set_protocol(protocol)
-            protocol.connection_made(transport)

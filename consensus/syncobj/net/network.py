@@ -18,6 +18,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.runtime import forksafety
+from consensus.runtime.descriptors import Acceptor
 from consensus.runtime.resolver import resolve
 from consensus.runtime.sockets import listen
 from consensus.syncobj.config import SyncObjConf
@@ -66,7 +67,7 @@ class Network:
         self._conf = conf
         self._node_of = node_of
         self._socket: socket.socket | None = None
-        self._server: asyncio.Server | None = None
+        self._server: Acceptor | None = None
         self._peer_accepted: Accepted | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._transports: weakref.WeakSet[asyncio.WriteTransport] = weakref.WeakSet()
@@ -88,8 +89,7 @@ class Network:
     async def serve(self) -> None:
         """Begin to accept connections."""
         assert self._socket is not None, "bind comes first"
-        loop = asyncio.get_running_loop()
-        self._server = await loop.create_server(lambda: _Paused(self._accepted), sock=self._socket)
+        self._server = Acceptor(self._socket, lambda: _Paused(self._accepted), is_peer=True)
 
     def close(self) -> None:
         """Close the port and all connections."""

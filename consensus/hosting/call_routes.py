@@ -1,0 +1,80 @@
+"""The routes ``/propose`` and ``/query`` of the client port; docs/HTTP.md describes them."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any, Final
+
+from consensus.calls.links import NodeLink
+from consensus.errors import CommandFailed, FeatureUnavailable, InvalidCommand, Refused
+from consensus.group import headers
+from consensus.hosting.routing import Request, Route
+from consensus.machines.results import ErrorResult, raise_error
+from consensus.remote import wire
+
+LEADER_TIMEOUT_S: Final = 1.0
+"""Seconds that a command waits for a leader. Then the client tries another member."""
+
+
+class CallRoutes:
+    """Passes calls to the node of ``link``."""
+
+    def __init__(self, link: NodeLink) -> None:
+        self._link = link
+        self.routes: dict[tuple[str, str], Route] = {
+            ("POST", "/propose"): self._propose,
+            ("POST", "/query"): self._query,
+        }
+
+    async def _propose(self, request: Request) -> dict[str, Any]:
+        command, timeout_s = await _call_of(request), wire.decode_timeout_s(request)
+        if (key := self._key_of(request)) is not None:
+            if await self._link.deduplication_clock_ms(LEADER_TIMEOUT_S) is None:
+                raise FeatureUnavailable("an idempotency key needs a leader")
+            command = headers.keyed(key, command)
+        node = self._link.node
+        applied = await node.propose(command, timeout_s, leader_timeout_s=LEADER_TIMEOUT_S)
+        if key is not None and type(applied.result) is ErrorResult:
+            with suppress(Refused, CommandFailed):
+                raise_error(applied.result)  # OutcomeUnknown if the first result was not kept
+        position = {"term": applied.term, "index": applied.index}
+        return {"outcome": wire.APPLIED, **position, "result": _encode(applied.result, request)}
+
+    async def _query(self, request: Request) -> dict[str, Any]:
+        query, consistency = await _call_of(request), wire.decode_consistency(request)
+        result = await self._link.query(query, consistency, wire.decode_timeout_s(request))
+        if getattr(result, "is_invalid_call", False) is True and not _is_python_client(request):
+            raise InvalidCommand(result["refused"])
+        return {"outcome": wire.ANSWERED, "result": _encode(result, request)}
+
+    def _key_of(self, request: Request) -> str | None:
+        """Return the idempotency key in the body, or else that in the header."""
+        has_keys = self._link.node.group is not None
+        in_header = request.headers.get("idempotency-key", "")
+        if len(in_header) > 1 and in_header[0] == in_header[-1] == '"':
+            in_header = in_header[1:-1]
+        key = request.get("idempotency_key")
+        if key is None:
+            key = in_header if in_header and has_keys else None
+        elif not (isinstance(key, str) and key and has_keys):
+            raise wire.BadRequest("'idempotency_key' must be a text, and needs a MethodMachine")
+        if in_header and in_header != key:
+            reason = "the body has another key" if key else "keys need a MethodMachine"
+            request.warnings.append(f"the header Idempotency-Key was ignored: {reason}")
+        return key
+
+
+async def _call_of(request: Request) -> bytes:
+    command = wire.decode_command(request)
+    request.pop("args", None)  # the garbage collector need not scan them while the call waits
+    await request.pause()
+    return command
+
+
+def _is_python_client(request: Request) -> bool:
+    """Return whether ``Client`` has sent the request. It expects results as in frames."""
+    return "command" in request and request.headers.get("user-agent", "").startswith("python-httpx")
+
+
+def _encode(result: Any, request: Request) -> Any:
+    return wire.encode_result(result, allow_nan=_is_python_client(request))
