@@ -60,6 +60,8 @@ class Job:
 class Portal:
     """The entry to ``loop`` for threads, greenlets and event loops, including ``loop`` itself."""
 
+    closed_reason = "the event loop of the member or client has ended"
+
     def __init__(self, loop: Loop) -> None:
         self.loop = loop
         self.closed = False
@@ -163,7 +165,7 @@ class Portal:
                 "this process was forked after the member was started: start the member after "
                 "the fork, or use a client"
             )
-        return Stopped("it was closed")
+        return Stopped(self.closed_reason)
 
     def forked(self) -> None:
         self.is_forked, self.closed = self.is_forked or not self.closed, True
@@ -252,7 +254,8 @@ class _CoroutineJob(Job):
 
     def _done(self, task: asyncio.Task[Any]) -> None:
         if task.cancelled():
-            closed = (OutcomeUnknown if self._writes else Stopped)("it was closed during the call")
+            kind = OutcomeUnknown if self._writes else Stopped
+            closed = kind(f"the call was interrupted: {self._portal.closed_reason}")
             self.error = closed if self._portal.closed else CancelledError()
         elif (error := task.exception()) is not None:
             self.error = error
