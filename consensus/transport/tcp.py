@@ -18,10 +18,10 @@ import ssl
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any, Protocol
+from typing import Protocol
 
 from consensus.runtime import forksafety
-from consensus.runtime.closing import close_servers
+from consensus.runtime.descriptors import Acceptor
 from consensus.runtime.logs import get_logger
 from consensus.runtime.sockets import client_host
 from consensus.runtime.stats import PeerTraffic
@@ -75,7 +75,7 @@ class TcpTransport:
         self._config = config
         self._receiver = receiver
         self._peers: dict[NodeId, PeerConnection] = {}
-        self._servers: list[asyncio.Server] = []
+        self._acceptors: list[Acceptor] = []
         self._incoming: set[asyncio.Task[None]] = set()
         self._senders: dict[asyncio.Task[None], NodeId] = {}
         self.reads_tagged_values: dict[NodeId, bool] = {}  # of members that have connected
@@ -96,24 +96,24 @@ class TcpTransport:
             tls.on_refusal = partial(self._log_refusal, "")
         if network is None:
             for bound in await listen_for_peers(self._config.listen):
-                await self._accept(tls, bound)
+                self._accept(tls, bound)
             return
         for bound, secure in network.listen():
             assert tls is not None or not secure, "TLS endpoints need a context"
-            await self._accept(tls if secure else None, bound)
+            self._accept(tls if secure else None, bound)
 
-    async def _accept(self, tls: ssl.SSLContext | None, bound: socket.socket) -> None:
-        is_unix = bound.family == socket.AF_UNIX
-        start: Any = asyncio.start_unix_server if is_unix else asyncio.start_server
-        timeout_s = HELLO_TIMEOUT_S if tls else None
-        server = await start(self._accepted, sock=bound, ssl=tls, ssl_handshake_timeout=timeout_s)
-        self._servers.append(server)
-        for listening in server.sockets:
-            forksafety.close_in_children(listening.fileno())
+    def _accept(self, tls: ssl.SSLContext | None, bound: socket.socket) -> None:
+        def new_protocol() -> asyncio.Protocol:
+            return asyncio.StreamReaderProtocol(asyncio.StreamReader(), self._accepted)
+
+        self._acceptors.append(
+            Acceptor(bound, new_protocol, tls, handshake_timeout_s=HELLO_TIMEOUT_S, is_peer=True)
+        )
 
     async def stop(self) -> None:
         self._is_stopped = True
-        await close_servers(self._servers)
+        for acceptor in self._acceptors:
+            await acceptor.stop()
         for peer in self._peers.values():
             peer.stop()
         tasks = [*self._incoming, *self._ending, *(peer.task for peer in self._peers.values())]

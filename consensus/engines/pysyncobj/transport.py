@@ -34,6 +34,7 @@ from consensus.engines.pysyncobj.journal import SegmentJournal
 from consensus.engines.pysyncobj.poller import EpollPoller
 from consensus.engines.pysyncobj.raft import Raft
 from consensus.engines.pysyncobj.unreachable import UnreachablePeers
+from consensus.runtime import descriptors
 from consensus.runtime.addresses import split_address
 from consensus.runtime.logs import get_logger
 from consensus.runtime.resolver import look_up
@@ -166,6 +167,12 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
         }.get(connection.state)
         if timeout_s is not None and monotonic() - began_s > timeout_s:
             connection.disconnect()
+
+    def _onNewIncomingConnection(self, conn: Any) -> None:
+        if descriptors.may_keep(conn.fileno(), is_peer=True):
+            super()._onNewIncomingConnection(conn)
+        else:
+            conn.disconnect()
 
     def _onIncomingMessageReceived(self, conn: Any, message: Any) -> None:
         exchanging_keys = self._syncObj.encryptor and not conn.sendRandKey
