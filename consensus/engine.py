@@ -14,7 +14,9 @@ from typing import Final, Protocol
 
 import attrs
 
+from consensus import __version__
 from consensus.errors import ConsensusError, SnapshotFailed, Unsupported
+from consensus.runtime.releases import is_at_least
 from consensus.runtime.stats import EngineStats
 from consensus.statemachine import StateSnapshot, Step
 from consensus.types import (
@@ -94,7 +96,9 @@ class EngineHost(Protocol):
     def restore_steps(self, position: Position, chunks: Iterable[bytes]) -> Iterator[Step]:
         """Replace the state with a snapshot, in steps. ``committed`` is not called meanwhile.
 
-        If a step yields a future, the engine takes the next step when that is done.
+        If a step yields a future, the engine takes the next step when that is done. After
+        ``Engine.request_state``, ``position`` may be one that the host has reached before; when the
+        steps end, nothing on disk may lead a restart back to the replaced state.
         """
 
     async def answer(self, request: bytes) -> bytes:
@@ -198,6 +202,34 @@ class Engine(abc.ABC):
         """
         return None
 
+    def all_members_run(self, release: str) -> bool:
+        """Return whether every member is known to run this Raftyard release or a later one.
+
+        Example: ``engine.all_members_run("0.3.0")``. The engine must have started.
+        """
+        if self.data_directory is None:  # all members are in this process
+            return is_at_least(__version__, release)
+        known = {**(self.peer_releases() or {}), self.node_id: __version__}
+        return all(is_at_least(known.get(each.id, ""), release) for each in self.status().members)
+
+    def match_indexes(self) -> Mapping[NodeId, int] | None:
+        """Return how far the log of each available member matches that of this leader.
+
+        A member is not available while it is disconnected or being rebuilt. The leader's own value
+        is its commit index. The result is empty if this member does not lead, and None if the
+        engine cannot know it. The indexes are comparable only with each other.
+        """
+        return None
+
+    @property
+    def has_state(self) -> bool:
+        """Whether the machine has a state of the group, however old.
+
+        It is False for a member that has not received anything from its group yet, and for one
+        whose state was discarded and has not been replaced. Such a member must answer no read.
+        """
+        return True
+
     def stats(self) -> EngineStats:
         """Return the engine's counters since its start."""
         return EngineStats()
@@ -221,14 +253,29 @@ class Engine(abc.ABC):
     def distrust(self, reason: str) -> None:
         """Record on disk that the machine's state is damaged.
 
-        The next start discards the state and rebuilds it from the other members. The node must
-        stop at once.
+        The next start discards the state, and obtains the leader's as ``request_state`` does. The
+        node must stop at once.
 
         Raises:
             Unsupported: the engine cannot rebuild the state, or no other member has it.
             StorageError: the record cannot be written.
         """
         raise Unsupported(f"{type(self).__name__} cannot rebuild a machine from other members")
+
+    async def request_state(self, index: int) -> None:
+        """Replace the machine's state with the leader's, and return when that is done.
+
+        The member keeps its log and its vote. If it leads, it first transfers the leadership. The
+        engine asks for a snapshot that includes the command ``index`` and all commands delivered
+        before the call, until it receives one or the call is cancelled. It delivers commands
+        meanwhile. It then stores the snapshot, calls ``host.restore_steps``, and delivers the
+        commands after the snapshot, also those that it has delivered before.
+
+        Raises:
+            Unsupported: the engine cannot do this, or the group has no other voter.
+            Stopped: the engine has stopped.
+        """
+        raise Unsupported(f"{type(self).__name__} cannot obtain the state of another member")
 
     async def change_membership(self, changes: Sequence[MemberChange], timeout_s: float) -> None:
         """Change the members of the group, all changes or none; see ``Node.change_membership``.

@@ -4,7 +4,8 @@ A proposal has one of three outcomes:
 
 - It was applied: ``Node.propose`` returns ``Applied``.
 - It was not applied and never will be: ``ProposalDropped`` and its subclasses. Retry it.
-- Unknown: ``OutcomeUnknown``. Read the state before a retry, or use ``statemachines.Session``.
+- Unknown: ``OutcomeUnknown``. Read the state before a retry, or call through a proxy, which repeats
+  a call safely.
 """
 
 from __future__ import annotations

@@ -34,6 +34,8 @@ QUIET_S: Final = 5.0
 def create_launcher(settings: MemberSettings) -> Launcher:
     """Return the launcher of a member; raise ``ConfigError`` for wrong settings."""
     engine = create_engine(settings)
+    if callable(settings.engine):
+        return Launcher(engine, partial(create_engine, settings))
     if isinstance(engine, NativeEngine):
         check_peer_port(engine)
         return _NativeLauncher(settings, engine)

@@ -74,13 +74,14 @@ def _voters(node: Node) -> set[str]:
 async def _current_voters(node: Node) -> set[str]:
     """Return the connected voters that have all committed entries; all if that is unknown."""
     voters = _voters(node)
-    match_indexes = getattr(node.engine, "match_indexes", None)
-    if match_indexes is None:
+    indexes = node.engine.match_indexes()
+    if indexes is None:
         return voters
-    committed = match_indexes().get(node.engine.node_id, 0)
+    committed = indexes.get(node.engine.node_id, 0)
     ends_s = time.monotonic() + CATCH_UP_S
     while True:
-        connected = {name: index for name, index in match_indexes().items() if name in voters}
+        indexes = node.engine.match_indexes() or {}
+        connected = {name: index for name, index in indexes.items() if name in voters}
         current = {name for name, index in connected.items() if index >= committed}
         if current == connected.keys() or time.monotonic() >= ends_s:
             return current
@@ -129,7 +130,7 @@ async def transfer_leadership(node: Node, target: str | None, timeout_s: float) 
 async def prepare_rebuild(node: Node, timeout_s: float) -> None:
     """Return when the group can work without this member; raise ``GroupUnhealthy`` otherwise."""
     name, voters = node.engine.node_id, _voters(node)
-    if not hasattr(node.engine, "match_indexes"):
+    if node.engine.match_indexes() is None:
         raise errors.Unsupported("only a member of the native engine can be rebuilt")
     if 2 * len(voters - {name}) <= len(voters) or len(voters) == 1:
         raise errors.GroupUnhealthy(

@@ -140,13 +140,8 @@ def _check_safe(state: RaftState, now: Configuration, draft: _Draft) -> None:
     if not (added or joins or leaves):
         return
     timeout = state.config.election_timeout_ticks
-    last_active = {
-        node: progress.active_tick
-        for node, progress in state.progress.items()
-        if progress.active_tick is not None
-    }
-    last_active[state.node_id] = state.now_ticks
-    started = set(last_active)
+    started = {node for node, each in state.progress.items() if each.active_tick is not None}
+    started.add(state.node_id)
     silent = before - started - leaves
     if silent and state.now_ticks - state.leader_since < timeout:
         raise errors.ChangeUnderWay(f"this new leader has no response from {_names(silent)} yet")
@@ -158,16 +153,36 @@ def _check_safe(state: RaftState, now: Configuration, draft: _Draft) -> None:
             f"have are known to have started, and it would need {majority}: "
             f"start {_names(draft.voters - started)} first, or remove it"
         )
-    active = {node for node in before & started if state.now_ticks - last_active[node] <= timeout}
-    if added and active != before:
+    available = available_members(state)
+    if added and len(before) > 1 and 2 * len(before & available) <= len(before) + 1:
         raise errors.GroupUnhealthy(
-            f"{_names(before - active)} cannot be reached; restart or remove it before adding "
-            "a member"
+            f"{_names(before - available)} cannot be reached or is being rebuilt; restart or "
+            "remove it before adding a member"
         )
-    if leaves & active and len(draft.voters & (active | joins)) < majority:
+    if (joins or leaves & available) and not grows_from_one:
+        check_majority(state, draft.voters)
+
+
+def available_members(state: RaftState) -> set[NodeId]:
+    """Return the members on which a leader can rely: they answer, may vote and have their state."""
+    since_tick = state.now_ticks - state.config.election_timeout_ticks
+    available = {
+        node
+        for node, progress in state.progress.items()
+        if progress.active_tick is not None
+        and progress.active_tick >= since_tick
+        and not progress.recovering
+    }
+    return available if state.recovering else available | {state.node_id}
+
+
+def check_majority(state: RaftState, voters: set[NodeId]) -> None:
+    """Raise ``GroupUnhealthy`` unless a majority of these voters is available."""
+    missing = voters - available_members(state)
+    if 2 * len(missing) >= len(voters):
         raise errors.GroupUnhealthy(
-            f"without {_names(leaves)} too few voters could be reached: "
-            f"{_names(draft.voters - active)} did not respond"
+            f"too few of the voters {_names(voters)} could be reached after this change: "
+            f"{_names(missing)} did not respond or is being rebuilt"
         )
 
 

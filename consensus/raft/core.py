@@ -57,6 +57,7 @@ class Core(RaftState):
     bytes_received = election.bytes_received
     bytes_sent = leader.bytes_sent
     report_snapshot = leader.report_snapshot
+    send_log_instead = leader.send_log_instead
 
     def tick(self) -> None:
         """Advance the time by one tick."""
@@ -104,7 +105,7 @@ class Core(RaftState):
                 election.handle_request_vote_response(self, message)
             case InstallSnapshot():
                 follower.handle_install_snapshot(self, message)
-            case TimeoutNow() if not self.disk_stalled and not self.machine_stalled:
+            case TimeoutNow() if not (self.disk_stalled or self.machine_stalled or self.recovering):
                 election.campaign(self, by_transfer=True)
 
     def _accept_newer_term(self, message: AnyMessage) -> bool:

@@ -58,7 +58,11 @@ def handle_heartbeat(state: RaftState, message: Heartbeat) -> None:
     index = min(message.leader_commit, state.log.last_index)
     if not message.round or state.log.has(index, state.term):
         state.commit_to(index)
-    state.send(HeartbeatResponse(state.node_id, message.sender, state.term, message.round))
+    state.send(
+        HeartbeatResponse(
+            state.node_id, message.sender, state.term, message.round, state.recovering
+        )
+    )
 
 
 def handle_install_snapshot(state: RaftState, message: InstallSnapshot) -> None:

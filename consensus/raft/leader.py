@@ -28,7 +28,7 @@ def tick(state: RaftState) -> None:
             election.become_follower(state, state.term, None)
             return
         membership.forget_removed(state, timed_out=True)
-    if state.disk_stalled or state.machine_stalled:
+    if state.disk_stalled or state.machine_stalled or state.wants_state:
         _transfer_to_healthy_voter(state)
     if state.heartbeat_elapsed >= state.config.heartbeat_ticks:
         state.heartbeat_elapsed = 0
@@ -51,6 +51,7 @@ def _transfer_to_healthy_voter(state: RaftState) -> None:
         for peer, progress in sorted(state.progress.items())
         if state.configuration.is_voter(peer)
         and progress.match_index >= needed
+        and not progress.recovering
         and state.now_ticks - (progress.active_tick or 0) < timeout
     ]
     if healthy and state.transfer_target is None:
@@ -117,6 +118,7 @@ def _handle_rejection(state: RaftState, progress: Progress, message: AppendEntri
         # Both sides skip a whole term, so that the match index is found in a round trip per term.
         try_index = state.log.last_index_not_above(message.conflict_index, message.conflict_term)
     if progress.rejected(message.rejected_index, try_index):
+        progress.needs_state = state.sends_state and progress.next_index == 1
         replication.schedule_append(state, progress)
 
 
@@ -140,6 +142,7 @@ def handle_heartbeat_response(state: RaftState, message: HeartbeatResponse) -> N
     progress = _mark_active(state, message.sender)
     if progress is None:
         return
+    progress.recovering = message.recovering
     progress.heartbeat_round = max(progress.heartbeat_round, message.round)
     if progress.retry_due:  # not after each round for reads: the member may still be syncing
         progress.retry_due = False
@@ -179,6 +182,15 @@ def report_snapshot(state: RaftState, peer: NodeId, *, arrived: bool) -> None:
     if not arrived:
         progress.snapshot_index = 0
     progress.become_probe()
+
+
+def send_log_instead(state: RaftState, peer: NodeId) -> bool:
+    """Send the whole log to a member with an empty one; return whether it needed a snapshot."""
+    progress = state.progress.get(peer)
+    if progress is None or not progress.needs_state:
+        return False
+    progress.needs_state = False
+    return not state.log.snapshot.index
 
 
 def transfer_leadership(state: RaftState, target: NodeId) -> None:

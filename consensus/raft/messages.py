@@ -117,9 +117,10 @@ class Heartbeat(Message):
 
 @attrs.frozen(slots=True)
 class HeartbeatResponse(Message):
-    """Answers the heartbeat of the same ``round``."""
+    """Answers the heartbeat of the same ``round``; see ``RaftState.recovering``."""
 
     round: int
+    recovering: bool = False
 
 
 @attrs.frozen(slots=True)
@@ -127,6 +128,13 @@ class InstallSnapshot(Message):
     """Announces a snapshot. The driver transfers its data separately, in chunks."""
 
     snapshot: SnapshotMeta
+
+
+@attrs.frozen(slots=True)
+class RequestState(Message):
+    """Asks the leader's driver for a snapshot that includes the command ``command_index``."""
+
+    command_index: int
 
 
 @attrs.frozen(slots=True)
@@ -174,6 +182,7 @@ AnyMessage = (
     | Heartbeat
     | HeartbeatResponse
     | InstallSnapshot
+    | RequestState
     | TimeoutNow
     | Propose
     | ProposeRejected

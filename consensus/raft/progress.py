@@ -44,6 +44,8 @@ class Progress:
         self.forwarded_index = 0  # the last entry that the member proposed
         self.heartbeat_round = 0  # the last heartbeat that it answered
         self.active_tick: int | None = None  # when it last answered; None: never
+        self.recovering = False  # as it said in that answer; see RaftState.recovering
+        self.needs_state = False  # its log is empty, so it is sent a snapshot and not entry 1
         # For check quorum: a new member counts as active for one election timeout.
         self.recent_active = True
         self._inflight: deque[tuple[int, int]] = deque()
@@ -91,6 +93,7 @@ class Progress:
         if index <= self.match_index:
             return False
         self.match_index = index
+        self.needs_state = False
         self.next_index = max(self.next_index, index + 1)
         self.probe_sent = False
         return True

@@ -83,9 +83,9 @@ def _send_append(state: RaftState, peer: NodeId, slices: dict[int, tuple[LogEntr
     commit = state.commit_index
     while not progress.paused:
         first = progress.next_index
-        if first <= state.log.snapshot.index:
+        if first <= state.log.snapshot.index or (first == 1 and progress.needs_state):
             if progress.recent_active:  # otherwise the transfer would fail
-                progress.become_snapshot(state.log.snapshot.index)
+                progress.become_snapshot(max(1, state.log.snapshot.index))
                 state.send(InstallSnapshot(state.node_id, peer, state.term, state.log.snapshot))
             return
         entries = slices.get(first)

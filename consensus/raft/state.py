@@ -84,6 +84,8 @@ class RaftState:
         self.now_ticks = 0
         self.persist_elapsed = 0
         self.machine_stalled = False  # set by the driver
+        self.wants_state = False  # likewise: the machine waits for the state of a leader
+        self.sends_state = False  # likewise: a member with an empty log is sent a snapshot
         self.writing_index = log.last_index
         self._applying_index = self.applied_index
         self._written_hard_state = hard_state
@@ -137,6 +139,11 @@ class RaftState:
         was elected without this member's vote, and therefore has every committed entry.
         """
         return self.lost_term > 0
+
+    @property
+    def recovering(self) -> bool:
+        """Whether the group cannot rely on this member now: it lacks its vote or its state."""
+        return self.repairing or self.wants_state
 
     @property
     def peers(self) -> list[NodeId]:

@@ -2,7 +2,7 @@
 
 ``lock`` is locked while a process uses the directory. ``identity.json`` has the engine, cluster and
 member that the data belong to, and is compared with those of the process. It also has the
-incarnation, a number that each start increases, and the directory ids of the members.
+incarnation, a number that each start increases, and the members' directory ids and releases.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ _REBUILD_REASON: Final = "distrust"
 _ORIGIN: Final = "origin"
 _HAS_LOG: Final = "has_log"
 _DIRECTORY_IDS: Final = "marks"
+_RELEASES: Final = "releases"
 
 
 class StoredGroup(NamedTuple):
@@ -102,7 +103,7 @@ class DataDirectory:
         return str(self._identity.get(_REBUILD_REASON, ""))
 
     def set_rebuild_reason(self, reason: str) -> None:
-        """Store why the state machine must be rebuilt; empty once it was discarded."""
+        """Store why the state machine must be rebuilt; empty once it has a state again."""
         if reason != self.rebuild_reason:
             self._set(_REBUILD_REASON, reason)
 
@@ -134,6 +135,15 @@ class DataDirectory:
     def set_directory_id(self, member: str, directory_id: str) -> None:
         with self._writing:
             self._set(_DIRECTORY_IDS, {**self.directory_ids, member: directory_id})
+
+    @property
+    def releases(self) -> Mapping[str, str]:
+        """The Raftyard release of each peer at its latest connection."""
+        releases: Mapping[str, str] = self._identity.get(_RELEASES, {})
+        return releases
+
+    def set_releases(self, releases: Mapping[str, str]) -> None:
+        self._set(_RELEASES, dict(releases))
 
     def close(self) -> None:
         if self._lock >= 0:

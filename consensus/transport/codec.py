@@ -32,7 +32,8 @@ _new: Final = tuple.__new__
 
 _BODIES: Final[dict[str, tuple[type[raft.AnyMessage], tuple[str, ...]]]] = {
     "heartbeat": (raft.Heartbeat, ("leader_commit", "round")),
-    "heartbeat_response": (raft.HeartbeatResponse, ("round",)),
+    "heartbeat_response": (raft.HeartbeatResponse, ("round", "recovering")),
+    "request_state": (raft.RequestState, ("command_index",)),
     "propose_rejected": (raft.ProposeRejected, ("request",)),
     "read_index": (raft.ReadIndex, ("request",)),
     "read_index_response": (raft.ReadIndexResponse, ("request", "index")),

@@ -383,7 +383,7 @@ def a_leader_that_hears_nobody_keeps_the_others_quiet(stage: Stage) -> None:
     mutant=Mutant(
         "leads on while its disk stalls",
         leader.tick,
-        "if state.disk_stalled or state.machine_stalled:",
+        "if state.disk_stalled or state.machine_stalled or state.wants_state:",
         "if False:",
     ),
 )

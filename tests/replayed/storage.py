@@ -190,9 +190,9 @@ def a_second_snapshot_takes_the_first_ones_file_away(stage: Stage) -> None:
     promise="a member that takes over has the state that was acknowledged",
     mutant=Mutant(
         "a snapshot's state does not reach the machine",
-        Driver._install_snapshot,
-        "self._host.restore_steps(position, self.snapshots.contents(snapshot)),",
-        "(),",
+        Driver._begin_restore,
+        "self._host.restore_steps(position, self.snapshots.contents(stored.raft))",
+        "iter(())",
     ),
 )
 def a_member_that_takes_over_has_an_empty_state(stage: Stage) -> None:

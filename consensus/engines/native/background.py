@@ -56,7 +56,8 @@ class BackgroundTasks:
     def compact(self) -> None:
         """Compact the log: at once if the state machine is durable, otherwise after a snapshot."""
         now_s = asyncio.get_running_loop().time()
-        if self._writing or self._driver.restoring or now_s < self._not_before_s:
+        replaced = self._driver.restoring or self._driver.core.wants_state
+        if self._writing or replaced or now_s < self._not_before_s:
             return
         position = self._host.position()
         if position.index:
@@ -72,6 +73,8 @@ class BackgroundTasks:
         await self.wait_compacted()  # that snapshot may be of an earlier state
         if self._driver.closed:
             raise SnapshotFailed("the engine was stopped")
+        if self._driver.core.wants_state:
+            raise SnapshotFailed("this member waits for the state of the leader")
         self._not_before_s, self._failure = 0.0, ""
         self.compact()
         await self.wait_compacted()

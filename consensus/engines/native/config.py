@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Collection, Coroutine, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -36,6 +36,7 @@ class DriverConfig:
     segment_bytes: int = SEGMENT_BYTES
     force_new_cluster: bool = False
     fixed_members: bool = False
+    sends_state: bool = False
 
 
 @attrs.frozen(slots=True, kw_only=True)
@@ -46,6 +47,8 @@ class Storage:
         run_log_job, run_snapshot_job: two queues, so that no entry waits for a large snapshot.
         incarnation: grows with each start of this member; only the last 32 bits are used.
         rebuild_reason: why the state machine must be rebuilt from the other members; empty if not.
+        set_rebuild_reason: stores that reason durably; it is called in a job.
+        state_sources: the members that are known to answer a ``RequestState``.
         has_log: whether this member has had a log before, so that an empty one means data loss.
     """
 
@@ -55,6 +58,8 @@ class Storage:
     run_snapshot_job: RunJob
     incarnation: int
     rebuild_reason: str = ""
+    set_rebuild_reason: Callable[[str], None] = lambda reason: None
+    state_sources: Collection[NodeId] = ()
     has_log: bool = False
 
 

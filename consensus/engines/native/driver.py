@@ -27,30 +27,37 @@ from consensus.engines.native.proposals.pending import PendingProposals
 from consensus.engines.native.snapshots.file import SnapshotFile
 from consensus.engines.native.snapshots.incoming import IncomingSnapshots
 from consensus.engines.native.snapshots.outgoing import KEPT_SHARE, OutgoingSnapshots
+from consensus.engines.native.snapshots.request import StateRequest
 from consensus.engines.native.startup.startup import StartUp, base_of
-from consensus.errors import DataDamaged, ReadFailed, StorageError
+from consensus.errors import DataDamaged, NotLeader, ReadFailed, SnapshotFailed, StorageError
 from consensus.raft.configuration import InvalidConfiguration
 from consensus.raft.invariants import check
 from consensus.raft.messages import (
     AnyMessage,
     AppendEntries,
+    AppendEntriesResponse,
     EntryKind,
     InstallSnapshot,
     LogEntry,
     Propose,
     ReadIndex,
+    RequestState,
     SnapshotMeta,
 )
 from consensus.raft.ready import Ready
 from consensus.runtime import failpoints
 from consensus.runtime.steps import is_waiting
 from consensus.statemachine import StateSnapshot, Step, Steps
+from consensus.storage.jobs import Job
 from consensus.storage.snapshots import SnapshotStore, StoredMeta
 from consensus.storage.wal import WriteAheadLog
 from consensus.types import MemberChange, NodeId, Position, Proposal
 
 HELD_APPLIED: Final = 200
 """Held commands that are applied in one slice of a restore; the last entry is applied whole."""
+
+REPLACING: Final = "The member stopped while its state was being replaced."
+"""The rebuild reason during the restore of a requested snapshot."""
 
 ReadDone = Callable[[int | None], None]
 
@@ -81,6 +88,7 @@ class Driver:
         self._send = send
         self._flush = flush
         self._run_snapshot_job = storage.run_snapshot_job
+        self._set_rebuild_reason = storage.set_rebuild_reason
         wal = WriteAheadLog(storage.log_files, segment_bytes=config.segment_bytes)
         self.snapshots = SnapshotStore(storage.snapshot_files)
         self.snapshots.open()
@@ -117,8 +125,18 @@ class Driver:
         self.restore_step: Step = None
         """What the last slice of the restore has yielded."""
         self._unapplied: list[LogEntry] = []
+        self.state_request = StateRequest(self.core, send)
+        self._withholds = start.wanted_index is not None
+        """Whether the machine was discarded, so that no command is delivered before a restore."""
+        self._had_state = self._is_replacing = False
+        if start.wanted_index is not None:
+            self.state_request.open(start.wanted_index)
         self.incoming = IncomingSnapshots(
-            self.snapshots, storage.run_snapshot_job, self.core, self.receive_snapshot
+            self.snapshots,
+            storage.run_snapshot_job,
+            self.core,
+            self.receive_snapshot,
+            self.state_request.is_wanted,
         )
         self.outgoing = OutgoingSnapshots(
             self.core,
@@ -139,8 +157,12 @@ class Driver:
     def receive(self, message: AnyMessage) -> None:
         if isinstance(message, (Propose, ReadIndex)):
             self._note_request()
+        elif isinstance(message, AppendEntriesResponse) and not message.success:
+            self.core.sends_state = self._config.sends_state and self._position.index > 0
         if isinstance(message, Propose):
             self._batcher.add_forwarded(message)
+        elif isinstance(message, RequestState):
+            self._send_state(message)
         elif not (self.log_writer.is_full and isinstance(message, AppendEntries)):
             self.core.step(message)
 
@@ -148,11 +170,69 @@ class Driver:
         """Handle a snapshot whose data is already in the snapshot store."""
         self._received = stored
         self.core.step(message)
+        if message.term == self.core.term and self.state_request.is_wanted(stored):
+            self.state_request.received = stored
+
+    @property
+    def has_state(self) -> bool:
+        """Whether the machine has a state of the group; see ``Engine.has_state``."""
+        if not (self._had_state or self._withholds or self.restoring):
+            self._had_state = self.core.applied_index > 0
+        return self._had_state
+
+    def request_state(self, index: int) -> None:
+        """Begin to replace the machine's state with the leader's; see ``Engine.request_state``.
+
+        ``Core.wants_state`` is set until that is done. No snapshot of the machine may be in work.
+        """
+        self.state_request.open(max(index, self._position.index))
+
+    def cancel_state_request(self) -> None:
+        """Keep the machine's state, unless it was discarded."""
+        if not self._withholds:
+            self.state_request.close()
+
+    def _send_state(self, request: RequestState) -> None:
+        core = self.core
+        is_intact = not (core.wants_state or self.restoring)
+        if core.is_leader and is_intact and self._position.index >= max(1, request.command_index):
+            self._send(InstallSnapshot(core.node_id, request.sender, core.term, core.log.snapshot))
+
+    def _continue_state_request(self) -> None:
+        core, request = self.core, self.state_request
+        if self.restoring:
+            return
+        stored = request.received
+        if stored is not None and not request.is_wanted(stored):
+            stored = request.received = None
+        if stored is not None and stored.raft.index <= core.applied_index:
+            self._begin_restore(stored)
+            self._unapplied = core.log.slice(stored.raft.index + 1, core.applied_index + 1)
+        elif (
+            request.index or self._position.index or not core.log.has(core.applied_index, core.term)
+        ):
+            if not self.incoming.is_receiving:
+                request.ask()
+        elif core.applied_index:  # the group has no commands, so the initial state is its state
+            self.log_writer.add_job(partial(self._set_rebuild_reason, ""))
+            self._withholds = False
+            request.close()
 
     def submit(self, proposals: Sequence[Proposal]) -> None:
         """Append proposals as the leader, or forward them to it; see ``ProposalBatcher``."""
+        if not self._had_state and self._awaits_first_state:
+            # The snapshot would make their outcome unknown.
+            for proposal in proposals:
+                error = NotLeader(self.core.leader, "this member waits for the state of its group")
+                self._host.dropped(proposal.id, error)
+            return
         self._note_request()
         self._batcher.add(proposals)
+
+    @property
+    def _awaits_first_state(self) -> bool:
+        is_empty = self.core.leader is not None and not self.core.log.last_index
+        return not self.has_state and (is_empty or self._withholds or self.restoring)
 
     def _note_request(self) -> None:
         if self.core.log.last_index > self.core.applied_index:
@@ -206,6 +286,8 @@ class Driver:
                     self._handle_ready(self.core.take_ready())
                 elif not self.log_writer.start():
                     break
+            if self.core.wants_state:
+                self._continue_state_request()
         finally:
             self._processing = False
 
@@ -254,7 +336,7 @@ class Driver:
         """Whether the log is too long, and has whole entries that can be removed."""
         kept = self._kept_commands()
         last_removed = self._index_map.last_log_index_covered(self._position.index - kept)
-        if self.restoring or last_removed <= self.core.log.snapshot.index:
+        if self.restoring or self.core.wants_state or last_removed <= self.core.log.snapshot.index:
             return False
         # A large state is not written again before the log has grown by its size.
         limit = self._config.log_bytes_max
@@ -279,6 +361,8 @@ class Driver:
         """Write a snapshot of the state machine to disk in steps, then compact the log."""
         if self.restoring:
             return  # from a snapshot that is on disk
+        if self.core.wants_state:
+            raise SnapshotFailed("this member waits for the state of the leader")
         position, frozen = self._host.snapshot()
         try:
             if position.index <= self.command_index_at(self.core.log.snapshot.index):
@@ -339,9 +423,12 @@ class Driver:
         self._restore = None
 
     def _freeze(self) -> tuple[StoredMeta, StateSnapshot]:
-        if self.restoring:
+        if self.restoring or self.core.wants_state:
             raise ReadFailed("this member's own machine is still being restored")
         position, frozen = self._host.snapshot()
+        if not position.index:
+            frozen.release()
+            raise ReadFailed("this member's own machine has not applied a command yet")
         return self._meta_at(position), frozen
 
     def _meta_at(self, position: Position) -> StoredMeta:
@@ -410,12 +497,14 @@ class Driver:
                 batch[0] = batch[0].after(self._position.index)
             self.pending.resolve_forwarded(batch)
             failpoints.hit("apply.before")
-            self._host.committed(batch)
+            if not self._withholds:
+                self._host.committed(batch)
             failpoints.hit("apply.after")
             newest = batch[-1]
             clock_ms = max(self._position.clock_ms, *[max(item.clocks_ms) for item in batch])
             self._position = Position(newest.last_index, newest.term, clock_ms)
-        self.core.applied(last.index)
+        if last.index > self.core.applied_index:  # not if it is repeated after a requested state
+            self.core.applied(last.index)
         self.pending.resolve_applied(last.index, last.term)
 
     def _install_snapshot(self, snapshot: SnapshotMeta) -> None:
@@ -423,25 +512,51 @@ class Driver:
         stored = self._received
         if stored is None or stored.raft != snapshot:
             raise DataDamaged(f"the data of the snapshot at index {snapshot.index} is missing")
-        self.outgoing.release_kept()  # they are of the state that is being replaced
         self.log_writer.reset(base_of(snapshot, stored.command_index))
         self._index_map = IndexMap(snapshot.index, stored.command_index)
-        position = Position(stored.command_index, snapshot.term, stored.clock_ms)
-        steps = chain(
-            self._verify_steps(snapshot, self._restore),
-            self._host.restore_steps(position, self.snapshots.contents(snapshot)),
-        )
-        self._restore, self._unapplied = self._restore_steps(steps, position), []
+        self._begin_restore(stored)
         self.pending.fail_unknown()
+
+    def _begin_restore(self, stored: StoredMeta) -> None:
+        self.outgoing.release_kept()  # they are of the state that is being replaced
+        position = Position(stored.command_index, stored.raft.term, stored.clock_ms)
+        steps = self._host.restore_steps(position, self.snapshots.contents(stored.raft))
+        if self._is_replacing or self.state_request.is_wanted(stored):
+            self._is_replacing = True
+            steps = self._replace_steps(stored, steps)
+        steps = chain(self._verify_steps(stored.raft, self._restore), steps)
+        self._restore, self._unapplied = self._restore_steps(steps, position), []
+
+    def _replace_steps(self, stored: StoredMeta, restore: Iterator[Step]) -> Iterator[Step]:
+        """Restore a requested snapshot. The log may confirm the position of the old state too.
+
+        So a start in between must not use the machine, which may have a part of each state.
+        """
+        if not self._withholds:
+            yield from self._job_steps(partial(self._set_rebuild_reason, REPLACING))
+        yield from restore
+        if self._host.is_halted():
+            return
+        yield from self._job_steps(partial(self.snapshots.remove_before, stored.raft.index))
+        yield from self._job_steps(partial(self._set_rebuild_reason, ""))
+        self._withholds = self._is_replacing = False
+        if self.state_request.is_wanted(stored):
+            self.state_request.close()
+
+    def _job_steps(self, job: Job) -> Iterator[Step]:
+        done = self._run_snapshot_job(job)
+        yield done
+        try:
+            done.result()
+        except OSError as error:
+            raise StorageError(f"writing to the data directory failed: {error}") from error
 
     def _verify_steps(
         self, snapshot: SnapshotMeta, replaced: Iterator[Step] | None
     ) -> Iterator[Step]:
         """Read a snapshot in a job, which also brings it into the page cache for the restore."""
         del replaced  # ends an unfinished restore, now that its last future is done
-        verified = self._run_snapshot_job(partial(self.snapshots.verify, snapshot))
-        yield verified
-        verified.result()
+        yield from self._job_steps(partial(self.snapshots.verify, snapshot))
 
     def _restore_steps(self, steps: Iterator[Step], position: Position) -> Iterator[Step]:
         """Restore the state machine, then apply the entries that were committed meanwhile."""

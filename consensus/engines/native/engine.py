@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 from typing import Unpack
 
+from consensus import __version__
 from consensus.engine import (
     Capabilities,
     Engine,
@@ -19,6 +20,7 @@ from consensus.engines.native.policy import MemberPolicy
 from consensus.engines.native.startup.repair import repair_instructions
 from consensus.errors import ProposalDropped, SnapshotFailed, Stopped, Unsupported
 from consensus.runtime import forksafety
+from consensus.runtime.releases import is_at_least
 from consensus.runtime.stats import EngineStats
 from consensus.storage.directory import DataDirectory
 from consensus.transport import wire_pb2 as wire
@@ -55,6 +57,7 @@ class NativeEngine(Engine):
         self._config = engine_config(node_id, members, self.data_directory, options, self._policy)
         self._data: DataDirectory | None = None
         self._member: RunningMember | None = None
+        self._state_requests = 0
 
     @property
     def capabilities(self) -> Capabilities:
@@ -126,6 +129,36 @@ class NativeEngine(Engine):
         if self._data is not None:
             self._data.set_rebuild_reason(reason)
 
+    @property
+    def has_state(self) -> bool:
+        return self._member is not None and self._member.driver.has_state
+
+    async def request_state(self, index: int) -> None:
+        """Ask the leader for a snapshot until one is restored."""
+        member = self._running()
+        driver = member.driver
+        if set(driver.core.configuration.all_voters) <= {self.node_id}:
+            raise Unsupported("this is the only voter, so no other member can send its state")
+        await member.background.wait_compacted()
+        self._state_requests += 1
+        try:
+            self._running().driver.request_state(index)
+            member.wake()
+            await member.changes.until(lambda: not driver.core.wants_state)
+        finally:
+            self._state_requests -= 1
+            if not self._state_requests:
+                driver.cancel_state_request()
+
+    def all_members_run(self, release: str) -> bool:
+        """Compare the releases at the latest connections, which the data directory remembers."""
+        if self._member is None:
+            return False
+        known = self._member.releases | self._member.transport.releases
+        known[self.node_id] = __version__
+        members = self._member.peers.members
+        return bool(members) and all(is_at_least(known.get(m.id, ""), release) for m in members)
+
     def supports_tagged_values(self) -> bool:
         if self._member is None:
             return True
@@ -169,15 +202,13 @@ class NativeEngine(Engine):
         await self._running().changes.request_from_all(changes, timeout_s)
 
     def match_indexes(self) -> dict[NodeId, int]:
-        """Return a leader's commit index, and the match index of each connected member.
-
-        These are log indexes. The result is empty if this member does not lead.
-        """
+        """Return a leader's commit index, and the match index of each available member."""
         member = self._running()
         core = member.driver.core
         if not core.is_leader:
             return {}
         connected = filter(member.transport.connected, core.peers)
+        connected = filter(lambda peer: not core.progress[peer].recovering, connected)
         indexes = {peer: core.progress[peer].match_index for peer in connected}
         return {**indexes, self.node_id: core.commit_index}
 

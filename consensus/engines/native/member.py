@@ -12,12 +12,14 @@ import random
 import time
 from collections.abc import Coroutine, Sequence
 from concurrent.futures import Future
+from functools import partial
 from typing import Final
 
 import attrs
 
 from consensus.engine import EngineHost
 from consensus.engines.native.background import BackgroundTasks
+from consensus.engines.native.capabilities import STATE_REQUEST_RELEASE
 from consensus.engines.native.config import EngineConfig, Services, Storage
 from consensus.engines.native.driver import Driver
 from consensus.engines.native.long_transfers import LongTransfers
@@ -35,6 +37,7 @@ from consensus.raft.invariants import InvariantViolated, LogRolledBack
 from consensus.raft.messages import AnyMessage, AppendEntriesResponse, InstallSnapshot, Propose
 from consensus.runtime import forksafety
 from consensus.runtime.logs import get_logger
+from consensus.runtime.releases import is_at_least
 from consensus.runtime.stats import Durations, EngineStats
 from consensus.runtime.steps import call_when_done, wait_step
 from consensus.storage.directory import DataDirectory
@@ -74,6 +77,9 @@ class RunningMember:
         self._config = config
         self._policy = policy
         self._host = host
+        self._data = data
+        self.releases = dict(data.releases)
+        """The release of each peer at its latest connection, also before this start."""
         self._loop = asyncio.get_running_loop()
         self._packer = EntryPacker()
         self._syncs = Durations()
@@ -89,6 +95,7 @@ class RunningMember:
         origin = _check_origin(config, data)
         self.transport = TcpTransport(attrs.evolve(config.transport, origin=origin), self)
         directory_ids = self._open_directory_ids(data)
+        self._rebuild_reason = data.rebuild_reason
         self.driver = driver = self._open_driver(data)
         self._log_thread = DiskThread("raftyard-log")
         self._snapshot_thread = DiskThread("raftyard-snapshots")
@@ -105,6 +112,7 @@ class RunningMember:
             driver.core, host, driver.incoming, driver.outgoing, self.transport, services
         )
         self._repairing = driver.core.repairing
+        self._wants_state = driver.core.wants_state
         self._published_status: tuple[object, ...] = ()
         forksafety.notify_in_children(driver)
 
@@ -132,6 +140,12 @@ class RunningMember:
                 run_snapshot_job=self._run_snapshot_job,
                 incarnation=data.next_incarnation(at_least=min(int(time.time()), START_TIME_MAX)),
                 rebuild_reason=data.rebuild_reason,
+                set_rebuild_reason=data.set_rebuild_reason,
+                state_sources=[
+                    peer
+                    for peer, release in self.releases.items()
+                    if is_at_least(release, STATE_REQUEST_RELEASE)
+                ],
                 has_log=data.has_log,
             )
             driver = Driver(
@@ -143,7 +157,6 @@ class RunningMember:
                 self.transport.flush,
             )
             data.set_has_log()
-            data.set_rebuild_reason("")
         except DataDamaged as error:
             remedy = repair_instructions(
                 directory, alone=config.driver.bootstrap.voters == (config.node_id,)
@@ -174,10 +187,12 @@ class RunningMember:
         await self.transport.start()
         if driver.torn_bytes:
             log.info("truncated an incomplete log record", bytes=driver.torn_bytes)
-        if driver.damage:
+        if driver.damage and driver.damage == self._rebuild_reason:
+            log.info("this member waits for the state of the leader", reason=driver.damage)
+        elif driver.damage:
+            vote = ", and it does not vote until then" if driver.core.repairing else ""
             log.error(
-                "this member's disk is damaged: the other members repair it, and it does not "
-                "vote until then",
+                f"this member's disk is damaged: the other members repair it{vote}",
                 damage=driver.damage,
             )
         self._tick_due = self._loop.time() + self._config.tick_s
@@ -356,6 +371,9 @@ class RunningMember:
             self._halt_unexpected(error)
             return
         self.background.tick()
+        if self.transport.releases.items() - self.releases.items():
+            self.releases = self.releases | self.transport.releases
+            self.store(partial(self._data.set_releases, self.releases))
         self.wake()
 
     def _send(self, message: AnyMessage) -> None:
@@ -383,6 +401,9 @@ class RunningMember:
         if self._repairing and not core.repairing:
             log.info("repaired: this member has all committed entries and votes again")
         self._repairing = core.repairing
+        if self._wants_state and not core.wants_state and self.driver.has_state:
+            log.info("this member no longer waits for the state of the leader")
+        self._wants_state = core.wants_state
         now = (core.role, core.term, core.leader, core.configuration, core.transfer_target)
         if now != self._published_status:
             if core.role is Role.LEADER and self._published_status[:1] != (Role.LEADER,):

@@ -165,6 +165,7 @@ def engine_config(
             log_bytes_max=options["log_bytes_max"],
             force_new_cluster=options["force_new_cluster"],
             fixed_members=policy.fixed_members,
+            sends_state=policy.sends_state,
         ),
         transport=TransportConfig(
             node_id=node_id,

@@ -25,6 +25,14 @@ class MemberPolicy:
     catch_up_entries = CATCH_UP_ENTRIES
     """Applied commands that stay in the log when it is compacted."""
 
+    @property
+    def sends_state(self) -> bool:
+        """Whether a member with an empty log receives a snapshot even if the log is complete.
+
+        Members that may return without their data at any time are sent the log, as in PySyncObj.
+        """
+        return not self.reusable_ids
+
     def open_directory(self, config: EngineConfig) -> DataDirectory:
         """Return the locked data directory. The engine closes it when it stops."""
         identity = directory_identity(config.transport.cluster, config.node_id)

@@ -364,8 +364,8 @@ CORE_BUGS = (
     Mutant(
         "a leader with a stalled disk keeps its leadership",
         leader.tick,
-        "if state.disk_stalled or state.machine_stalled:",
-        "if state.machine_stalled:",
+        "if state.disk_stalled or state.machine_stalled",
+        "if state.machine_stalled",
         test_disks.test_leader_with_a_stalled_disk_transfers_leadership,
     ),
     Mutant(

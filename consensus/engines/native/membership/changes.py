@@ -183,7 +183,7 @@ class MemberChanges:
         try:
             self._transport.send(leader, wire.Envelope(term=term, change_members=request))
             self._transport.flush()
-            await self._until(lambda: response.done() or core.leader != leader or core.term != term)
+            await self.until(lambda: response.done() or core.leader != leader or core.term != term)
             return response.result() if response.done() else None, term
         finally:
             del self._requests[number]
@@ -205,7 +205,7 @@ class MemberChanges:
         core, log = self._driver.core, self._driver.core.log
         index = sys.maxsize if log_index is None else log_index
         grows_from_one = log_index is not None and self._grows_from_one(log_index, term)
-        await self._until(
+        await self.until(
             lambda: (
                 core.applied_index >= index
                 or (grows_from_one and log.persisted_index >= index)
@@ -221,7 +221,7 @@ class MemberChanges:
         else:
             made = index <= core.applied_index and log.has(index, term)
         if made:
-            await self._until(lambda: not log.configuration_at(core.applied_index).joint)
+            await self.until(lambda: not log.configuration_at(core.applied_index).joint)
         return made
 
     def _grows_from_one(self, log_index: int, term: int) -> bool:
@@ -237,7 +237,7 @@ class MemberChanges:
         before, after = log.configuration_at(log_index - 1), log.configuration_at(log_index)
         return before.voters == (core.node_id,) != after.voters
 
-    async def _until(self, condition: Callable[[], bool]) -> None:
+    async def until(self, condition: Callable[[], bool]) -> None:
         """Wait until ``condition()`` is true after a ``process_events``."""
         if condition():
             return

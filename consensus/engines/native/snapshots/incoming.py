@@ -85,15 +85,22 @@ class SnapshotReceiver:
 class IncomingSnapshots:
     """The snapshots that one member receives, at most one at a time.
 
-    ``_install`` is called with a complete snapshot in the store.
+    ``_install`` is called with a complete snapshot in the store. A snapshot is obsolete if its
+    entries are committed here, unless ``_is_wanted`` returns True for it.
     """
 
     _store: SnapshotStore
     _run: RunJob
     _core: Core
     _install: Callable[[InstallSnapshot, StoredMeta], None]
+    _is_wanted: Callable[[StoredMeta], bool] = lambda meta: False
     _current: SnapshotReceiver | None = attrs.field(default=None, init=False)
     _finishing: deque[SnapshotReceiver] = attrs.field(factory=deque, init=False)
+
+    @property
+    def is_receiving(self) -> bool:
+        """Whether a snapshot is arriving, or is being synced."""
+        return bool(self._finishing) or (self._current is not None and self._current.is_open)
 
     def begin(self, header: SnapshotHeader) -> SnapshotReceiver:
         """Accept a leader's snapshot.
@@ -110,16 +117,15 @@ class IncomingSnapshots:
             known_term = max(known_term, current.header.term)
         if header.term < known_term:
             raise SnapshotRefused(f"sent in term {header.term}; this is term {known_term}")
-        if header.meta.raft.index <= core.commit_index:
+        if self._is_obsolete(header.meta):
             core.step(self._message(header))
             raise SnapshotRefused(f"already at index {core.commit_index}")
         if current is not None and current.header.content == header.content:
             receiver = attrs.evolve(current, header=header, is_open=True)
         else:
             self.discard()
-            receiver = SnapshotReceiver(
-                self, header, SnapshotFile(self._store, header.meta, self._run)
-            )
+            meta = attrs.evolve(header.meta, preferred=True)
+            receiver = SnapshotReceiver(self, header, SnapshotFile(self._store, meta, self._run))
         self._current = receiver
         return receiver
 
@@ -154,8 +160,11 @@ class IncomingSnapshots:
     def discard_covered(self) -> None:
         """Remove an unfinished snapshot if its entries arrived as log entries meanwhile."""
         current = self._current
-        if current is not None and current.header.meta.raft.index <= self._core.commit_index:
+        if current is not None and self._is_obsolete(current.header.meta):
             self.discard()
+
+    def _is_obsolete(self, meta: StoredMeta) -> bool:
+        return meta.raft.index <= self._core.commit_index and not self._is_wanted(meta)
 
     def _message(self, header: SnapshotHeader) -> InstallSnapshot:
         return InstallSnapshot(

@@ -18,7 +18,7 @@ from consensus.engines.native.snapshots.incoming import (
     SnapshotReceiver,
 )
 from consensus.engines.native.snapshots.outgoing import OutgoingSnapshots
-from consensus.errors import ConsensusError, SnapshotRefused, StorageError
+from consensus.errors import ConsensusError, ReadFailed, SnapshotRefused, StorageError
 from consensus.raft.configuration import Configuration, InvalidConfiguration
 from consensus.raft.core import Core
 from consensus.raft.messages import SnapshotMeta
@@ -82,10 +82,15 @@ class SnapshotStreams:
     async def _transfer(self, peer: NodeId) -> bool:
         outgoing = self._outgoing
         await self._host.between_batches()
+        if not self._core.is_leader:
+            return False
         try:
             snapshot = outgoing.open(peer)
-        except ConsensusError as error:
-            log.warning("no snapshot can be sent", peer=peer, reason=str(error))
+        except ReadFailed as error:
+            log.info("no snapshot can be sent yet", peer=peer, reason=str(error))
+            return False
+        except Exception as error:
+            self._snapshot_failed(peer, error)
             return False
         meta = snapshot.meta
         log.info("sending a snapshot", peer=peer, index=meta.raft.index)
@@ -108,11 +113,25 @@ class SnapshotStreams:
             log.warning(
                 "sending a snapshot was interrupted", peer=peer, reason=str(error) or repr(error)
             )
-        except ConsensusError as error:
+        except SnapshotRefused as error:
             log.warning("a snapshot was refused", peer=peer, reason=str(error))
+        except Exception as error:
+            self._snapshot_failed(peer, error)
         finally:
             report(peer)
         return report == outgoing.arrived
+
+    def _snapshot_failed(self, peer: NodeId, error: Exception) -> None:
+        """Handle a machine that cannot make a snapshot: a new member then gets the whole log."""
+        reason = str(error) if isinstance(error, ConsensusError) else type(error).__name__
+        if self._core.send_log_instead(peer):
+            log.warning(
+                "no snapshot can be sent; the member applies the whole log with its own code",
+                peer=peer,
+                reason=reason,
+            )
+        else:
+            log.warning("no snapshot can be sent", peer=peer, reason=reason)
 
 
 @attrs.frozen(eq=False)

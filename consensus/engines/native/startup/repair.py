@@ -51,21 +51,30 @@ def vote_for_itself(wal: WriteAheadLog, recovered: RecoveredLog, node_id: NodeId
 def empty_log(
     wal: WriteAheadLog, recovered: RecoveredLog, bootstrap: Configuration, damage: DataDamaged
 ) -> RecoveredLog:
-    """Empty a log that continues from a state which no snapshot and no state machine has."""
+    """Empty a log that continues from a state which no snapshot and no state machine has.
+
+    Its files are renamed, because the other members may have lost their data too.
+    """
     if is_only_voter(recovered, bootstrap):
         raise damage
-    return wal.reset_unreliable(RecoveredLog(), max(recovered.hard_state.term, recovered.last_term))
+    term = max(recovered.hard_state.term, recovered.last_term)
+    return wal.reset_unreliable(RecoveredLog(), term, keep_files=True)
 
 
 def is_only_voter(recovered: RecoveredLog, bootstrap: Configuration) -> bool:
     """Whether this member is the only voter in the newest configuration of its log."""
+    return len(newest_configuration(recovered, bootstrap).all_voters) == 1
+
+
+def newest_configuration(recovered: RecoveredLog, bootstrap: Configuration) -> Configuration:
+    """Return the configuration in force at the end of a log."""
     configuration = bootstrap
     if recovered.base.configuration:
         configuration = Configuration.decode(recovered.base.configuration)
     for entry in recovered.entries:
         if entry.kind is EntryKind.CONFIGURATION:
             configuration = Configuration.decode(entry.data)
-    return len(configuration.all_voters) == 1
+    return configuration
 
 
 def repair_instructions(directory: Path, *, alone: bool) -> str:

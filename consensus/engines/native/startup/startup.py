@@ -1,7 +1,8 @@
 """Start-up: decides where the log and the state machine of a member continue.
 
 A durable state machine continues if the log confirms its position (see ``Engine.start``). Otherwise
-it is rebuilt from the newest snapshot and the log. Damaged data are restored from the other members
+it is rebuilt from the newest snapshot and the log. A member without a usable state keeps its log
+and its vote, and asks the leader for its state. A damaged log is restored from the other members
 (see ``repair``).
 """
 
@@ -18,7 +19,12 @@ import attrs
 from consensus.engine import EngineHost
 from consensus.engines.native.config import DriverConfig, Storage
 from consensus.engines.native.proposals.index_map import IndexMap
-from consensus.engines.native.startup.repair import empty_log, open_log, vote_for_itself
+from consensus.engines.native.startup.repair import (
+    empty_log,
+    newest_configuration,
+    open_log,
+    vote_for_itself,
+)
 from consensus.errors import DataDamaged
 from consensus.raft.configuration import Configuration
 from consensus.raft.core import Core
@@ -35,6 +41,10 @@ from consensus.types import Position
 
 GROUP_ID: Final = 0
 """The only group of a data directory. Stored data and messages name it."""
+
+
+class _StateMissing(DataDamaged):
+    """The log is intact, but the state from which it continues is damaged or distrusted."""
 
 
 class StartUp:
@@ -62,17 +72,31 @@ class StartUp:
         if storage.has_log and _is_new(recovered):
             raise DataDamaged("this member's log is missing: there is an empty one in its place")
         vote_for_itself(wal, recovered, config.core.node_id)
+        self.wanted_index: int | None = None
+        """If the machine waits for the leader's state: the command that it must include."""
+        voters = set(newest_configuration(recovered, bootstrap).all_voters)
+        others = voters - {config.core.node_id}
         try:
-            if rebuild_reason:
-                raise DataDamaged(rebuild_reason)
+            if rebuild_reason and not config.force_new_cluster:
+                raise _StateMissing(rebuild_reason)
+            if rebuild_reason:  # no other member is left, so its own snapshot and log must serve
+                host.discard(rebuild_reason)
             base = self._settle(recovered)
         except DataDamaged as error:
+            if config.force_new_cluster:
+                raise
             self.damage = f"{self.damage}; {error}" if self.damage else str(error)
-            recovered = empty_log(wal, recovered, bootstrap, error)
-            if rebuild_reason:
-                host.discard(rebuild_reason)
-            snapshots.clear()
-            base = self._settle(recovered)
+            can_ask = others and others.issubset(storage.state_sources)
+            if can_ask and isinstance(error, _StateMissing) and recovered.base.configuration:
+                base = self._await_state(recovered, str(error))
+            else:
+                recovered = empty_log(wal, recovered, bootstrap, error)
+                if rebuild_reason:
+                    host.discard(rebuild_reason)
+                snapshots.clear()
+                base = self._settle(recovered)
+        if self.wanted_index is None:
+            storage.set_rebuild_reason("")
         # With reusable ids, a wrong list of members can be corrected while the log is empty.
         replaces = config.fixed_members or (config.core.reusable_ids and not recovered.last_index)
         if replaces and base.configuration != bootstrap:
@@ -82,6 +106,22 @@ class StartUp:
         self.core = self._new_core(RaftLog(base, entries), recovered.hard_state)
         if config.force_new_cluster:
             self._force_new_cluster()
+
+    def _await_state(self, recovered: RecoveredLog, reason: str) -> SnapshotMeta:
+        """Empty the machine, and keep all other files; return the base of the log."""
+        self._host.discard(reason)
+        base = recovered.base
+        self.index_map = IndexMap(base.index, base.command_index)
+        self.index_map.append(recovered.entries)
+        self.position = Position(base.command_index, base.term)
+        stored, unusable = self._newest_snapshot(recovered)
+        if unusable:  # its name could hide the snapshot that arrives
+            self._snapshots.clear()
+        self.wanted_index = max(
+            self.index_map.command_index_at(recovered.hard_state.commit_index),
+            stored.command_index if stored else 0,
+        )
+        return SnapshotMeta(base.index, base.term, Configuration.decode(base.configuration))
 
     def _new_core(self, log: RaftLog, hard_state: HardState) -> Core:
         """Make the core.
@@ -138,11 +178,14 @@ class StartUp:
             position = Position()
         if position.index < base.command_index:
             if stored is None or stored.raft.index < base.index:
-                raise DataDamaged(
+                raise _StateMissing(
                     f"the log begins after index {base.index}, and neither the machine nor a "
                     f"snapshot file reaches that far{unusable}"
                 )
-            self._snapshots.verify(stored.raft)
+            try:
+                self._snapshots.verify(stored.raft)
+            except DataDamaged as damage:
+                raise _StateMissing(str(damage)) from damage
             position = self._begin_restore(stored)
         elif not position.index and stored is not None and stored.preferred:
             with contextlib.suppress(DataDamaged):  # the log is complete, and is applied instead

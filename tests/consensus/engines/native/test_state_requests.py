@@ -1,0 +1,136 @@
+"""A member takes the leader's state: on request, when it is rebuilt, and when it joins."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from consensus.engines.native import NativeEngine
+from consensus.errors import SnapshotFailed, Unsupported
+from consensus.node.node import Node
+from consensus.statemachine import StateSnapshot
+from consensus.testing.machines import RecordingMachine
+from consensus.types import AddMember, Entry
+from tests.consensus.engines.native.groups import NAMES, PATIENCE_S, Group, group
+from tests.interop import free_ports
+from tests.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+
+class Faulty(RecordingMachine):
+    """Records other commands than it receives while ``differs`` is set."""
+
+    differs = False
+    can_snapshot = True
+
+    def apply(self, entry: Entry) -> int:
+        return super().apply(entry._replace(command=b"?") if self.differs else entry)
+
+    def snapshot(self) -> StateSnapshot:
+        if not self.can_snapshot:
+            raise SnapshotFailed("not now")
+        return super().snapshot()
+
+
+def machine(running: Group, name: str) -> Faulty:
+    found = running.nodes[name].machine
+    assert isinstance(found, Faulty)
+    return found
+
+
+def other_code(name: str) -> Faulty:
+    changed = Faulty()
+    changed.differs = True
+    return changed
+
+
+async def diverge(running: Group, name: str) -> int:
+    machine(running, name).differs = True
+    await running.propose(3)
+    index = await running.nodes[name].read_index(PATIENCE_S)
+    machine(running, name).differs = False
+    return index
+
+
+@pytest.mark.parametrize("leads", [False, True])
+async def test_a_requested_state_replaces_the_machine_for_good(tmp_path: Path, leads: bool) -> None:
+    async with group(tmp_path, machine=lambda name: Faulty()) as running:
+        name = await running.led() if leads else await running.follower()
+        index = await diverge(running, name)
+        load = asyncio.create_task(running.propose(30))
+        await asyncio.wait_for(running.engine(name).request_state(index), PATIENCE_S)
+        await load
+        await running.propose(1)
+        await running.caught_up()
+        await asyncio.wait_for(running.engine(name).request_state(index), PATIENCE_S)
+        await running.stop(name)
+        running.machine = other_code
+        await running.start(name)
+        await running.caught_up()
+
+
+async def test_a_member_votes_while_no_state_can_be_sent(tmp_path: Path) -> None:
+    async with group(tmp_path, machine=lambda name: Faulty()) as running:
+        name = await running.follower()
+        index = await diverge(running, name)
+        for each in NAMES:
+            machine(running, each).can_snapshot = False
+        request = asyncio.create_task(running.engine(name).request_state(index))
+        await running.stop(next(each for each in NAMES if each != name))
+        await running.propose(2)
+        assert not request.done()
+        for each in running.nodes:
+            machine(running, each).can_snapshot = True
+        await asyncio.wait_for(request, PATIENCE_S)
+        await running.caught_up()
+
+
+async def test_the_only_voter_cannot_request_a_state(tmp_path: Path) -> None:
+    engine = NativeEngine("a", {"a": f"127.0.0.1:{free_ports(1)[0]}"}, tmp_path)
+    async with Node(Faulty(), engine):
+        with pytest.raises(Unsupported, match="only voter"):
+            await engine.request_state(0)
+
+
+@pytest.mark.parametrize("commands", [0, 3])
+async def test_a_rebuilt_member_keeps_its_vote_and_replays_nothing(
+    tmp_path: Path, commands: int
+) -> None:
+    async with group(tmp_path, machine=lambda name: Faulty()) as running:
+        await running.propose(commands)
+        name = await running.follower()
+        engine = running.engine(name)
+        await wait_until(lambda: len(engine.member.releases) == 2, PATIENCE_S, "both are known")
+        running.nodes[name].rebuild("A test asked for it.")
+        await running.stop(name)
+        # Without its vote, the two that remain could not elect a leader.
+        await running.stop(await running.led())
+        running.machine = other_code
+        await running.start(name)
+        assert not running.engine(name).has_state
+        await wait_until(lambda: running.engine(name).has_state, PATIENCE_S, "it has a state")
+        await running.caught_up()
+
+
+@pytest.mark.parametrize("can_snapshot", [True, False])
+async def test_a_new_member_gets_the_log_only_if_there_is_no_snapshot(
+    tmp_path: Path, can_snapshot: bool
+) -> None:
+    async with group(tmp_path, machine=lambda name: Faulty()) as running:
+        await running.propose(3)
+        for each in NAMES:
+            machine(running, each).can_snapshot = can_snapshot
+        running.addresses["dan"] = address = f"127.0.0.1:{free_ports(1)[0]}"
+        leader = running.nodes[await running.led()]
+        running.settings["join"] = True
+        running.machine = other_code if can_snapshot else running.machine
+        await running.start("dan")
+        assert not running.engine("dan").has_state
+        await leader.change_membership([AddMember("dan", address, learner=True)], PATIENCE_S)
+        await wait_until(lambda: running.engine("dan").has_state, PATIENCE_S, "it has a state")
+        for each in NAMES:
+            machine(running, each).can_snapshot = True
+        await running.caught_up()
