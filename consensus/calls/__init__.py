@@ -5,7 +5,7 @@ The path of a command:
 1. ``ProxyMethod`` checks the arguments, and ``MachineChannel`` encodes the call.
 2. ``Portal`` takes it to the event loop of the member or client.
 3. ``Dispatcher`` adds it to a batch, numbers it, and repeats it as ``retries`` allows.
-4. A ``Link`` takes the batch to a node: ``NodeLink`` in this process; ``Connection`` to the
-   ``CallServer`` of a member, which has a ``NodeLink``.
+4. A ``Link`` takes the batch to a node: ``NodeLink`` in this process, or a
+   ``consensus.remote.connection.ClientConnection`` to a member, whose server has a ``NodeLink``.
 5. ``MachineChannel.decode`` returns the result or raises the command's exception.
 """

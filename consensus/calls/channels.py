@@ -3,29 +3,42 @@
 from __future__ import annotations
 
 import abc
-import contextlib
+import functools
 import json
+import operator
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-from consensus.calls.dispatcher import Command, Dispatcher, Target
+import attrs
+
+from consensus.calls.dispatcher import Dispatcher, PendingCommand, Target
 from consensus.calls.options import CallOptions
 from consensus.calls.polls import Poll
 from consensus.calls.streams import Stream
-from consensus.calls.templates import Template, template_of
 from consensus.errors import InvalidCommand, Unsupported
-from consensus.machines.calls import decode_call
+from consensus.machines.calls import Call
 from consensus.machines.codec import SCALARS
 from consensus.machines.method_machine import MethodMachine
 from consensus.machines.results import ErrorResult, decode_result
 from consensus.machines.running import RUNNING, RunningCommand
 from consensus.machines.signatures import Method
-from consensus.types import Consistency
 
 Arguments = dict[str, Any]
 Values = tuple[Any, ...]
 
+Template = Callable[[Values], bytes]
+"""Returns the encoded call for the values of its arguments. It makes repeated calls fast: their
+check and most of their text depend only on the types."""
+
 TEMPLATES_MAX: Final = 1000
+_PLACEHOLDER: Final = "\0argument"
+_WRITERS: Final[dict[type, Callable[[Any], str]]] = {
+    int: repr,
+    str: json.encoder.encode_basestring_ascii,
+    float: json.dumps,
+    bool: lambda value: "true" if value else "false",
+    type(None): lambda _: "null",
+}
 
 
 class Channel(abc.ABC):
@@ -101,7 +114,7 @@ class MachineChannel(Channel):
             reading = dispatcher.read(self.target, request, options)
             return self.decode(dispatcher.portal.run(reading, writes=False), options)
         kind = self.target, options.timeout_s, options.idempotency_key
-        dispatcher.portal.wait(command := Command(dispatcher, kind, request, checked))
+        dispatcher.portal.wait(command := PendingCommand(dispatcher, kind, request, checked))
         return self.decode(command.outcome().result, options)
 
     async def invoke_async(
@@ -113,7 +126,9 @@ class MachineChannel(Channel):
             reading = dispatcher.read(self.target, request, options)
             return self.decode(await dispatcher.portal.run_async(reading, writes=False), options)
         kind = self.target, options.timeout_s, options.idempotency_key
-        await dispatcher.portal.wait_async(command := Command(dispatcher, kind, request, checked))
+        await dispatcher.portal.wait_async(
+            command := PendingCommand(dispatcher, kind, request, checked)
+        )
         return self.decode(command.outcome().result, options)
 
     def bind(self, method: Method, args: Values, named: Arguments) -> Arguments:
@@ -126,14 +141,8 @@ class MachineChannel(Channel):
         call, table = method.oldest_names(arguments), self.machine._methods
         call.encode_result = True
         poll = Poll("query", request=call.encode(table.codec))
-        return self.subscribe(poll, options, lambda result: decode_result(result, table))
-
-    def subscribe(
-        self, poll: Poll, options: CallOptions, decode: Callable[[Any], Any]
-    ) -> Stream[Any]:
-        """Return the decoded items of a subscription to this machine."""
-        poll = poll._replace(linearizable=options.consistency is Consistency.LINEARIZABLE)
-        return Stream(self.dispatcher, self.target, poll, options.timeout_s, decode)
+        decode = functools.partial(decode_result, table=table)
+        return Stream(self.dispatcher, self.target, poll, options, decode)
 
     def encode(
         self, method: Method, args: Values, named: Arguments, options: CallOptions
@@ -165,24 +174,16 @@ class MachineChannel(Channel):
         return decode_result(result, self.machine._methods)
 
 
-class JsonChannel(MachineChannel):
-    """The channel of a ``Handle``: what JSON can encode travels as JSON, tuples as lists."""
-
-    def encode(
-        self, method: Method, args: Values, named: Arguments, options: CallOptions
-    ) -> tuple[bytes, bool]:
-        request = self.machine._methods.encode(method.name, method.name_arguments(args, named))
-        if self.dispatcher().route.is_remote:
-            call = decode_call(request)
-            if call.tagged_text:
-                return super().encode(method, args, named, options)
-            call.encode_result = call.encode_exception = True
-            request = call.encode(None)
-        return request, False
-
-    def decode(self, result: Any, options: CallOptions) -> Any:
-        value = super().decode(result, options)
-        if self.dispatcher().route.is_remote:
-            with contextlib.suppress(TypeError, ValueError):
-                return json.loads(json.dumps(value))
-        return value
+def template_of(call: Call) -> Template | None:
+    """Return the template of calls with the same names and types, if all arguments are scalars."""
+    kinds = [*map(type, call.arguments.values())]
+    if not _WRITERS.keys() >= {*kinds}:
+        return None
+    blank = attrs.evolve(call, arguments=dict.fromkeys(call.arguments, _PLACEHOLDER))
+    parts = blank.encode(None).decode().replace("%", "%%").split(json.dumps(_PLACEHOLDER))
+    if len(parts) != len(kinds) + 1:
+        return None
+    if {*kinds} <= {int}:
+        return "%d".join(parts).encode().__mod__
+    text, writers = "%s".join(parts), [_WRITERS[kind] for kind in kinds]
+    return lambda values: (text % (*map(operator.call, writers, values),)).encode()

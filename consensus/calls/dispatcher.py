@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Awaitable, Callable, Sequence
+import time
+from collections.abc import Sequence
 from operator import attrgetter
-from typing import Any, Final, NamedTuple, TypeVar, cast
+from typing import Any, Final, NamedTuple, cast
 
 from consensus.calls.links import Link, Outcome, Route
 from consensus.calls.options import CallOptions
-from consensus.calls.polls import Poll, PollResult
+from consensus.calls.polls import Poll
 from consensus.calls.retries import Retry
 from consensus.errors import FeatureUnavailable, OutcomeUnknown, ProposalDropped, ReadFailed
 from consensus.group import headers
@@ -24,23 +25,24 @@ from consensus.node.node import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.runtime.portal import Job, Portal
 from consensus.types import Applied, Consistency
 
-T = TypeVar("T")
-
 BATCH_COMMANDS_MAX: Final = 1000
 _IS_CHECKED: Final = attrgetter("checked")
 
 
 class Target(NamedTuple):
-    """A machine's name in its set. A default name is left out if the member has no such machine."""
+    """A machine's name in its set, and the prefix of its calls."""
 
     name: str = ""
+    prefix: bytes = b""
     is_default: bool = False
 
-    def name_at(self, link: Link) -> str:
-        return "" if self.is_default and self.name not in link.machines() else self.name
+    @classmethod
+    def named(cls, name: str, *, is_default: bool = False) -> Target:
+        return cls(name, prefix_of(name) if name else b"", is_default)
 
-    def prefix_at(self, link: Link) -> bytes:
-        return prefix_of(name) if (name := self.name_at(link)) else b""
+    def at(self, link: Link) -> Target:
+        """Return the target without a default name that the member does not have."""
+        return Target() if self.is_default and self.name not in link.machines() else self
 
 
 BatchKind = tuple[Target | None, float, str | None]
@@ -48,7 +50,7 @@ BatchKind = tuple[Target | None, float, str | None]
 target are the caller's own bytes, and are logged without a header."""
 
 
-class Command(Job):
+class PendingCommand(Job):
     """A command on its way; its ``result`` is an ``Applied``."""
 
     __slots__ = ("checked", "data", "dispatcher", "kind", "sequence", "uncertain")
@@ -68,18 +70,23 @@ class Command(Job):
         """Join the batch of this event-loop iteration."""
         batch = self.dispatcher.open_batches.get(self.kind)
         if batch is None or len(batch.commands) >= BATCH_COMMANDS_MAX:
-            batch = self.dispatcher.open_batch(self.kind)
+            batch = self.dispatcher.open_batches[self.kind] = _CommandBatch(
+                self.dispatcher, self.kind
+            )
         batch.commands.append(self)
 
 
-class _Batch:
-    task: asyncio.Task[None]
+class _CommandBatch:
+    """Commands that are sent together, in the next iteration of the event loop."""
 
-    def __init__(self, kind: BatchKind) -> None:
+    def __init__(self, dispatcher: Dispatcher, kind: BatchKind) -> None:
         self.kind = kind
-        self.commands: list[Command] = []
+        self.commands: list[PendingCommand] = []
         self.first_sent_ms: int | None = None
         """When it was first sent with headers."""
+        self.task = dispatcher.portal.loop.create_task(dispatcher._replicate(self))
+        self.task.add_done_callback(dispatcher._end)
+        dispatcher._running[self.task] = self
 
 
 class Dispatcher:
@@ -90,18 +97,10 @@ class Dispatcher:
         self.portal = portal
         self._caller = headers.new_caller()
         self._sequence = 0
-        self._first_sequences: dict[_Batch, int] = {}
+        self._first_sequences: dict[_CommandBatch, int] = {}
         """Of the unfinished batches, the lowest first."""
-        self.open_batches: dict[BatchKind, _Batch] = {}
-        self._running: dict[asyncio.Task[None], _Batch] = {}
-
-    def open_batch(self, kind: BatchKind) -> _Batch:
-        """Return a new batch, which is sent in the next iteration of the event loop."""
-        batch = self.open_batches[kind] = _Batch(kind)
-        batch.task = task = self.portal.loop.create_task(self._replicate(batch))
-        self._running[task] = batch
-        task.add_done_callback(self._end)
-        return batch
+        self.open_batches: dict[BatchKind, _CommandBatch] = {}
+        self._running: dict[asyncio.Task[None], _CommandBatch] = {}
 
     async def propose(self, command: bytes, timeout_s: float = PROPOSE_TIMEOUT_S) -> Applied:
         """Replicate bytes as they are; repeat them only if they were certainly not applied."""
@@ -110,7 +109,7 @@ class Dispatcher:
                 f"a command is bytes, not {type(command).__name__}: use the machine's encode()"
             )
         options = CallOptions(Consistency.LINEARIZABLE, timeout_s)
-        job = Command(self, (None, options.timeout_s, None), command, False)
+        job = PendingCommand(self, (None, options.timeout_s, None), command, False)
         await self.portal.wait_async(job)
         return cast(Applied, job.outcome())
 
@@ -124,42 +123,31 @@ class Dispatcher:
         return await self.read(Target(), request, CallOptions(consistency, timeout_s))
 
     async def read(self, target: Target, request: Any, options: CallOptions) -> Any:
-        """Return the answer of a machine to a query."""
-
-        def ask(link: Link, timeout_s: float) -> Awaitable[Any]:
-            addressed = target.prefix_at(link) + request if target.name else request
-            return link.query(addressed, options.consistency, timeout_s)
-
-        return await self._ask(ask, options.timeout_s)
-
-    async def poll(self, target: Target, poll: Poll, timeout_s: float) -> PollResult:
-        """Return the next items of a subscription; ``timeout_s`` limits only its first poll."""
-
-        def ask(link: Link, timeout_s: float) -> Awaitable[PollResult]:
-            return link.poll(poll._replace(machine=target.name_at(link)), timeout_s)
-
-        return await self._ask(ask, math.inf if poll.waits else timeout_s)
+        """Return the answer to a query, or to a ``Poll``; only a first poll has a timeout."""
+        is_poll = type(request) is Poll
+        retry = Retry(math.inf if is_poll and request.waits else options.timeout_s)
+        while True:
+            link = None
+            try:
+                link = await self.route.choose(retry.left_s)
+                name, prefix, _ = target.at(link)
+                if is_poll:
+                    return await link.poll(request._replace(machine=name), retry.left_s)
+                addressed = prefix + request if prefix else request
+                return await link.query(addressed, options.consistency, retry.left_s)
+            except (ProposalDropped, ReadFailed) as error:
+                if link is not None:
+                    self.route.failed(link)
+                if not retry.allows(error):
+                    raise (error if link else ReadFailed(str(error))) from None
+            await retry.pause()
 
     async def close(self) -> None:
         """Wait until all commands have an outcome. The node or the route must be stopped."""
         if self._running:
             await asyncio.wait(self._running)
 
-    async def _ask(self, ask: Callable[[Link, float], Awaitable[T]], timeout_s: float) -> T:
-        async def attempt(left_s: float) -> T:
-            try:
-                link = await self.route.choose(left_s)
-            except ProposalDropped as error:
-                raise ReadFailed(str(error)) from None
-            try:
-                return await ask(link, left_s)
-            except ReadFailed:
-                self.route.failed(link)
-                raise
-
-        return await Retry(timeout_s).run(attempt)
-
-    async def _replicate(self, batch: _Batch) -> None:
+    async def _replicate(self, batch: _CommandBatch) -> None:
         if self.open_batches.get(batch.kind) is batch:
             del self.open_batches[batch.kind]
         retry = Retry(batch.kind[1])
@@ -177,13 +165,13 @@ class Dispatcher:
         del self._running[batch.task]
         batch.task.remove_done_callback(self._end)  # it would cost an iteration of the loop
 
-    async def _attempt(self, batch: _Batch, link: Link, retry: Retry) -> Sequence[Outcome]:
+    async def _attempt(self, batch: _CommandBatch, link: Link, retry: Retry) -> Sequence[Outcome]:
         target, _, key = batch.kind
         now_ms = None if target is None else await link.deduplication_clock_ms(retry.left_s)
-        if retry.has_waited:
+        if time.monotonic() > retry.began_s + 0.001:  # callers have had time to give up
             batch.commands = [each for each in batch.commands if not each.abandoned]
         commands = batch.commands
-        prefix = b"" if target is None else target.prefix_at(link)
+        prefix = b"" if target is None else target.at(link).prefix
         if now_ms is not None:
             data = self._with_headers(batch, prefix, now_ms)
         elif key is None and batch.first_sent_ms is None:
@@ -191,14 +179,14 @@ class Dispatcher:
         else:
             raise FeatureUnavailable(
                 "a repetition of this call would not be recognized: that needs a MethodMachine, "
-                "a leader, and Raftyard 0.2 or later on all members"
+                "a leader, and a connection without an HTTP proxy"
             )
         checked = all(map(_IS_CHECKED, commands))
         return await link.propose_batch(
             data, retry.left_s, checked=checked, deduplicated=now_ms is not None
         )
 
-    def _with_headers(self, batch: _Batch, prefix: bytes, now_ms: int) -> list[bytes]:
+    def _with_headers(self, batch: _CommandBatch, prefix: bytes, now_ms: int) -> list[bytes]:
         commands, key = batch.commands, batch.kind[2]
         first_sent_ms = batch.first_sent_ms
         if first_sent_ms is None:
@@ -221,7 +209,7 @@ class Dispatcher:
                     data[place] = headers.repeated(data[place], first_sent_ms)
         return data
 
-    def _settle(self, batch: _Batch, outcomes: Sequence[Outcome], retry: Retry) -> bool:
+    def _settle(self, batch: _CommandBatch, outcomes: Sequence[Outcome], retry: Retry) -> bool:
         """Finish the commands that are not repeated; return whether the member failed any."""
         finished, repeated, failed = [], [], False
         for command, outcome in zip(batch.commands, outcomes, strict=True):

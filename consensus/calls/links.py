@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import abc
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Sequence
-from typing import Any, TypeVar
+from collections.abc import Callable, Collection, Sequence
+from typing import Any, Final
 
 from consensus.calls.polls import Poll, PollResult, Polls
 from consensus.errors import Halted, ProposalDropped, ReadFailed, Stopped, Unsupported
@@ -13,8 +13,9 @@ from consensus.machines.machine_set import MachineSet
 from consensus.node.node import Node
 from consensus.types import Applied, Caller, Consistency
 
-T = TypeVar("T")
 Outcome = Applied | Exception
+
+_REBUILDING: Final = "this member is being rebuilt"
 
 
 class Route(abc.ABC):
@@ -94,6 +95,8 @@ class NodeLink(Link):
         self.node = node
         self.restarting = False
         """Whether the node is being replaced, so that calls wait for the next one."""
+        self.will_restart: Callable[[], bool] = lambda: False
+        """Whether the host replaces a node that asks for that. It may not have noticed it yet."""
         self._polls = Polls()
 
     def machines(self) -> Collection[str]:
@@ -111,8 +114,8 @@ class NodeLink(Link):
     async def propose_batch(
         self, commands: list[bytes], timeout_s: float, *, checked: bool, deduplicated: bool
     ) -> Sequence[Outcome]:
-        if self.restarting:
-            raise ProposalDropped("this member is being rebuilt")
+        if self.restarting or (self.node.is_halted() and self._is_replaced(self.node)):
+            raise ProposalDropped(_REBUILDING)
         if checked:
             return await self.node.propose_batch(commands, timeout_s)
         accepted, refused = [], {}
@@ -127,17 +130,25 @@ class NodeLink(Link):
         return outcomes
 
     async def query(self, request: Any, consistency: Consistency, timeout_s: float) -> Any:
-        return await self._read(lambda node: node.query(request, consistency, timeout_s))
-
-    async def poll(self, poll: Poll, timeout_s: float) -> PollResult:
-        return await self._read(lambda node: self._polls.answer(node, poll, timeout_s))
-
-    async def _read(self, read: Callable[[Node], Awaitable[T]]) -> T:
         node = self.node
         try:
             if not self.restarting:
-                return await read(node)
+                return await node.query(request, consistency, timeout_s)
         except (Halted, Stopped):
-            if not self.restarting and node is self.node:
+            if not self._is_replaced(node):
                 raise
-        raise ReadFailed("this member is being rebuilt")
+        raise ReadFailed(_REBUILDING)
+
+    async def poll(self, poll: Poll, timeout_s: float) -> PollResult:
+        node = self.node
+        try:
+            if not self.restarting:
+                return await self._polls.answer(node, poll, timeout_s)
+        except (Halted, Stopped):
+            if not self._is_replaced(node):
+                raise
+        raise ReadFailed(_REBUILDING)
+
+    def _is_replaced(self, node: Node) -> bool:
+        asked = node.wants_restart and self.will_restart()
+        return asked or self.restarting or node is not self.node

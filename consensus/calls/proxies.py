@@ -110,7 +110,7 @@ def member_proxy(
     machine: Machine, name: str, dispatcher: Callable[[], Dispatcher], options: CallOptions
 ) -> Machine:
     """Return the proxy of a machine that the member of ``dispatcher`` runs under ``name``."""
-    channel = MachineChannel(type(machine), Target(name), dispatcher, own_member=True)
+    channel = MachineChannel(type(machine), Target.named(name), dispatcher, own_member=True)
     return create_proxy(type(machine), channel, options)
 
 
@@ -149,11 +149,8 @@ def target_of(machine: type[MethodMachine], name: str | None = None) -> Target:
     """Return the target of calls; without a name, the one that ``Replica.replicate`` gives."""
     if not (isinstance(machine, type) and issubclass(machine, MethodMachine)):
         raise TypeError(f"machine must be a subclass of MethodMachine, not {machine!r}")
-    if name:
-        return Target(name)
-    return Target(
-        next(iter(machine._raftyard_options.former_names), machine.__name__), is_default=True
-    )
+    default = next(iter(machine._raftyard_options.former_names), machine.__name__)
+    return Target.named(name or default, is_default=not name)
 
 
 def channel_of(proxy: object, function: str) -> tuple[MachineChannel, CallOptions]:

@@ -20,21 +20,16 @@ ATTEMPT_S_MAX: Final = 3600.0
 class Retry:
     """The attempts of one call, or of one batch of calls, within ``timeout_s`` seconds."""
 
-    __slots__ = ("_began_s", "_ends_s")
+    __slots__ = ("_ends_s", "began_s")
 
     def __init__(self, timeout_s: float) -> None:
-        self._began_s = time.monotonic()
-        self._ends_s = self._began_s + timeout_s
+        self.began_s = time.monotonic()
+        self._ends_s = self.began_s + timeout_s
 
     @property
     def left_s(self) -> float:
         """The timeout of the next attempt."""
         return min(max(round(self._ends_s - time.monotonic(), 2), 0.01), ATTEMPT_S_MAX)
-
-    @property
-    def has_waited(self) -> bool:
-        """Whether callers have had time to give up."""
-        return time.monotonic() - self._began_s > 0.001
 
     def allows(self, error: BaseException, *, deduplicated: bool = False) -> bool:
         """Return whether there is time for another attempt, which cannot apply a call twice.
@@ -63,4 +58,4 @@ class Retry:
             await self.pause()
 
     def _pause_s(self) -> float:
-        return min(max(RETRY_S, (time.monotonic() - self._began_s) / 50), RETRY_S_MAX)
+        return min(max(RETRY_S, (time.monotonic() - self.began_s) / 50), RETRY_S_MAX)

@@ -9,8 +9,10 @@ from collections.abc import Callable
 from typing import Any, Final, Generic, Self, TypeVar
 
 from consensus.calls.dispatcher import Dispatcher, Target
+from consensus.calls.options import CallOptions
 from consensus.calls.polls import Poll
 from consensus.errors import Stopped
+from consensus.types import Consistency
 
 T_co = TypeVar("T_co", covariant=True)
 
@@ -34,11 +36,12 @@ class Stream(Generic[T_co]):
         dispatcher: Callable[[], Dispatcher],
         target: Target,
         poll: Poll,
-        timeout_s: float,
+        options: CallOptions,
         decode: Callable[[Any], T_co],
     ) -> None:
         self._dispatcher = dispatcher
-        self._subscription = _Subscription(target, poll, timeout_s)
+        poll = poll._replace(linearizable=options.consistency is Consistency.LINEARIZABLE)
+        self._subscription = _Subscription(target, poll, options)
         self._decode = decode
 
     def get(self, timeout_s: float | None = None) -> T_co:
@@ -129,12 +132,12 @@ class Stream(Generic[T_co]):
 class _Subscription:
     """A cursor with at most one poll. It does not refer to its stream, which can thus be freed."""
 
-    def __init__(self, target: Target, poll: Poll, timeout_s: float) -> None:
+    def __init__(self, target: Target, poll: Poll, options: CallOptions) -> None:
         self.items: deque[Any] = deque()
         self.closed = False
         self._target = target
         self._poll = poll
-        self._timeout_s = timeout_s
+        self._options = options
         self._polling: tuple[Dispatcher, asyncio.Task[Exception | None]] | None = None
 
     @property
@@ -168,7 +171,7 @@ class _Subscription:
     async def _ask(self, dispatcher: Dispatcher) -> Exception | None:
         poll = self._poll
         try:
-            items, cursor = await dispatcher.poll(self._target, poll, self._timeout_s)
+            items, cursor = await dispatcher.read(self._target, poll, self._options)
         except Exception as error:  # perhaps nobody waits
             return error
         if poll is self._poll:  # otherwise the poll of another dispatcher was answered first

@@ -10,6 +10,7 @@ import attrs
 
 from consensus.calls.callers import AnyCaller, dispatcher_getter
 from consensus.calls.dispatcher import Target
+from consensus.calls.options import CallOptions
 from consensus.calls.polls import Poll
 from consensus.calls.proxies import channel_of
 from consensus.calls.streams import SKIP, Stream
@@ -69,7 +70,9 @@ def events(
         value = channel.machine._methods.codec.loads(item[1])
         return Event(item[0], value) if isinstance(value, kind) else SKIP
 
-    stream = channel.subscribe(Poll("events", cursor=after), options, decode)
+    stream = Stream(
+        channel.dispatcher, channel.target, Poll("events", cursor=after), options, decode
+    )
     if after is None and asyncio._get_running_loop() is None:
         stream.__enter__()
     return stream
@@ -116,4 +119,5 @@ def observe(caller: AnyCaller) -> Stream[GroupStatus]:
             item["member"], item["leader"], item["term"], members, learners, item["halted"]
         )
 
-    return Stream(dispatcher_getter(caller), Target(), Poll("status"), READ_TIMEOUT_S, decode)
+    options = CallOptions("serializable", READ_TIMEOUT_S)
+    return Stream(dispatcher_getter(caller), Target(), Poll("status"), options, decode)

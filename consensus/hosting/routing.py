@@ -70,7 +70,7 @@ Route = Callable[[Any], Awaitable[Response | dict[str, Any]]]
 """Receives the ``Request`` of a POST, or None."""
 
 
-class Router:
+class HttpRouter:
     """Calls the function in ``routes`` for the method and path of a request."""
 
     def __init__(self) -> None:
@@ -150,6 +150,9 @@ class Router:
                     self._misspelled.add(meant)
                     log.warning("a request has a misspelled field, which is ignored", meant=meant)
             request.warnings.append(warning)
+
+
+Router = HttpRouter
 
 
 def is_from_other_site(headers: dict[str, str]) -> bool:

@@ -38,7 +38,7 @@ class _Pending(NamedTuple):
     repeatable: bool
 
 
-class Connection(FrameProtocol, Link):
+class ClientConnection(FrameProtocol, Link):
     """A connection to one member.
 
     Args:

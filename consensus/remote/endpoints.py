@@ -7,24 +7,20 @@ import ssl
 import time
 from collections.abc import Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
 import attrs
 
 from consensus.calls.links import Link, Route
-from consensus.calls.retries import Retry
 from consensus.errors import (
     ConfigError,
     ConsensusError,
     NotLeader,
-    OutcomeUnknown,
-    ProposalDropped,
-    ReadFailed,
     Stopped,
 )
-from consensus.remote.connection import Connection
-from consensus.remote.http import CONNECT_TIMEOUT_S, HttpCaller, HttpLink, new_pool, reason_of
+from consensus.remote.connection import ClientConnection
+from consensus.remote.http import CONNECT_TIMEOUT_S, HttpLink, new_pool, reason_of
 from consensus.runtime.resolver import resolve
 from consensus.transport.dialling import open_socket
 
@@ -55,7 +51,7 @@ class Endpoints(Route):
     def __init__(self, config: ClientConfig) -> None:
         self._config = config
         self._current = 0
-        self._links: dict[int, Connection | HttpLink] = {}
+        self._links: dict[int, ClientConnection | HttpLink] = {}
         self._dialling: dict[int, asyncio.Task[None]] = {}
         self._failures: dict[int, str] = {}
         self._closed = False
@@ -70,7 +66,7 @@ class Endpoints(Route):
         if self._closed:
             raise Stopped("the client was closed")
 
-    async def choose(self, timeout_s: float) -> Connection | HttpLink:
+    async def choose(self, timeout_s: float) -> ClientConnection | HttpLink:
         if self._closed:
             self.check_open()
         place = self._current
@@ -90,28 +86,6 @@ class Endpoints(Route):
         if self._links.get(self._current) is link:
             self._leave(self._current)
 
-    async def post(
-        self, path: str, body: dict[str, Any], timeout_s: float, *, write: bool
-    ) -> dict[str, Any]:
-        """Send an HTTP request to one member after the other until it succeeds or may have."""
-
-        async def attempt(left_s: float) -> dict[str, Any]:
-            # The link shows that the member accepts this client. TLS 1.3 would refuse it only
-            # after the request, whose outcome would then be unknown.
-            try:
-                link = await self.choose(left_s)
-            except NotLeader as error:
-                raise (error if write else ReadFailed(str(error))) from None
-            try:
-                return await HttpCaller(self.http, link.endpoint).post(
-                    path, body, left_s, write=write
-                )
-            except (ProposalDropped, OutcomeUnknown, ReadFailed):
-                self.failed(link)
-                raise
-
-        return await Retry(timeout_s).run(attempt)
-
     async def close(self) -> None:
         """Close all connections; further calls raise ``Stopped``."""
         self._closed = True
@@ -119,7 +93,7 @@ class Endpoints(Route):
             task.cancel()
         await asyncio.gather(*self._dialling.values(), return_exceptions=True)
         for link in self._links.values():
-            if isinstance(link, Connection):
+            if isinstance(link, ClientConnection):
                 link.transport.abort()
         if "http" in vars(self):
             await self.http.aclose()
@@ -129,7 +103,7 @@ class Endpoints(Route):
         if self._current == place:  # once for all calls that fail together
             self._current = (place + 1) % len(self._config.endpoints)
 
-    def _usable(self, place: int) -> Connection | HttpLink | None:
+    def _usable(self, place: int) -> ClientConnection | HttpLink | None:
         link = self._links.get(place)
         if isinstance(link, HttpLink):
             return link if time.monotonic() < link.created_s + HTTP_ONLY_S else None
@@ -150,9 +124,9 @@ class Endpoints(Route):
         except (OSError, ValueError, ConsensusError) as error:
             self._failures[place] = f"cannot be reached: {reason_of(error)}"
 
-    async def _connect(self, endpoint: str) -> Connection | HttpLink:
+    async def _connect(self, endpoint: str) -> ClientConnection | HttpLink:
         url = urlsplit(endpoint)
-        connection = Connection(endpoint, len(self._config.endpoints) > 1)
+        connection = ClientConnection(endpoint, len(self._config.endpoints) > 1)
         tls = self._config.tls if url.scheme == "https" else None
         host = url.hostname or ""
         connected = await open_socket(await resolve(host), url.port or 0, DIAL_TIMEOUT_S / 2)

@@ -1,8 +1,4 @@
-"""Requests to the routes of ``consensus.remote.wire``.
-
-Clients use them for administration, and for calls to members of earlier releases or behind an HTTP
-proxy. Only these need httpx.
-"""
+"""Calls over HTTP, for members behind an HTTP proxy and those of 0.1.0. They need httpx."""
 
 from __future__ import annotations
 
@@ -37,12 +33,14 @@ def reason_of(error: Exception) -> str:
     return str(error) or type(error).__name__
 
 
-class HttpCaller:
-    """Sends each request once to the member at ``endpoint``."""
+class HttpLink(CallerLink):
+    """The link to a member that answers HTTP only."""
 
     def __init__(self, pool: httpx.AsyncClient, endpoint: str) -> None:
+        super().__init__(self)
         self._pool = pool
         self._endpoint = endpoint
+        self.created_s = time.monotonic()
 
     async def propose(self, command: bytes, timeout_s: float = PROPOSE_TIMEOUT_S) -> Applied:
         response = await self.post("/propose", wire.encode_command(command), timeout_s, write=True)
@@ -58,15 +56,11 @@ class HttpCaller:
         response = await self.post("/query", body, timeout_s, write=False)
         return wire.decode_result(response["result"])
 
-    async def status(self, timeout_s: float) -> dict[str, Any]:
-        """Return the member's status, or ``{"error": reason}``."""
-        import httpx
-
-        try:
-            response = await self._pool.get(f"{self._endpoint}/status", timeout=timeout_s)
-            return dict(response.json())
-        except (httpx.HTTPError, ssl.SSLError, ValueError) as error:
-            return {"error": reason_of(error)}
+    async def poll(self, poll: Poll, timeout_s: float) -> PollResult:
+        raise ReadFailed(
+            f"{self._endpoint} has no watches or events: it runs a release before 0.2, "
+            "or an HTTP proxy is in between"
+        )
 
     async def post(
         self, path: str, body: dict[str, Any], timeout_s: float, *, write: bool
@@ -91,21 +85,6 @@ class HttpCaller:
             raise (OutcomeUnknown if write else ReadFailed)(message) from None
         if not isinstance(response, dict):
             response = {}
-        if response.get("outcome") not in (wire.APPLIED, wire.ANSWERED, wire.CHANGED):
+        if response.get("outcome") not in (wire.APPLIED, wire.ANSWERED):
             raise wire.client_error(response, write=write)
         return response
-
-
-class HttpLink(CallerLink):
-    """The link to a member that answers HTTP only."""
-
-    def __init__(self, pool: httpx.AsyncClient, endpoint: str) -> None:
-        super().__init__(HttpCaller(pool, endpoint))
-        self.endpoint = endpoint
-        self.created_s = time.monotonic()
-
-    async def poll(self, poll: Poll, timeout_s: float) -> PollResult:
-        raise ReadFailed(
-            f"{self.endpoint} has no watches or events: it runs a release before 0.2, "
-            "or an HTTP proxy is in between"
-        )

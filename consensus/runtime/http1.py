@@ -95,7 +95,7 @@ def _websocket_protocol(**arguments: Any) -> asyncio.Protocol:
     return WSProtocol(**arguments)
 
 
-class _Connection(H11Protocol):
+class _Http1Connection(H11Protocol):
     """A connection that does not block the event loop with large requests."""
 
     _unparsed = b""
@@ -243,7 +243,7 @@ class Http1:
 
     def protocol(self) -> asyncio.Protocol:
         """Return the protocol of a new connection."""
-        return _Connection(self._config, self._state, {})
+        return _Http1Connection(self._config, self._state, {})
 
     async def drain(self, timeout_s: float) -> None:
         """Close idle connections, and the others after their responses or ``timeout_s`` seconds."""

@@ -190,26 +190,16 @@ class Portal:
 
     def _start_jobs(self) -> None:
         self._woken_by = None
+        while self._jobs and not self.closed:
+            self._jobs.popleft().start()
         if self.closed:
             self._refuse_jobs()
-        else:
-            for job in self._take_jobs():
-                job.start()
 
     def _refuse_jobs(self) -> None:
-        jobs = self._take_jobs()
-        for job in jobs:
-            job.refuse(self.closed_error())
-        self.finish(jobs)
-
-    def _take_jobs(self) -> list[Job]:
-        jobs = []
-        try:
-            while self._jobs:
-                jobs.append(self._jobs.popleft())
-        except IndexError:  # another thread has refused the last one
-            pass
-        return jobs
+        with contextlib.suppress(IndexError):  # other threads may refuse jobs, too
+            while job := self._jobs.popleft():
+                job.refuse(self.closed_error())
+                self.finish([job])
 
     def _finish_soon(self, job: Job) -> None:
         """Finish a job together with the others of this iteration of the loop."""

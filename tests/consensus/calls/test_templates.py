@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from consensus.calls.templates import template_of
+from consensus.calls.channels import template_of
 from consensus.machines.calls import Call
 
 SCALARS = st.none() | st.booleans() | st.integers() | st.floats() | st.text()
