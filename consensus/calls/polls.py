@@ -9,8 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import math
 import time
+from collections import defaultdict
 from typing import Any, Final, Literal, NamedTuple
+
+import attrs
 
 from consensus.errors import EventsCompacted, Halted, Stopped, Unsupported
 from consensus.machines.machine_set import prefix_of
@@ -22,6 +26,9 @@ WATCH_TIME_SHARE: Final = 0.2
 """The part of a member's time that all watches together use to repeat their queries."""
 ANSWER_S: Final = 0.0002
 """The estimated time to send a changed result and receive the next poll."""
+CHEAP_S: Final = 0.002
+"""Queries up to this time are of cost class 0. Each further class takes four times as long."""
+COSTS_MAX: Final = 10_000
 
 
 class Poll(NamedTuple):
@@ -48,12 +55,25 @@ PollResult = tuple[list[Any], Any]
 """Items and the next cursor, as JSON values."""
 
 
+@attrs.define
+class _WatchQueue:
+    """Watches that take turns: those of one machine and one cost class."""
+
+    turn: asyncio.Lock = attrs.Factory(asyncio.Lock)
+    next_query_s: float = 0.0
+
+
 class Polls:
-    """Answers the polls of one member."""
+    """Answers the polls of one member.
+
+    The busy queues divide ``WATCH_TIME_SHARE`` equally. An expensive watch therefore delays neither
+    the cheap watches nor those of other machines, such as the waiters for a lock.
+    """
 
     def __init__(self) -> None:
-        self._next_query_s = 0.0
-        self._query_turn = asyncio.Lock()
+        self._queues: defaultdict[tuple[str, int], _WatchQueue] = defaultdict(_WatchQueue)
+        self._cost_classes: dict[int, int] = {}
+        """By the hash of a query that was not cheap when it last ran."""
 
     async def answer(self, node: Node, poll: Poll, timeout_s: float) -> PollResult:
         """Return what follows the cursor; ``timeout_s`` limits only the first poll."""
@@ -75,21 +95,36 @@ class Polls:
         while True:
             if poll.waits:
                 await _wait_changed(node, poll.machine, before)
-                await self._wait_for_turn()
+                await self._wait_for_turn(poll.machine, request)
             before, began_s = node.status().applied_index, time.thread_time()
             result = await node.query(request, Consistency.SERIALIZABLE)
             digest = hashlib.sha256(ascii(result).encode()).hexdigest()
+            cost_s = time.thread_time() - began_s + (ANSWER_S if digest != seen else 0)
+            cost_class = self._classify(request, cost_s)
             if poll.waits:
-                cost_s = time.thread_time() - began_s + (ANSWER_S if digest != seen else 0)
-                pause_s = cost_s / WATCH_TIME_SHARE
-                self._next_query_s = max(self._next_query_s, time.monotonic()) + pause_s
+                self._charge(self._queues[poll.machine, cost_class], cost_s)
             if digest != seen:
                 return [result], [before, node.status().applied_index, digest]
 
-    async def _wait_for_turn(self) -> None:
-        async with self._query_turn:
-            if (pause_s := self._next_query_s - time.monotonic()) > 0.005:
+    async def _wait_for_turn(self, machine: str, request: bytes) -> None:
+        queue = self._queues[machine, self._cost_classes.get(hash(request), 0)]
+        async with queue.turn:
+            if (pause_s := queue.next_query_s - time.monotonic()) > 0.005:
                 await asyncio.sleep(pause_s)
+
+    def _classify(self, request: bytes, cost_s: float) -> int:
+        self._cost_classes.pop(hash(request), None)
+        if cost_s <= CHEAP_S:
+            return 0
+        if len(self._cost_classes) >= COSTS_MAX:
+            del self._cost_classes[next(iter(self._cost_classes))]
+        found = self._cost_classes[hash(request)] = math.ceil(math.log(cost_s / CHEAP_S, 4))
+        return found
+
+    def _charge(self, queue: _WatchQueue, cost_s: float) -> None:
+        now_s = time.monotonic()
+        busy = sum(each is queue or each.next_query_s > now_s for each in self._queues.values())
+        queue.next_query_s = max(queue.next_query_s, now_s) + busy * cost_s / WATCH_TIME_SHARE
 
 
 async def _wait_changed(node: Node, machine: str, index: int) -> int:
