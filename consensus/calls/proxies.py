@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable
 from typing import Any, NoReturn, TypeVar, cast
 
@@ -51,7 +52,7 @@ class ProxyMethod:
 
 
 class _Proxy:
-    """Base class of proxies. Each proxy has a class of its own, so that ``__len__`` works too."""
+    """Base class of proxies. Each machine has its own subclass, so that ``__len__`` works too."""
 
     _raftyard_target: tuple[type[MethodMachine], Channel, CallOptions]
 
@@ -66,16 +67,40 @@ class _Proxy:
             f"cannot set {name!r}: a replicated machine is changed by methods with @command"
         )
 
+    def __deepcopy__(self, memo: object) -> _Proxy:
+        return self
+
     def __repr__(self) -> str:
         return f"<proxy of {type(self).__name__}>"
 
 
+class _MethodAttribute:
+    """Creates the ``ProxyMethod`` of a proxy when it is first used."""
+
+    def __init__(self, method: Method) -> None:
+        self._method = method
+
+    def __get__(self, proxy: _Proxy | None, kind: type) -> Any:
+        if proxy is None:
+            return self
+        created, method = vars(proxy), self._method
+        if method.name not in created:
+            _, channel, options = proxy._raftyard_target
+            created[method.name] = ProxyMethod(kind.__name__, method, channel, options)
+        return created[method.name]
+
+
+@functools.lru_cache(maxsize=256)
+def _proxy_class(machine: type[MethodMachine]) -> type[_Proxy]:
+    methods = {each.name: _MethodAttribute(each) for each in machine._methods}
+    return type(machine.__name__, (_Proxy,), methods)
+
+
 def create_proxy(machine: type[Machine], channel: Channel, options: CallOptions) -> Machine:
     """Return an object with the commands and queries of ``machine``."""
-    name = machine.__name__
-    methods = {each.name: ProxyMethod(name, each, channel, options) for each in machine._methods}
-    attributes = {**methods, "_raftyard_target": (machine, channel, options)}
-    return cast(Machine, type(name, (_Proxy,), attributes)())
+    created = _proxy_class(machine)()
+    vars(created)["_raftyard_target"] = machine, channel, options
+    return cast(Machine, created)
 
 
 def proxy(
