@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import abc
+import contextlib
 import functools
 import json
 import operator
@@ -16,7 +17,7 @@ from consensus.calls.options import CallOptions
 from consensus.calls.polls import Poll
 from consensus.calls.streams import Stream
 from consensus.errors import InvalidCommand, Unsupported
-from consensus.machines.calls import Call
+from consensus.machines.calls import Call, decode_call
 from consensus.machines.codec import SCALARS
 from consensus.machines.method_machine import MethodMachine
 from consensus.machines.results import ErrorResult, decode_result
@@ -152,26 +153,52 @@ class MachineChannel(Channel):
         as_text = not self._own_member or options.idempotency_key is not None
         values = (*args, *named.values()) if named else args
         shape = (method.name, as_text, *named, *map(type, values))
-        if (known := self._templates.get(shape)) is not None:
+        known = self._templates.get(shape)
+        if known is None and SCALARS.issuperset(map(type, values)):
+            # For other values than scalars the member also checks that they can be decoded.
+            checked = self._checks and method.mark.kind == "command"
+            arguments = self.bind(method, args, named)
+            call = method.logged_call(arguments) if checked else method.oldest_names(arguments)
+            call.encode_result = as_text
+            if len(self._templates) < TEMPLATES_MAX and (template := template_of(call)):
+                known = self._templates[shape] = template, checked
+        if known is not None:
             try:
                 return known[0](values), known[1]
             except ValueError:  # an integer with too many digits for JSON
                 pass
-        arguments = self.bind(method, args, named)
-        # For other values than scalars the member also checks that they can be decoded.
-        scalars = SCALARS.issuperset(map(type, values))
-        checked = self._checks and scalars and method.mark.kind == "command"
-        call = method.logged_call(arguments) if checked else method.oldest_names(arguments)
+        call = method.oldest_names(self.bind(method, args, named))
         call.encode_result = as_text
-        if scalars and len(self._templates) < TEMPLATES_MAX and (template := template_of(call)):
-            self._templates[shape] = template, checked
-        return call.encode(self.machine._methods.codec), checked
+        return call.encode(self.machine._methods.codec), False
 
     def decode(self, result: Any, options: CallOptions) -> Any:
         """Return the value of a result, or raise the exception for which it stands."""
         if self._own_member and options.idempotency_key is None and type(result) is not ErrorResult:
             return result
         return decode_result(result, self.machine._methods)
+
+
+class JsonChannel(MachineChannel):
+    """The channel of a ``Handle``: what JSON can encode travels as JSON, tuples as lists."""
+
+    def encode(
+        self, method: Method, args: Values, named: Arguments, options: CallOptions
+    ) -> tuple[bytes, bool]:
+        request = self.machine._methods.encode(method.name, method.name_arguments(args, named))
+        if self.dispatcher().route.is_remote:
+            call = decode_call(request)
+            if call.tagged_text:
+                return super().encode(method, args, named, options)
+            call.encode_result = call.encode_exception = True
+            request = call.encode(None)
+        return request, False
+
+    def decode(self, result: Any, options: CallOptions) -> Any:
+        value = super().decode(result, options)
+        if self.dispatcher().route.is_remote:
+            with contextlib.suppress(TypeError, ValueError):
+                return json.loads(json.dumps(value))
+        return value
 
 
 def template_of(call: Call) -> Template | None:
