@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     from consensus import context
     from consensus.backup.file import BackupInfo
     from consensus.calls.callers import MachineCaller
+    from consensus.calls.handle import Handle
     from consensus.calls.proxies import proxy, with_options
     from consensus.calls.streams import Stream
     from consensus.calls.subscriptions import Event, GroupStatus, events, observe
@@ -49,7 +50,6 @@ if TYPE_CHECKING:
         UnknownMember,
         Unsupported,
     )
-    from consensus.handle import Handle
     from consensus.hosting.backup_json import write_backup_json
     from consensus.hosting.restore import restore_backup
     from consensus.hosting.settings import MemberSettings

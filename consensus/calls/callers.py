@@ -66,7 +66,7 @@ class LoopDispatcher:
             return found
         if (loop := asyncio._get_running_loop()) is None:
             raise TypeError(
-                "a Client, Node or Session needs its running event loop: create the proxy in a "
+                "a Client or Node needs its running event loop: create the proxy in a "
                 "coroutine, or use SyncClient or SyncNode"
             )
         self._dispatcher = Dispatcher(self._new_route(), Portal(loop))

@@ -20,16 +20,9 @@ from consensus.types import Caller, Consistency
 class Handle:
     """The commands and queries of a replicated machine as coroutines, without static types.
 
-    Arguments arrive as described in ``MethodMachine.encode``. See ``proxy`` for typed and blocking
-    calls.
-
-    Example::
-
-        counter = Handle(node, Counter)
-        await counter.add(amount=5)
-        await counter.read()
-
-    Calls are repeated as those of a proxy are.
+    It remains for existing programs. New programs use ``proxy``, whose calls are typed and can
+    block. Arguments arrive as described in ``MethodMachine.encode``, and calls are repeated as
+    those of a proxy are.
 
     Args:
         caller: a ``Node``, ``Client``, ``Session``, ``SyncNode`` or ``SyncClient``.

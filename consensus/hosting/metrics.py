@@ -38,11 +38,6 @@ class MemberCollector(Collector):
         return generate_latest(registry)
 
 
-def metrics_text(runner: Runner | None) -> bytes:
-    """Return the result of ``read_metrics`` in the text format of Prometheus."""
-    return MemberCollector(lambda: read_metrics(runner)).text()
-
-
 def read_metrics(runner: Runner | None) -> list[Metric]:
     """Return the metrics, on the member's event loop; ``runner`` is None if it does not run."""
     is_up = runner is not None and runner.is_live

@@ -42,7 +42,7 @@ class MonitoringApplication(Router):
         return json_response(_status(health.healthy), self._describe(health))
 
     async def _metrics(self, _: None) -> Response:
-        return Response(metrics.metrics_text(self._runner), metrics.CONTENT_TYPE)
+        return Response((await self._operations.metrics()).encode(), metrics.CONTENT_TYPE)
 
     def _describe(self, health: Health) -> dict[str, object]:
         problems = {"problems": health.problems} if self._shows_problems else {}

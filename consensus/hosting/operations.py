@@ -18,6 +18,7 @@ from consensus.hosting.runner import Runner
 from consensus.machines.machine_record import FILE_NAME
 from consensus.node.node import Node
 from consensus.operations import TIMEOUT_S, Health, Operations, save_backup
+from consensus.runtime.extras import needs_extra
 from consensus.storage.directory import stored_group
 from consensus.types import Consistency, Member, MemberChange, NodeStatus, Position, RemoveMember
 
@@ -54,6 +55,10 @@ class LocalOperations(Operations):
         except ConsensusError as error:
             return Health(runner.is_live, False, (str(error), *runner.status().problems))
         return Health(True, True, runner.status().problems)
+
+    async def metrics(self) -> str:
+        """Return this member's metrics in the text format of Prometheus."""
+        return metrics_text(self._runner)
 
     async def save_snapshot(self, timeout_s: float | None = None) -> int:
         """Write a snapshot into this member's directory and shorten its log; return the index.
@@ -144,6 +149,14 @@ class LocalOperations(Operations):
     async def _wait_for_members(self) -> Collection[str]:
         await self._runner.node.read_index(self._timeout_s)
         return [self._runner.node.engine.node_id]
+
+
+def metrics_text(runner: Runner | None) -> str:
+    """Return the metrics of a member; ``runner`` is None if it does not run."""
+    with needs_extra("server"):
+        from consensus.hosting.metrics import MemberCollector, read_metrics
+
+    return MemberCollector(lambda: read_metrics(runner)).text().decode()
 
 
 def _describe(node: Node, position: Position) -> BackupInfo:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Self, TypeVar
 from consensus.calls.callers import blocking
 from consensus.calls.dispatcher import Dispatcher
 from consensus.errors import ConsensusError
-from consensus.hosting.operations import LocalOperations
+from consensus.hosting.operations import LocalOperations, metrics_text
 from consensus.hosting.runner import Runner
 from consensus.operations import TIMEOUT_S, BlockingOperations, Health
 from consensus.runtime.extras import needs_extra
@@ -66,19 +66,6 @@ class RunnerThread:
             await self.dispatcher.close()
 
 
-def _metrics_text(runner: Runner | None) -> str:
-    with needs_extra("server"):
-        from consensus.hosting.metrics import metrics_text
-
-    return metrics_text(runner).decode()
-
-
-class _HostOperations(LocalOperations):
-    async def metrics(self) -> str:
-        """Return this member's metrics in the text format of Prometheus."""
-        return _metrics_text(self._runner)
-
-
 class ThreadedMember(BlockingOperations, abc.ABC):
     """A member in a thread of its own, with blocking operations."""
 
@@ -93,7 +80,7 @@ class ThreadedMember(BlockingOperations, abc.ABC):
     )
     save_snapshot = blocking(LocalOperations.save_snapshot)
     rebuild = blocking(LocalOperations.rebuild)
-    metrics = blocking(_HostOperations.metrics, on_error=lambda _: _metrics_text(None))
+    metrics = blocking(LocalOperations.metrics, on_error=lambda _: metrics_text(None))
 
     @abc.abstractmethod
     def start(self) -> None:
@@ -136,7 +123,7 @@ class ThreadedMember(BlockingOperations, abc.ABC):
 
     @property
     def _operations(self) -> LocalOperations:
-        return _HostOperations(self._started().runner, self._timeout_s)
+        return LocalOperations(self._started().runner, self._timeout_s)
 
     def _started(self) -> RunnerThread:
         if self._host is None:

@@ -8,13 +8,12 @@ import os
 import sys
 import traceback
 from collections.abc import Callable, Coroutine
-from concurrent.futures import Executor, Future
+from concurrent.futures import Executor
 from typing import Any, Final, TypeVar
 
 from consensus.runtime import forksafety
 from consensus.runtime.closing import abort_connections
 from consensus.runtime.portal import Portal
-from consensus.runtime.portal import check_may_block as check_may_block
 from consensus.runtime.threads import Flag, in_thread, start_thread, under_gevent
 
 T = TypeVar("T")
@@ -41,13 +40,6 @@ class LoopThread(Portal):
         started.wait()
         if self._errors:
             raise self._errors.pop()
-
-    def submit(self, call: Coroutine[Any, Any, T]) -> Future[T]:
-        """Start a coroutine. ``run`` and ``run_async`` are safe in more places than its future."""
-        if self.closed:
-            call.close()
-            raise self.closed_error()
-        return asyncio.run_coroutine_threadsafe(call, self.loop)
 
     def close(self, last: Coroutine[Any, Any, object] | None = None) -> None:
         """Run ``last``, cancel all other coroutines and end the thread.

@@ -1,3 +1,3 @@
-"""The former place of ``consensus.calls.wire``."""
+"""The former place of ``consensus.remote.wire``."""
 
-from consensus.calls.wire import *  # noqa: F403
+from consensus.remote.wire import *  # noqa: F403

@@ -23,7 +23,7 @@ from consensus.storage.durable import sync_directory
 from consensus.syncobj.cluster.directory import CLUSTER, MEMBER, directory_for
 from consensus.syncobj.node import TCPNode
 from consensus.syncobj.state import legacy
-from consensus.syncobj.state.snapshots import SnapshotHeader
+from consensus.syncobj.state.snapshots import ObjectsHeader
 
 
 @attrs.frozen
@@ -71,7 +71,7 @@ def convert(members: Sequence[MemberFiles], *, custom_serializer: bool = False) 
         raise ValueError(
             f"the cluster also has {', '.join(sorted(missing))}: add --member for each"
         )
-    header = SnapshotHeader(kind="converted", journal=best.journal).encode()
+    header = ObjectsHeader(kind="converted", journal=best.journal).encode()
     report = [f"using the log of {best.address}: index {best.last_index}, term {best.last_term}"]
     for member, file in sources.items():
         _write_directory(file, addresses, [header, best.dump])

@@ -13,7 +13,7 @@ from typing import Any, Final
 from consensus.runtime.logs import get_logger
 from consensus.syncobj.cluster.admin import serve_command
 from consensus.syncobj.cluster.backend import Request, View
-from consensus.syncobj.cluster.replica import Replica
+from consensus.syncobj.cluster.replica import SyncObjHost
 from consensus.syncobj.config import (
     _RAFT_STATE,
     FAIL_REASON,
@@ -126,7 +126,9 @@ class SyncObj:
         self.__attachTransport()
 
         addresses = frozenset(node.id for node in others)
-        self.__replica = replica = Replica(self, self.__consumers, own, addresses, conf, network)
+        self.__replica = replica = SyncObjHost(
+            self, self.__consumers, own, addresses, conf, network
+        )
         replica.on_view, replica.on_stopped = self.__reportChanges, self.__onStopped
         replica.machine.local_attributes = set(vars(self))
         for consumer in self.__consumers:

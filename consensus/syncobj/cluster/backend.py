@@ -1,4 +1,4 @@
-"""What a ``Replica`` needs of a member or a read-only node."""
+"""What a ``SyncObjHost`` needs of a member or a read-only node."""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ RETRY_S: Final = 0.25
 
 
 @attrs.define(eq=False)
-class _Connection:
+class _FeedConnection:
     """A connection to a member, with what has arrived on it."""
 
     channel: MessageChannel
@@ -41,7 +41,7 @@ class _Connection:
     subscribed: bool = False
 
 
-class Reader:
+class ReadOnlyNode:
     """The ``Backend`` of a node without an address."""
 
     def __init__(
@@ -61,8 +61,8 @@ class Reader:
         self._network = network
         self._loop = loop
         self._tasks: dict[str, asyncio.Task[None]] = {}
-        self._connections: dict[str, _Connection] = {}
-        self._source: _Connection | None = None
+        self._connections: dict[str, _FeedConnection] = {}
+        self._source: _FeedConnection | None = None
         self._last_header = b""
         self._request_numbers = itertools.count()
         self._ready = False
@@ -123,10 +123,10 @@ class Reader:
                     report = log.warning if self._source is None else log.info
                     report("a member cannot be reached", address=address, reason=reason)
             else:
-                await self._receive_all(address, _Connection(channel))
+                await self._receive_all(address, _FeedConnection(channel))
             await asyncio.sleep(RETRY_S)
 
-    async def _receive_all(self, address: str, connection: _Connection) -> None:
+    async def _receive_all(self, address: str, connection: _FeedConnection) -> None:
         self._connections[address] = connection
         try:
             while True:
@@ -147,7 +147,7 @@ class Reader:
             if self._source is connection:
                 self._source = None
 
-    def _handle(self, address: str, connection: _Connection, message: Any) -> None:
+    def _handle(self, address: str, connection: _FeedConnection, message: Any) -> None:
         match message:
             case ("status", fields):
                 connection.status = MemberStatus(*fields)
@@ -175,11 +175,11 @@ class Reader:
             case ("denied", number, text):
                 self._pending.fail_batch(number, FAIL_REASON.REQUEST_DENIED, SyncObjException(text))
 
-    def _is_usable(self, connection: _Connection, silence_s: float) -> bool:
+    def _is_usable(self, connection: _FeedConnection, silence_s: float) -> bool:
         is_active = time.monotonic() - connection.received_s < silence_s
         return is_active and connection.status.leader is not None
 
-    def _consider_source(self, candidate: _Connection) -> None:
+    def _consider_source(self, candidate: _FeedConnection) -> None:
         """Follow a member that has a leader if the current source is silent or outdated."""
         source = self._source
         if candidate.subscribed or candidate.status.leader is None:

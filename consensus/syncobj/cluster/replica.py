@@ -22,7 +22,7 @@ from consensus.runtime.logs import get_logger
 from consensus.syncobj.cluster.backend import Backend, Request, View
 from consensus.syncobj.cluster.loop import TickLoop
 from consensus.syncobj.cluster.member import SyncObjMember
-from consensus.syncobj.cluster.reader import Reader
+from consensus.syncobj.cluster.reader import ReadOnlyNode
 from consensus.syncobj.config import FAIL_REASON, Callback, SyncObjConf
 from consensus.syncobj.consumer import SyncObjConsumer
 from consensus.syncobj.errors import SyncObjException
@@ -45,7 +45,7 @@ REQUESTS_MAX: Final = 1000
 """Changes of members or of the leader that may wait."""
 
 
-class Replica:
+class SyncObjHost:
     """The node behind the ``SyncObj`` ``root``; ``own`` is None for a read-only node."""
 
     def __init__(
@@ -83,7 +83,7 @@ class Replica:
         self._backend: Backend
         try:
             if own is None:
-                self._backend = Reader(others, conf, self.machine, pending, network, loop)
+                self._backend = ReadOnlyNode(others, conf, self.machine, pending, network, loop)
                 self.bind_finished.set()
             else:
                 self._backend = SyncObjMember(own.id, others, conf, self.machine, network, loop)

@@ -17,10 +17,10 @@ from consensus.syncobj.consumer import SyncObjConsumer
 from consensus.syncobj.errors import SyncObjException, SyncObjExceptionWrongVer
 from consensus.syncobj.state import legacy
 from consensus.syncobj.state.commands import PICKLE_PROTOCOL, SET_VERSION, decode_command
-from consensus.syncobj.state.methods import MethodTable
+from consensus.syncobj.state.methods import VersionedMethods
 from consensus.syncobj.state.pending import PendingCalls, notify
 from consensus.syncobj.state.serializer import CustomSnapshot, deserialize
-from consensus.syncobj.state.snapshots import ForkedSnapshot, SnapshotHeader, split_snapshot
+from consensus.syncobj.state.snapshots import ForkedSnapshot, ObjectsHeader, split_snapshot
 from consensus.types import Entry
 
 log = get_logger(__name__)
@@ -42,7 +42,7 @@ class SyncObjMachine(StateMachine):
         conf: SyncObjConf,
         pending: PendingCalls,
     ) -> None:
-        self.methods = MethodTable([root, *consumers])
+        self.methods = VersionedMethods([root, *consumers])
         self.calls_applied = 1  # PySyncObj's log begins with an empty entry
         self.code_version = 0
         self.local_attributes: set[str] = set()
@@ -122,7 +122,7 @@ class SyncObjMachine(StateMachine):
 
     def snapshot(self) -> StateSnapshot:
         conf = self._conf
-        header = SnapshotHeader(
+        header = ObjectsHeader(
             kind="pickle" if conf.serializer is None else "custom",
             calls_applied=self.calls_applied,
             code_version=self.code_version,

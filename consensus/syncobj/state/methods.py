@@ -15,7 +15,7 @@ SHAPES_MAX: Final = 256
 
 
 @attrs.define(eq=False)
-class ReplicatedMethod:
+class VersionedMethod:
     """One version of a method.
 
     Args:
@@ -42,7 +42,7 @@ class ReplicatedMethod:
             self._valid_shapes.add(shape)
 
 
-class MethodTable:
+class VersionedMethods:
     """Finds the methods of ``objects``: a ``SyncObj``, followed by its consumers."""
 
     def __init__(self, objects: Sequence[object]) -> None:
@@ -53,17 +53,17 @@ class MethodTable:
                 if getattr(call, "replicated", None) is True:
                     name = f"{call.origName}_v{call.ver}"
                     found[call.ver, number, name] = getattr(type(owner), name, call)
-        self.by_key: dict[str, ReplicatedMethod] = {}
+        self.by_key: dict[str, VersionedMethod] = {}
         """In the order in which PySyncObj numbers the methods in its journal."""
-        self._versions: dict[tuple[int, str], list[ReplicatedMethod]] = {}
+        self._versions: dict[tuple[int, str], list[VersionedMethod]] = {}
         for (version, number, name), call in sorted(found.items()):
             owner = objects[number]
-            method = ReplicatedMethod(f"{number}.{name}", version, owner, call.__wrapped__)
+            method = VersionedMethod(f"{number}.{name}", version, owner, call.__wrapped__)
             self.by_key[method.key] = method
             self._versions.setdefault((id(owner), call.origName), []).insert(0, method)
         self.newest_version: int = max((version for version, _, _ in found), default=0)
 
-    def select(self, owner: object, name: str, code_version: int) -> ReplicatedMethod:
+    def select(self, owner: object, name: str, code_version: int) -> VersionedMethod:
         """Return the newest version of a method that ``code_version`` allows."""
         versions = self._versions[id(owner), name]
         for method in versions:

@@ -35,7 +35,7 @@ def notify(callback: Callable[..., object] | None, *args: Any) -> None:
 
 
 @attrs.define
-class Batch:
+class SentCalls:
     """A command in flight, with the term and the time at which it is sent again."""
 
     number: int
@@ -50,7 +50,7 @@ class PendingCalls:
 
     def __init__(self, size_max: int) -> None:
         self.origin = secrets.randbits(64)
-        self.in_flight: Batch | None = None
+        self.in_flight: SentCalls | None = None
         self._size_max = size_max
         self._queue: deque[tuple[Call, Callback | None]] = deque()
         self._lock = threading.Lock()
@@ -66,7 +66,7 @@ class PendingCalls:
         notify(callback, None, FAIL_REASON.DISCARDED if self._closed else FAIL_REASON.QUEUE_FULL)
         return False
 
-    def current_batch(self) -> Batch | None:
+    def current_batch(self) -> SentCalls | None:
         """Return the batch in flight; if there is none, make one of the queued calls."""
         queue = self._queue
         if self.in_flight is None and queue:
@@ -83,7 +83,7 @@ class PendingCalls:
                 callbacks.append(callback)
             self._number += 1
             command = encode_command(self.origin, self._number, calls)
-            self.in_flight = Batch(self._number, command, callbacks)
+            self.in_flight = SentCalls(self._number, command, callbacks)
         return self.in_flight
 
     def take_callbacks(self, number: int) -> list[Callback | None]:

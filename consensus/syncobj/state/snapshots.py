@@ -1,4 +1,4 @@
-"""Snapshots of the replicated objects: a pickled ``SnapshotHeader``, followed by the state."""
+"""Snapshots of the replicated objects: a pickled ``ObjectsHeader``, followed by the state."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _WRITTEN: Final = b"ok"
 
 
 @attrs.frozen(kw_only=True)
-class SnapshotHeader:
+class ObjectsHeader:
     """What a snapshot has besides the state.
 
     Args:
@@ -49,13 +49,13 @@ class SnapshotHeader:
         return pickle.dumps((FORMAT, attrs.asdict(self, recurse=False)), PICKLE_PROTOCOL)
 
 
-def split_snapshot(data: bytes) -> tuple[SnapshotHeader, memoryview]:
+def split_snapshot(data: bytes) -> tuple[ObjectsHeader, memoryview]:
     """Return the header and the state; raise ``ValueError`` for another format."""
     stream = io.BytesIO(data)
     found, fields = pickle.load(stream)
     if found != FORMAT:
         raise ValueError(f"the snapshot has format {found}; this release reads format {FORMAT}")
-    return SnapshotHeader(**fields), memoryview(data)[stream.tell() :]
+    return ObjectsHeader(**fields), memoryview(data)[stream.tell() :]
 
 
 class ForkedSnapshot(StateSnapshot):
