@@ -65,6 +65,47 @@ def test_the_log_has_no_arguments_of_failed_requests(alone: Served) -> None:
     assert "hunter2" not in log
 
 
+@pytest.mark.parametrize(
+    "value",
+    ['{"a": 1', "{a: 1}", "[1, 2", " [a, b]", '["a"] x', pytest.param("[" * 99_999, id="deep")],
+)
+def test_malformed_json_is_not_sent_as_text(alone: Served, value: str) -> None:
+    endpoint = ("--endpoints", alone.endpoints[0])
+    before = raftyard("query", "all", *endpoint).stdout
+    done = raftyard("call", "add", f"text={value}", *endpoint)
+    assert (done.exit_code, done.stderr.count("\n")) == (1, 1)
+    assert "the value of text is not valid JSON" in done.stderr
+    assert raftyard("query", "all", *endpoint).stdout == before
+
+
+@pytest.mark.parametrize(
+    ("value", "text"),
+    [("[urgent] call back", "[urgent] call back"), ('"[a]"', "[a]"), (r'"é\ud800"', "é\ud800")],
+)
+def test_any_text_is_sent_and_printed_as_json(alone: Served, value: str, text: str) -> None:
+    endpoint = ("--endpoints", alone.endpoints[0])
+    assert raftyard("call", "add", f"text={value}", *endpoint).exit_code == 0
+    assert json.loads(raftyard("query", "all", *endpoint).stdout)[-1] == text
+
+
+def test_other_packages_add_commands(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (info := tmp_path / "greeter-1.dist-info").mkdir()
+    (info / "METADATA").write_text("Name: greeter\nVersion: 1\n")
+    (info / "entry_points.txt").write_text(
+        "[raftyard.commands]\ngreet = greeter:greet\nstatus = greeter:greet\nbroken = absent:x\n"
+    )
+    (tmp_path / "greeter.py").write_text(
+        "import click\ngreet = click.Command('greet', callback=lambda: click.echo('hello'))"
+    )
+    monkeypatch.syspath_prepend(tmp_path)
+    assert raftyard("greet").stdout == "hello\n"
+    assert "--endpoints" in raftyard("status", "--help").stdout
+    assert re.search(r"\n  broken .*\n(.*\n)*  greet", raftyard("--help").stdout)
+    done = raftyard("broken", "--flag", "word")
+    assert (done.exit_code, done.stderr.count("\n")) == (1, 1)
+    assert "No module named 'absent'" in done.stderr
+
+
 def test_a_refusal_is_one_line(alone: Served) -> None:
     endpoint = ("--endpoints", alone.endpoints[0])
     done = raftyard("call", "add", "text=", *endpoint)
@@ -92,6 +133,8 @@ def test_renamed_machine_skips_the_given_calls(tmp_path: Path) -> None:
         assert served.processes["ann"].wait(60) == 1
         last = served.log("ann").read_text().splitlines()[-1]
         assert last.startswith("raftyard: stopped: ") and "--skip-call add" in last
+        _, halted, rest = served.log("ann").read_text().partition("node halted")
+        assert halted and not re.search(r"\bready\b", rest)
         served.launch("ann", "--skip-call", "add")
         assert raftyard("query", "all", "--timeout", "30", *endpoint).stdout == "[]\n"
 

@@ -14,7 +14,7 @@ from consensus.engines.pysyncobj import PySyncObjEngine
 from consensus.launcher.ports import free_addresses
 from consensus.sync import SyncNode
 from statemachines import Counter, Locks
-from tests.consensus.hosting.hosts import TIMING, addresses
+from tests.consensus.hosting.hosts import SECRET, TIMING, addresses, raftyard
 from tests.waiting import wait_until_sync
 
 
@@ -138,3 +138,18 @@ def test_a_signal_handler_stops_a_replica_during_its_start_calls_or_stop(tmp_pat
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=100)
     assert done.returncode == 0, done.stderr
     assert "Traceback" not in done.stderr
+
+
+@pytest.mark.slow
+def test_a_byte_order_mark_does_not_change_the_secret(hosts, tmp_path):
+    members, clients, marked = addresses("ab"), addresses("ab"), f"\ufeff{SECRET}\r\n"
+    hosts.start("a", members, secret=SECRET, client_address=clients["a"])
+    assert hosts.start("b", members, secret=marked, client_address=clients["b"]).add("x") == 1
+    (tmp_path / "secret").write_bytes(marked.encode())
+    done = raftyard(
+        "query", "all", "--endpoints", clients["a"], "--secret-file", tmp_path / "secret"
+    )
+    assert done.stdout == '["x"]\n', done.stderr
+    for secret, is_accepted in (SECRET, True), (f"\ufeffnot {SECRET}", False):
+        with SyncClient(clients["b"], secret=secret) as client:
+            assert [health.live for health in client.health(30).values()] == [is_accepted]
