@@ -1,4 +1,4 @@
-"""What a machine with its own storage needs besides ``DurableMethodMachine``.
+"""What an engine, or a machine with its own storage, needs besides the names of ``consensus``.
 
 ``statemachines.sqlite`` is an example: it imports only ``consensus``, its errors and this module.
 """
@@ -8,6 +8,7 @@ from consensus.group.snapshots import machine_states
 from consensus.machines.calls import encode_call
 from consensus.machines.durable import DurableMethodMachine, RolledBack
 from consensus.machines.frames import FileSnapshot
+from consensus.runtime.stats import Durations, EngineStats, PeerTraffic
 from consensus.runtime.threads import Flag, start_thread, unpatched
 from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX, Hashes, Step, Steps, run_steps
 from consensus.storage.durable import sync_data, sync_directory, sync_file
@@ -17,9 +18,12 @@ __all__ = [
     "BackupInfo",
     "BackupWriter",
     "DurableMethodMachine",
+    "Durations",
+    "EngineStats",
     "FileSnapshot",
     "Flag",
     "Hashes",
+    "PeerTraffic",
     "RolledBack",
     "Step",
     "Steps",

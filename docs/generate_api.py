@@ -17,6 +17,7 @@ from typing import Any
 
 from consensus import Node
 from consensus.engine import EngineHost
+from consensus.operations import Operations
 
 PAGE = Path(__file__).with_name("API.md")
 MODULES = (
@@ -111,6 +112,11 @@ def members(item: type, places: Places) -> dict[str, tuple[Any, str]]:
         body, own = definition_of(owner).body, {}
         for each, following in zip(body, [*body[1:], ast.Pass()], strict=True):
             match each:
+                case ast.Assign([ast.Name(name)], ast.Call(ast.Name("blocking"))):
+                    method = vars(owner)[name].method
+                    text = ast.get_docstring(ast.Module([following], [])) or inspect.getdoc(method)
+                    found_tree = ast.parse(textwrap.dedent(inspect.getsource(method))).body[0]
+                    each = ast.FunctionDef(**vars(found_tree))
                 case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name):
                     text = ast.get_docstring(each)
                     if f"{name}.setter" in map(ast.unparse, each.decorator_list):
@@ -121,7 +127,9 @@ def members(item: type, places: Places) -> dict[str, tuple[Any, str]]:
                     continue
             is_new = (text and owner is item) or not any(hasattr(base, name) for base in bases)
             if name == "__init__" or (name[0] != "_" and is_new):
-                own[name] = (each, text or "")
+                is_operation = issubclass(owner, Operations) and name in vars(Operations)
+                inherited = inspect.getdoc(getattr(Operations, name)) if is_operation else ""
+                own[name] = (each, text or inherited or "")
         found |= {name: each for name, each in own.items() if name not in found}
     return {name: each for name, each in found.items() if name not in INTERNAL.get(item, ())}
 

@@ -1,0 +1,1 @@
+"""An engine and a store that are not part of Raftyard; see docs/EXTENDING.md."""
