@@ -1,6 +1,7 @@
 """The interface between the node and a state machine.
 
-Only the node calls a machine, from the event loop, one method at a time.
+The node calls a machine from its event loop, one method at a time. A machine can move work to other
+threads, as ``DurableMethodMachine`` does with its commands and queries.
 
 All members apply the same entries and must arrive at the same state (Raft paper, section 5.3). So
 ``apply`` may depend on the state and the entry only: not on a clock, random numbers, the
@@ -126,27 +127,20 @@ class NodeContext:
         recorded_commands: commands of earlier releases of the machine that used this data
             directory, with their arguments.
         skipped_calls: names of logged calls that are skipped if the machine does not know them.
-        supports_tags: ``Engine.supports_tagged_values``.
-        upgraded: whether all members understand the formats of release 0.2.0.
+        members_are_current: whether all members can read the newest formats of this release.
         clock_ms: the member's clock, for queries.
-        checking: whether each call is checked against the rules for commands.
         publish: receives the index of a command and its encoded events.
-        report: receives a topic and its problem for the status; "" if the problem is solved.
-        trace: in checking mode, receives the index and name of a command, and checksums of the
-            state before and after it.
+        observe: receives the adapter of a ``MethodMachine``; returns its ``Observer``, or None.
         in_set: whether the machine is one of a ``MachineSet``, as in a ``Replica``.
         stores_results: results become part of the state, so they must be equal on all members.
     """
 
     recorded_commands: Mapping[str, Sequence[str]] = attrs.field(factory=dict)
     skipped_calls: frozenset[str] = frozenset()
-    supports_tags: Callable[[], bool] = lambda: True
-    upgraded: Callable[[], bool] = lambda: True
+    members_are_current: Callable[[], bool] = lambda: True
     clock_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000
-    checking: bool = False
     publish: Callable[[int, Sequence[str]], None] = lambda index, events: None
-    report: Callable[[str, str], None] = lambda topic, problem: None
-    trace: Callable[[int, str, int, int], None] = lambda index, call, before, after: None
+    observe: Callable[[Any], Any] = lambda adapter: None
     in_set: bool = False
     stores_results: bool = False
 
@@ -297,6 +291,20 @@ class StateMachine(abc.ABC):
 
     def close(self) -> None:
         """Release resources such as files. The node calls it last."""
+
+    # For machines of this library that contain other machines; see ``Adapter``.
+
+    def _raftyard_identity(self) -> MachineIdentity:
+        return MachineIdentity(type(self).__name__, self._raftyard_options.former_names)
+
+    def _raftyard_is_durable(self) -> bool:
+        return False
+
+    def _raftyard_attach(self, context: NodeContext) -> None:
+        pass
+
+    def _raftyard_due_commands(self, now_ms: int) -> Iterable[bytes]:
+        return ()
 
 
 def apply_in_slices(apply: Callable[[Entry], Any], entries: Sequence[Entry]) -> Steps[list[Any]]:

@@ -15,6 +15,7 @@ from consensus.group.checkpoints import (
     write_checkpoint,
 )
 from consensus.group.machine import GroupMachine
+from consensus.machines.durable import durable_adapters
 from consensus.machines.results import load_result
 from consensus.runtime.logs import get_logger
 from consensus.runtime.threadpool import ThreadPool
@@ -43,6 +44,7 @@ class DurableGroupMachine(GroupMachine):
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
+        self._stores = durable_adapters(self._router.adapters)
         self._directory = Path()
         self._position = self._applied = Position()
         self._required: dict[str, int] = {}
@@ -87,6 +89,9 @@ class DurableGroupMachine(GroupMachine):
     def position(self) -> Position:
         return self._position
 
+    def visible_index(self) -> int:
+        return max([super().visible_index(), *(at.index for at in self._ahead.values())])
+
     def is_consistent(self) -> bool:
         return all(at.index <= self.applied_index for at in self._ahead.values())
 
@@ -109,8 +114,8 @@ class DurableGroupMachine(GroupMachine):
             self._required[name] = entries[-1].index
         if name in self._ahead and entries[0].index <= (stored := self._ahead[name].index):
             skipped = [entry for entry in entries if entry.index <= stored]
-            replayed = self._router.adapters[name].replay(skipped)
-            results = replayed or [load_result(None, None)] * len(skipped)
+            unknown = [load_result(None, None)] * len(skipped)
+            results = self._stores[name].replay(skipped) if name in self._stores else unknown
             self._router.used.add(name)
         if len(results) < len(entries):
             results += yield from super()._apply_run(name, entries[len(results) :])
@@ -155,12 +160,12 @@ class DurableGroupMachine(GroupMachine):
             self._waiting = None
             await asyncio.wrap_future(files.submit(write_checkpoint, self._directory, checkpoint))
             self._position = checkpoint.position
-            for name in self._durable:
-                self._router.adapters[name].checkpointed(checkpoint.position.index)
+            for adapter in self._stores.values():
+                adapter.checkpointed(checkpoint.position.index)
 
     def _freeze_steps(self) -> Steps[tuple[Position, dict[str, int], StateSnapshot]]:
-        for name in self._durable:
-            yield from self._router.adapters[name].sync_steps()
+        for adapter in self._stores.values():
+            yield from adapter.sync_steps()
         snapshot = yield from freeze(self._snapshot_without(self._durable))
         return self._applied, dict(self._required), snapshot
 

@@ -5,8 +5,6 @@ After the four bytes of its kind, a header has, little-endian:
 - numbered: 16 bytes for the caller, its sequence number, and the lowest number that it waits for.
 - keyed: 16 bytes of the hash of an idempotency key.
 - repeated: the time of the first attempt. A header of another kind follows.
-
-Members before 0.2.0 do not know them; see ``Group.upgraded``.
 """
 
 from __future__ import annotations

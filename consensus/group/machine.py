@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
 import bisect
 import contextlib
+import sys
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from itertools import takewhile
 from operator import itemgetter
+from pathlib import Path
 from time import monotonic
 from typing import Any, Final
 
+from consensus.checks.monitor import Monitor
 from consensus.errors import InvalidCommand
 from consensus.group import headers
-from consensus.group.events import EventHistory, position_after
-from consensus.group.hashing import Hasher
+from consensus.group.events import EventHistory
 from consensus.group.records import CallRecords
-from consensus.group.replay import ReplayCheck
 from consensus.group.snapshots import CALLS, EVENTS
-from consensus.machines.adapter import ReplaceState
+from consensus.machines.adapter import Adapter, ReplaceState
 from consensus.machines.calls import decode_call
 from consensus.machines.codec import ValueCodec
 from consensus.machines.method_adapter import MethodAdapter
@@ -47,26 +50,18 @@ class GroupMachine(StateMachine):
 
     Args:
         router: the user's machines.
-        hasher: hashes them when that is due.
-        replay: compares them with the state before the restart.
-        upgraded: whether all members can read the framework's sections of a snapshot.
-        applied: called with a machine's name and commands after they were applied, and without
-            commands after its state was replaced.
+        monitor: its hashes and comparisons pause the commands at certain entries.
+        replaced: called after the state was replaced.
     """
 
-    def __init__(
-        self,
-        router: Router,
-        hasher: Hasher,
-        replay: ReplayCheck,
-        upgraded: Callable[[], bool],
-        applied: Callable[[str, Sequence[Entry]], None],
-    ) -> None:
+    part_entries = PART_ENTRIES
+
+    def __init__(self, router: Router, monitor: Monitor, replaced: Callable[[], None]) -> None:
         self._router = router
-        self._hasher = hasher
-        self._replay = replay
-        self._upgraded = upgraded
-        self._notify = applied
+        self._monitor = monitor
+        self._hasher = monitor.hasher
+        self._replay = monitor.replay
+        self._on_replaced = replaced
         self._durable = {name for name, each in router.adapters.items() if each.is_durable}
         self._codecs = {
             name: each.table.codec
@@ -77,6 +72,11 @@ class GroupMachine(StateMachine):
         self.events = EventHistory()
         self.applied_index = 0
         self._applied_ms = 0
+        self._begun_index = 0
+        self.changed_at: dict[str, int] = {}
+        """The applied index after the last change of each machine."""
+        self.changes: defaultdict[str, asyncio.Event] = defaultdict(asyncio.Event)
+        """An event for each machine whose next change somebody waits for."""
         self.restored_index = 0
         self.was_used = False
         """Whether there was a command or query since the last hash."""
@@ -87,21 +87,27 @@ class GroupMachine(StateMachine):
 
     def query(self, request: Any) -> Any:
         self.was_used = True
-        return self._router.query(request)
+        name, request = self._router.route_request(request)
+        return self._router.adapters[name].query(request)
+
+    def visible_index(self) -> int:
+        """Return the highest index whose effect a query may have seen, also within a batch."""
+        return max(self.applied_index, self._begun_index)
 
     def apply(self, entry: Entry) -> Any:
         return run_steps(self.apply_steps([entry]))[0]
 
     def apply_steps(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         _, index, clock_ms, _ = entries[-1]
+        self._begun_index = index
         is_due = clock_ms >= self._hasher.due_ms or index >= self._replay.index
-        if len(entries) <= PART_ENTRIES and not is_due:
+        if len(entries) <= self.part_entries and not is_due:
             return self._apply_part(entries)
         return self._apply_parts(entries)
 
     def _apply_parts(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         results: list[Any] = []
-        while part := entries[len(results) : len(results) + PART_ENTRIES]:
+        while part := entries[len(results) : len(results) + self.part_entries]:
             if results:
                 yield None
             before = bisect.bisect_left(part, self._hasher.due_ms, key=_clock_of)
@@ -147,11 +153,19 @@ class GroupMachine(StateMachine):
             if type(original) is int:
                 original = load_result(records.result(original), self._decoder(name, command))
             results[index - first] = original
-        _, self.applied_index, self._applied_ms, _ = entries[-1]
+        self._applied_runs(runs, entries[-1])
+        return results
+
+    def _applied_runs(self, runs: Iterable[Run], last: Entry) -> None:
+        """Advance to the entry ``last``, and wake the watchers of the machines with a run."""
+        _, self.applied_index, self._applied_ms, _ = last
         self.was_used = True
         for name, run in runs:
-            self._notify(name, run)
-        return results
+            self.changed_at[name] = last.index
+            if name in self.changes:
+                self.changes.pop(name).set()
+            if self._monitor.changed_commands:
+                self._monitor.check_replay(name, run)
 
     def _apply_run(self, name: str, entries: Sequence[Entry]) -> Steps[list[Any]]:
         return self._router.apply_steps(name, entries)
@@ -227,7 +241,7 @@ class GroupMachine(StateMachine):
         return self._codecs.get(name, _PLAIN_CODEC)
 
     def snapshot(self) -> StateSnapshot:
-        if self.records or (self.events and self._upgraded()):
+        if self.records or self.events:
             return self._snapshot_without(())
         return self._router.snapshot()
 
@@ -239,31 +253,74 @@ class GroupMachine(StateMachine):
         run_steps(self.restore_steps([data], Position()))
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
-        records, events = CallRecords(), EventHistory(position_after(position.index))
+        self._begun_index = position.index
+        records, events = CallRecords(), EventHistory()
         readers = {CALLS: records.load_steps, EVENTS: events.load_steps}
         replace_states: ReplaceState = yield from self._router.prepare_restore(
             chunks, position, readers
         )
         replace_states()
-        self._applied_ms = position.clock_ms
-        if position.index >= self._replay.index:
-            self._replay.cancel()
-        self._replaced(records, events, position.index)
+        self._replaced(records, events, position)
 
     def discard(self) -> None:
         for adapter in self._router.adapters.values():
             adapter.discard()
         self._router.used = set()
         self._replay.cancel()
-        self._replaced(CallRecords(), EventHistory(), 0)
+        self._replaced(CallRecords(), EventHistory(), Position())
 
-    def _replaced(self, records: CallRecords, events: EventHistory, index: int) -> None:
+    def _replaced(self, records: CallRecords, events: EventHistory, position: Position) -> None:
         self.records, self.events = records, events
-        self.applied_index = self.restored_index = index
-        self.was_used = True
-        for name in self._router.adapters:
-            self._notify(name, ())
+        self._begun_index = self.restored_index = position.index
+        if position.index >= self._replay.index:
+            self._replay.cancel()
+        last = Entry(position.term, position.index, position.clock_ms, b"")
+        self._applied_runs([(name, []) for name in self._router.adapters], last)
+        self._on_replaced()
 
     def close(self) -> None:
         self._hasher.close()
         self._router.close()
+
+
+class PlainGroupMachine(GroupMachine):
+    """The state of a member whose only machine receives the log's commands unchanged.
+
+    Its log and snapshots have no headers, records or events. A machine on disk keeps its position.
+    """
+
+    part_entries = sys.maxsize
+
+    def __init__(self, router: Router, monitor: Monitor, replaced: Callable[[], None]) -> None:
+        super().__init__(router, monitor, replaced)
+        self._adapter: Adapter = router.adapters[router.unnamed]
+
+    def open_storage(self, directory: Path) -> None:
+        self._adapter.open_storage(directory)
+
+    def position(self) -> Position:
+        return self._adapter.position()
+
+    def prepare_command(self, command: bytes) -> bytes:
+        return self._adapter.prepare_command(command)
+
+    def query(self, request: Any) -> Any:
+        self.was_used = True
+        return self._adapter.query(request)
+
+    def _apply_part(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
+        results = yield from self._adapter.apply_steps(entries)
+        self._applied_runs([(self._router.unnamed, [])], entries[-1])
+        return results
+
+    def snapshot(self) -> StateSnapshot:
+        return self._adapter.snapshot()
+
+    def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
+        self._begun_index = position.index
+        yield from self._adapter.restore_steps(chunks, position)
+        self.continue_at(position)
+
+    def continue_at(self, position: Position) -> None:
+        """Note that the machine has the state of ``position``."""
+        self._replaced(self.records, self.events, position)

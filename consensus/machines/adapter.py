@@ -1,17 +1,21 @@
 """The adapter: the only object through which the framework calls a user's machine.
 
 The framework's own attributes and methods are the adapter's, so they reserve no names in the
-user's class.
+user's class. For each method of the interface, the adapter calls the class's override if there is
+one, and otherwise does the work itself.
 """
 
 from __future__ import annotations
 
 import contextlib
+import functools
+import inspect
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Final, NamedTuple
 
 from consensus.errors import SnapshotFailed
+from consensus.machines.signatures import MARK
 from consensus.statemachine import (
     Hashes,
     MachineIdentity,
@@ -26,6 +30,62 @@ from consensus.types import Entry, Position
 
 ReplaceState = Callable[[], object]
 
+_INTERFACE_MODULES: Final = (
+    "consensus.statemachine",
+    "consensus.machines.method_machine",
+    "consensus.machines.durable",
+)
+
+
+class Overrides(NamedTuple):
+    """The methods of the interface that a machine's class implements itself; the rest are None."""
+
+    open_storage: Callable[[Path], None] | None = None
+    prepare_command: Callable[[bytes], bytes] | None = None
+    apply: Callable[[Entry], Any] | None = None
+    apply_batch: Callable[[Sequence[Entry]], list[Any]] | None = None
+    apply_steps: Callable[[Sequence[Entry]], Steps[list[Any]]] | None = None
+    query: Callable[[Any], Any] | None = None
+    dump_state: Callable[[], Any] | None = None
+    load_state: Callable[[Any], None] | None = None
+    snapshot: Callable[[], StateSnapshot] | None = None
+    restore: Callable[[bytes], None] | None = None
+    restore_steps: Callable[[Iterable[bytes], Position], Iterator[Step]] | None = None
+    position: Callable[[], Position] | None = None
+    discard: Callable[[], None] | None = None
+    state_hash: Callable[[], bytes] | None = None
+    hash_steps: Callable[[], Steps[Hashes]] | None = None
+    close: Callable[[], None] | None = None
+
+
+def bind_overrides(machine: Any, names: tuple[str, ...]) -> dict[str, Any]:
+    """Return the machine's overrides of the methods ``names``, as bound methods."""
+    kind: type = type(machine)
+    return {name: each.__get__(machine, kind) for name, each in _find_overrides(kind, names)}
+
+
+@functools.lru_cache(maxsize=4096)
+def _find_overrides(kind: type, names: tuple[str, ...]) -> tuple[tuple[str, Any], ...]:
+    """Search a class once. This happens at its first instance, after class decorators have run."""
+    return tuple((name, found) for name in names if (found := _find_override(kind, name)))
+
+
+def _find_override(kind: type, name: str) -> Any:
+    """Commands, queries, attributes and methods with other parameters only share the name."""
+    owners = [base for base in kind.__mro__ if name in vars(base)]
+    interface = next((base for base in owners if base.__module__ in _INTERFACE_MODULES), None)
+    if interface is None:
+        return None
+    count = len(inspect.signature(getattr(interface, name)).parameters)
+    for owner in owners[: owners.index(interface)]:
+        function, member = getattr(owner, name, None), vars(owner)[name]
+        if inspect.isroutine(function) and not hasattr(function, MARK):
+            is_bound = isinstance(member, staticmethod | classmethod)
+            with contextlib.suppress(TypeError, ValueError):
+                inspect.signature(function).bind(*range(count - is_bound))
+                return member
+    return None
+
 
 def adapter_of(machine: StateMachine) -> Adapter:
     """Return the adapter of a machine. Its class is the class argument ``adapter``."""
@@ -37,35 +97,26 @@ def adapter_of(machine: StateMachine) -> Adapter:
 
 
 class Adapter(StateMachine):
-    """Passes the calls of the ``StateMachine`` interface on to ``machine``."""
+    """The adapter of a ``StateMachine`` whose commands are bytes."""
 
     def __init__(self, machine: Any) -> None:
         self.machine = machine
+        self._plain: StateMachine = machine
+        self.own = Overrides(**bind_overrides(machine, Overrides._fields))
         self.context: NodeContext | None = None
         """Set by the node to which the machine belongs."""
         self.is_running = False
         """Whether that node has started and not ended."""
-        self.needs_log = False
-        """Whether the log has data that a snapshot would lack."""
         self._initial_state: list[bytes] | None = None
 
     def for_copy(self, machine: Any) -> Adapter:
         """Return the adapter for a shallow copy of this machine."""
         return type(self)(machine)
 
-    def hook(self, name: str) -> Any:
-        """Return the machine's implementation of a method of the interface."""
-        return getattr(self.machine, name)
-
-    def overrides(self, *names: str) -> bool:
-        """Return whether the machine's class has its own implementation of one of the methods."""
-        kind = type(self.machine)
-        return any(getattr(kind, name) is not getattr(StateMachine, name) for name in names)
-
     @property
     def is_durable(self) -> bool:
         """Whether the machine keeps its state on disk."""
-        return self.overrides("position")
+        return bool(self.own.position or self.machine._raftyard_is_durable())
 
     @property
     def default_name(self) -> str:
@@ -75,34 +126,23 @@ class Adapter(StateMachine):
 
     def identity(self) -> MachineIdentity:
         """Return what a data directory records about the machine."""
-        kind = type(self.machine)
-        return MachineIdentity(kind.__name__, kind._raftyard_options.former_names)
+        identity: MachineIdentity = self.machine._raftyard_identity()
+        return identity
 
     def attach(self, context: NodeContext) -> None:
         """Called by the node to which the machine belongs from now on."""
         self.context = context
+        self.machine._raftyard_attach(context)
 
     def due_commands(self, now_ms: int) -> list[bytes]:
         """Return the commands that the leader proposes because their time has come."""
-        return []
-
-    def setup_commands(self) -> list[bytes]:
-        """See ``DurableMethodMachine.setup_commands``."""
-        return []
-
-    def environment(self) -> str:
-        """See ``DurableMethodMachine.environment``."""
-        return ""
-
-    def problems(self) -> list[str]:
-        """See ``DurableMethodMachine.problems``."""
-        return []
+        return list(self.machine._raftyard_due_commands(now_ms))
 
     def check_state(self) -> None:
         """Raise ``TypeError`` if the beginning of a snapshot cannot be written."""
         if self.is_durable:
             return
-        snapshot = self._trial_snapshot()
+        snapshot = self.trial_snapshot()
         try:
             next(snapshot.chunks(), None)
         except SnapshotFailed as error:
@@ -114,7 +154,7 @@ class Adapter(StateMachine):
         """Let ``reset`` return a machine in memory to its current state."""
         if self._initial_state is None and not self.is_durable:
             with contextlib.suppress(Exception):  # ``check_state`` reports it
-                snapshot = self._trial_snapshot()
+                snapshot = self.trial_snapshot()
                 try:
                     run_steps(snapshot.freeze_steps())
                     self._initial_state = list(snapshot.chunks())
@@ -126,7 +166,7 @@ class Adapter(StateMachine):
         if self._initial_state is not None:
             run_steps(self.restore_steps(self._initial_state, Position()))
 
-    def _trial_snapshot(self) -> StateSnapshot:
+    def trial_snapshot(self) -> StateSnapshot:
         """Return a snapshot that no other member has to read."""
         return self.snapshot()
 
@@ -141,65 +181,49 @@ class Adapter(StateMachine):
             yield None
         return lambda: run_steps(self.restore_steps(kept, position))
 
-    def replay(self, entries: Sequence[Entry]) -> list[Any] | None:
-        """Return the results of entries that a durable machine applied before its restart."""
-        return None
-
-    def sync_steps(self) -> Iterator[Step]:
-        """Ask a durable machine to bring ``position`` up to date."""
-        return iter(())
-
-    def checkpointed(self, index: int) -> None:
-        """Tell a durable machine that no entry up to ``index`` is replayed any more."""
-
-    # -- StateMachine --------------------------------------------------------------------------
+    # -- StateMachine: storage, which no adapter implements itself -----------------------------
 
     def open_storage(self, directory: Path) -> None:
-        self.hook("open_storage")(directory)
+        (self.own.open_storage or super().open_storage)(directory)
+
+    def position(self) -> Position:
+        return (self.own.position or super().position)()
+
+    def discard(self) -> None:
+        (self.own.discard or super().discard)()
+        self.reset()
+
+    def close(self) -> None:
+        (self.own.close or super().close)()
+
+    # -- StateMachine: commands and states, which ``MethodAdapter`` implements itself ----------
 
     def prepare_command(self, command: bytes) -> bytes:
-        prepared: bytes = self.hook("prepare_command")(command)
-        return prepared
+        return self._plain.prepare_command(command)
 
     def apply(self, entry: Entry) -> Any:
         return self.apply_batch([entry])[0]
 
     def apply_batch(self, entries: Sequence[Entry]) -> list[Any]:
-        results: list[Any] = self.hook("apply_batch")(entries)
-        return results
+        return self._plain.apply_batch(entries)
 
     def apply_steps(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
-        steps: Steps[list[Any]] = self.hook("apply_steps")(entries)
-        return steps
+        return self._plain.apply_steps(entries)
 
     def query(self, request: Any) -> Any:
-        return self.hook("query")(request)
+        return self._plain.query(request)
 
     def snapshot(self) -> StateSnapshot:
-        snapshot: StateSnapshot = self.hook("snapshot")()
-        return snapshot
+        return self._plain.snapshot()
 
     def restore(self, data: bytes) -> None:
-        self.hook("restore")(data)
+        self._plain.restore(data)
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
-        yield from self.hook("restore_steps")(chunks, position)
-
-    def position(self) -> Position:
-        position: Position = self.hook("position")()
-        return position
-
-    def discard(self) -> None:
-        self.hook("discard")()
-        self.reset()
+        yield from self._plain.restore_steps(chunks, position)
 
     def state_hash(self) -> bytes:
-        digest: bytes = self.hook("state_hash")()
-        return digest
+        return self._plain.state_hash()
 
     def hash_steps(self) -> Steps[Hashes]:
-        steps: Steps[Hashes] = self.hook("hash_steps")()
-        return steps
-
-    def close(self) -> None:
-        self.hook("close")()
+        return self._plain.hash_steps()

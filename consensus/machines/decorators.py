@@ -6,19 +6,56 @@ import functools
 import inspect
 from collections.abc import Callable, Mapping, Sequence
 from contextvars import Context
-from typing import Any, Concatenate, cast, overload
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar, cast, overload
 
 from consensus.machines.adapter import adapter_of
-from consensus.machines.decorator_types import Decorator, P, R, ReplicatedMethod
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.results import copy_result
 from consensus.machines.running import RUNNING, UNIT_TEST, RunningCommand, direct_entry
 from consensus.machines.signatures import BODY, MARK, MethodMark
 from consensus.statemachine import names_of
 
+if TYPE_CHECKING:
+    from consensus.calls.streams import Stream
+
+P = ParamSpec("P")
+R = TypeVar("R")
+R_co = TypeVar("R_co", covariant=True)
 Function = Callable[..., Any]
 Names = str | Sequence[str]
 Renames = Mapping[str, str]
+
+
+class BoundMethod(Protocol[P, R_co]):
+    """A command or query of a proxy."""
+
+    def __call__(self, *args: P.args, **named: P.kwargs) -> R_co:
+        """Call the method and block until its result is known."""
+        ...
+
+    async def aio(self, *args: P.args, **named: P.kwargs) -> R_co:
+        """Call the method without blocking the running event loop."""
+        ...
+
+    def watch(self, *args: P.args, **named: P.kwargs) -> Stream[R_co]:
+        """Return the result of a query now and whenever it has changed."""
+        ...
+
+
+class ReplicatedMethod(Protocol[P, R_co]):
+    """A method with ``@command`` or ``@query``."""
+
+    def __call__(self, machine: Any, /, *args: P.args, **named: P.kwargs) -> R_co: ...
+    @overload
+    def __get__(self, machine: None, owner: Any, /) -> Callable[Concatenate[Any, P], R_co]: ...
+    @overload
+    def __get__(self, machine: object, owner: Any, /) -> BoundMethod[P, R_co]: ...
+
+
+class Decorator(Protocol):
+    """``@command(...)`` or ``@query(...)``."""
+
+    def __call__(self, function: Callable[Concatenate[Any, P], R], /) -> ReplicatedMethod[P, R]: ...
 
 
 @overload
@@ -135,7 +172,7 @@ def _direct_command_error(machine: Any, method: Function) -> RuntimeError:
     encoded = ", ".join(filter(None, [repr(command), arguments]))
     return RuntimeError(
         f"{name}.{command} is a command: called like this it would change this member alone. Call "
-        f"it on the proxy that Replica.replicate() or proxy() returned, or "
-        f"through the node: await Handle(node, {name}).{command}({arguments}), or "
+        f"it on the proxy that Replica.replicate() returned, or through the node: "
+        f"await proxy(node, {name}).{command}.aio({arguments}), or "
         f"await node.propose({name}.encode({encoded}))"
     )

@@ -5,10 +5,11 @@ from __future__ import annotations
 import abc
 import contextlib
 import json
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import wait
-from typing import Any, ClassVar
+from typing import Any, ClassVar, NamedTuple
 
+from consensus.machines.adapter import Adapter, bind_overrides
 from consensus.machines.calls import decode_call
 from consensus.machines.codec import dumps_json
 from consensus.machines.exceptions import depends_on_member
@@ -34,6 +35,23 @@ class RolledBack(Exception):
         self.reason = reason
 
 
+class StoreMethods(NamedTuple):
+    """The methods of a ``DurableMethodMachine`` for its store, with defaults for optional ones."""
+
+    begin_batch: Callable[[], None]
+    command_scope: Callable[[], contextlib.AbstractContextManager[Any]]
+    commit_batch: Callable[[Position, bytes, int], None]
+    abort_batch: Callable[[], None]
+    stored_outcomes: Callable[[], Iterable[bytes]]
+    sync_storage: Callable[[], None]
+    query_scope: Callable[[], contextlib.AbstractContextManager[Any]]
+    ends_batch: Callable[[], bool] = bool
+    interrupt_batch: Callable[[], None] = lambda: None
+    setup_commands: Callable[[], list[bytes]] = list
+    environment: Callable[[], str] = str
+    problems: Callable[[], list[str]] = list
+
+
 class DurableAdapter(MethodAdapter):
     """Runs the commands of a ``DurableMethodMachine`` in one thread, and its queries in others."""
 
@@ -44,8 +62,7 @@ class DurableAdapter(MethodAdapter):
         self._events: dict[int, Sequence[str]] = {}
         self._stored: dict[int, tuple[str | None, Sequence[str]]] | None = None
         self._checkpoint_index = 0
-        self._command_scope = self.hook("command_scope")
-        self._query_scope = self.hook("query_scope")
+        self.store = StoreMethods(**bind_overrides(machine, StoreMethods._fields))
 
     @property
     def is_durable(self) -> bool:
@@ -74,17 +91,17 @@ class DurableAdapter(MethodAdapter):
 
     def _apply_transaction(self, entries: Sequence[Entry], failure: Any = None) -> list[Any]:
         """Apply and commit the first entries; ``failure`` is the known result of the last one."""
-        results, ends_batch = [], self.hook("ends_batch")
-        self.hook("begin_batch")()
+        results = []
+        self.store.begin_batch()
         try:
             for entry in entries:
                 is_known = failure is not None and entry is entries[-1]
-                results.append(failure if is_known else self.apply_one(entry))
-                if ends_batch():
+                results.append(failure if is_known else self._apply_one(entry))
+                if self.store.ends_batch():
                     break
             self._commit(entries[: len(results)], results)
         except BaseException as error:
-            self.hook("abort_batch")()
+            self.store.abort_batch()
             if not isinstance(error, RolledBack) or is_known:
                 raise
             failure = results[-1]
@@ -103,16 +120,7 @@ class DurableAdapter(MethodAdapter):
         ]
         term, index, clock_ms, _ = entries[-1]
         position = Position(index, term, clock_ms)
-        self.hook("commit_batch")(position, dumps_json(outcomes).encode(), self._checkpoint_index)
-
-    def setup_commands(self) -> list[bytes]:
-        return list(self.hook("setup_commands")())
-
-    def environment(self) -> str:
-        return str(self.hook("environment")())
-
-    def problems(self) -> list[str]:
-        return list(self.hook("problems")())
+        self.store.commit_batch(position, dumps_json(outcomes).encode(), self._checkpoint_index)
 
     def _in_writer(self, function: Callable[..., Any], *args: Any) -> Steps[Any]:
         done = self._writer.submit(function, *args)
@@ -120,14 +128,14 @@ class DurableAdapter(MethodAdapter):
             yield done
         finally:
             if not done.done():  # the machine is about to be restored or closed
-                self.hook("interrupt_batch")()
+                self.store.interrupt_batch()
                 wait([done])
         return done.result()
 
     def invoke(
         self, machine: Any, function: Callable[..., Any], arguments: dict[str, Any], atomic: bool
     ) -> Any:
-        with self._command_scope():
+        with self.store.command_scope():
             return function(machine, **arguments)
 
     def halts_member(self, error: BaseException) -> bool:
@@ -137,8 +145,9 @@ class DurableAdapter(MethodAdapter):
         self._events[index] = events
 
     def replay(self, entries: Sequence[Entry]) -> list[Any]:
+        """Return the results of entries that the machine applied before its restart."""
         if self._stored is None:
-            batches = map(json.loads, self.hook("stored_outcomes")())
+            batches = map(json.loads, self.store.stored_outcomes())
             self._stored = {index: rest for batch in batches for index, *rest in batch}
         results = []
         for entry in entries:
@@ -149,22 +158,23 @@ class DurableAdapter(MethodAdapter):
         return results
 
     def sync_steps(self) -> Iterator[Step]:
-        return self._in_writer(self.hook("sync_storage"))
+        """Bring the machine's ``position`` up to date."""
+        return self._in_writer(self.store.sync_storage)
 
     def checkpointed(self, index: int) -> None:
+        """Note that no entry up to ``index`` is replayed any more."""
         self._checkpoint_index = index
 
     def query(self, request: Any) -> Any:
         if self.context is None:
             return super().query(request)
         if self._readers is None:
-            answer = self.hook("query") if self.overrides("query") else self.answer_call
-            self._readers = QueryThreads(answer, type(self.machine).query_threads)
+            self._readers = QueryThreads(super().query, type(self.machine).query_threads)
         return self._readers.submit(request)
 
     def run_query(self, run: Callable[[], Any]) -> Any:
         def scoped() -> Any:
-            with self._query_scope():
+            with self.store.query_scope():
                 return run()
 
         return super().run_query(scoped)
@@ -175,6 +185,11 @@ class DurableAdapter(MethodAdapter):
             self._readers.close()
             self._readers = None
         super().close()
+
+
+def durable_adapters(adapters: Mapping[str, Adapter]) -> dict[str, DurableAdapter]:
+    """Return the adapters of the machines that are a ``DurableMethodMachine``."""
+    return {name: each for name, each in adapters.items() if isinstance(each, DurableAdapter)}
 
 
 class DurableMethodMachine(MethodMachine, adapter=DurableAdapter):

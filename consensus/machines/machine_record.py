@@ -42,6 +42,11 @@ class MachineRecord:
     def is_set(self) -> bool:
         return self.machine == FORMAT
 
+    def names_of(self, identity: MachineIdentity) -> list[str]:
+        """Return the names under which a set has recorded a machine's class."""
+        machines = self.commands if self.is_set else {}
+        return [name for name, classes in machines.items() if identity.names.intersection(classes)]
+
     def check(self, identity: MachineIdentity) -> None:
         """Raise ``StorageError`` if the data belong to another machine."""
         name = self.machine

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 import attrs
 
-from consensus.errors import ConfigError, StorageError
-from consensus.machines.adapter import Adapter, adapter_of
-from consensus.machines.frames import FORMAT
-from consensus.machines.router import Router, missing_machine
+from consensus.errors import ConfigError
+from consensus.machines.adapter import adapter_of
+from consensus.machines.router import Router
 from consensus.machines.router import prefix_of as prefix_of
 from consensus.statemachine import (
     MachineIdentity,
@@ -24,46 +23,7 @@ from consensus.statemachine import (
 from consensus.types import Entry, Position
 
 
-class SetAdapter(Adapter):
-    """The adapter of a ``MachineSet``. Its identity lists machines with their classes."""
-
-    machine: MachineSet
-
-    @property
-    def is_durable(self) -> bool:
-        return any(each.is_durable for each in self.machine.router.adapters.values())
-
-    def identity(self) -> MachineIdentity:
-        adapters = self.machine.router.adapters
-        classes = {name: [each.identity().name] for name, each in adapters.items()}
-        return MachineIdentity(FORMAT, commands=classes)
-
-    def attach(self, context: NodeContext) -> None:
-        router = self.machine.router
-        router.skipped = context.skipped_calls
-        check_recorded_machines(router, context.recorded_commands)
-        for adapter in router.adapters.values():
-            adapter.attach(attrs.evolve(context, recorded_commands={}))
-
-    def due_commands(self, now_ms: int) -> list[bytes]:
-        return self.machine.router.due_commands(now_ms)
-
-
-def check_recorded_machines(router: Router, recorded: Mapping[str, Sequence[str]]) -> None:
-    """Raise ``StorageError`` unless the router has the machines that a set has recorded."""
-    for name, classes in recorded.items():
-        if name in router.adapters:
-            identity = router.adapters[name].identity()
-            if identity.names.isdisjoint(classes):
-                raise StorageError(
-                    f"the stored machine {name!r} is a {classes[-1]}, not a {identity.name}. "
-                    f'Use another name, or declare renamed_from="{classes[-1]}" in the class'
-                )
-        elif name not in router.skipped:
-            raise StorageError(missing_machine(name))
-
-
-class MachineSet(StateMachine, adapter=SetAdapter):
+class MachineSet(StateMachine):
     """Several state machines that share one group, port and data directory.
 
     A ``Replica`` has one. For ``raftyard serve shop:machines``, define it in ``shop.py``::
@@ -108,7 +68,8 @@ class MachineSet(StateMachine, adapter=SetAdapter):
         return run_steps(self.router.apply_steps(name, [entry._replace(command=command)]))[0]
 
     def query(self, request: bytes) -> Any:
-        return self.router.query(request)
+        name, request = self.router.route_request(request)
+        return self.router.adapters[name].query(request)
 
     def snapshot(self) -> StateSnapshot:
         return self.router.snapshot()
@@ -122,10 +83,26 @@ class MachineSet(StateMachine, adapter=SetAdapter):
 
     def state_hash(self) -> bytes:
         adapters = self.router.adapters
-        if not any(each.overrides("state_hash") for each in adapters.values()):
+        if not any(each.own.state_hash for each in adapters.values()):
             return super().state_hash()
         hashes = [adapters[name].state_hash() for name in sorted(adapters)]
         return hashlib.sha256(b"".join(hashes)).digest()
 
     def close(self) -> None:
         self.router.close()
+
+    def _raftyard_identity(self) -> MachineIdentity:
+        return self.router.identity()
+
+    def _raftyard_is_durable(self) -> bool:
+        return any(each.is_durable for each in self.router.adapters.values())
+
+    def _raftyard_attach(self, context: NodeContext) -> None:
+        self.router.skipped = context.skipped_calls
+        self.router.check_recorded(context.recorded_commands)
+        for adapter in self.router.adapters.values():
+            adapter.attach(attrs.evolve(context, recorded_commands={}))
+
+    def _raftyard_due_commands(self, now_ms: int) -> Iterator[bytes]:
+        for name, adapter in self.router.adapters.items():
+            yield from (prefix_of(name) + each for each in adapter.due_commands(now_ms))

@@ -1,47 +1,78 @@
-"""The adapter of a method machine: checks calls, runs them, and turns exceptions into results."""
+"""The adapter of a method machine: runs its calls, and stores, restores and hashes its state.
+
+A command takes the path ``apply_steps``, ``apply_call``, ``run_command``, and a query the path
+``query``, ``answer_call``, ``run_query``. The methods of ``MethodMachine`` are not on these paths.
+They exist for overrides that call ``super()``, and for unit tests.
+"""
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import traceback
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from contextvars import Context
 from time import perf_counter
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, Self
 
 import attrs
 
 from consensus.errors import ConsensusError, InvalidCommand, Refused
-from consensus.machines import checking
+from consensus.machines.adapter import Adapter, ReplaceState
 from consensus.machines.calls import Call, decode_call, split_call
-from consensus.machines.codec import SCALARS, Level, NeedsUpgrade
+from consensus.machines.codec import (
+    SCALARS,
+    JsonSnapshot,
+    Level,
+    ValueCodec,
+    check_sample,
+    hash_steps,
+    read_steps,
+)
 from consensus.machines.exceptions import depends_on_member
+from consensus.machines.frames import read_sections
 from consensus.machines.results import (
     ErrorResult,
     copy_result,
     encoded_result,
     exception_result,
-    failure_result,
+    invalid_call_result,
     portable,
     refusal_result,
 )
-from consensus.machines.running import RUNNING, RunningCall, RunningCommand
-from consensus.machines.signatures import Method
-from consensus.machines.state import copy_state, put_back
-from consensus.machines.state_adapter import StateAdapter
+from consensus.machines.running import RUNNING, RunningCall, RunningCommand, direct_clock_ms
+from consensus.machines.signatures import Method, MethodTable
+from consensus.machines.state import (
+    copy_state,
+    get_state,
+    isolate_class_attributes,
+    put_back,
+    set_state,
+)
 from consensus.machines.unknown_calls import refuse_logged_call
 from consensus.runtime.logs import get_logger
-from consensus.statemachine import MachineIdentity, NodeContext, Steps, apply_in_slices
-from consensus.types import Entry
+from consensus.statemachine import (
+    BytesSnapshot,
+    Hashes,
+    MachineIdentity,
+    NodeContext,
+    StateSnapshot,
+    Step,
+    Steps,
+    T,
+    apply_in_slices,
+    digest_steps,
+    freeze,
+    run_steps,
+)
+from consensus.types import Entry, Position
 
 log = get_logger("consensus.methods")
 
-UNSTORABLE: Final = "unstorable state"
-"""Topic of the problem."""
 _FORMS_MAX: Final = 1000
-_CHECK_CALLS_MAX: Final = 4096
-"""A sample of the state is checked after 1, 2, 4, ... calls of a command, and then this often."""
+
+RunCommand = Callable[[RunningCommand, Method, dict[str, Any], Call], Any]
 
 
 @attrs.define
@@ -51,27 +82,70 @@ class CommandStats:
     calls: int = 0
     failures: int = 0
     seconds: float = 0.0
-    check_at: int = 1
+    observe_at: int = 1
+    """The number of calls from which ``Observer.command`` is called. The observer raises it."""
 
 
-class MethodAdapter(StateAdapter):
-    """The adapter of a ``MethodMachine``."""
+class Observer:
+    """Receives the events of one method machine. ``consensus.checks`` has the implementation."""
+
+    run_command: RunCommand | None = None
+    run_query: Callable[[Method, Callable[[], Any]], Any] | None = None
+    """In checking mode, these two run each call and check it."""
+
+    def command(self, method: Method, call: Call) -> ErrorResult | None:
+        """Called after a successful command. A returned error replaces the command's result."""
+        return None
+
+    def snapshot(self, take: Callable[[], StateSnapshot]) -> StateSnapshot:
+        """Return the result of ``take``."""
+        return take()
+
+    def restore(self, state: Any) -> contextlib.AbstractContextManager[None]:
+        """Return the context in which the machine loads ``state``."""
+        return contextlib.nullcontext()
+
+
+class MethodAdapter(Adapter):
+    """The adapter of a ``MethodMachine``.
+
+    Args:
+        machine: the machine.
+        create: creates another machine with the same arguments.
+    """
 
     json_only: ClassVar[bool] = False
     """Whether arguments are limited to the types of JSON."""
 
     def __init__(self, machine: Any, create: Callable[[], Any]) -> None:
-        super().__init__(machine, create)
+        super().__init__(machine)
+        self.create = create
+        self.table: MethodTable = type(machine)._raftyard_methods
+        self.observer = Observer()
         self.stats: defaultdict[str, CommandStats] = defaultdict(CommandStats)
-        self._unstorable = self._reported = ""
-        self._checking = False
+        self._apply_one = self._run_own_apply if self.own.apply else self.apply_call
+        self._unfrozen: list[JsonSnapshot] = []
+        """Snapshots that still refer to the current state."""
+        self._is_trial = False
         self._forms: dict[Hashable, tuple[Method, Call]] = {}
         """Logged calls that match their method as they are; see ``split_call``."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Let a copy of the machine belong to no node."""
+        return type(self), (self.machine, self.create)
+
+    def for_copy(self, machine: Any) -> Self:
+        adapter = type(self)(machine, self.create)
+        object.__setattr__(machine, "_raftyard_adapter", adapter)
+        return adapter
+
+    def hook(self, name: str) -> Any:
+        return getattr(self.own, name)
 
     @property
     def takes_only_calls(self) -> bool:
         """False for a class with its own ``apply``, which may have other commands."""
-        return not self.overrides("apply")
+        return not self.own.apply
 
     def identity(self) -> MachineIdentity:
         commands = {
@@ -83,8 +157,24 @@ class MethodAdapter(StateAdapter):
         return attrs.evolve(super().identity(), commands=commands)
 
     def attach(self, context: NodeContext) -> None:
+        if self.context is None:
+            isolate_class_attributes(self.machine)
         super().attach(context)
-        self._checking = context.checking and not self.is_durable
+        self.observer = context.observe(self) or Observer()
+
+    def level(self) -> Level:
+        """Return the newest format of values that all members can read."""
+        if self.context is None or self._is_trial or self.context.members_are_current():
+            return max(Level)
+        return Level.TAGGED_2
+
+    def clock_ms(self) -> int:
+        return self.context.clock_ms() if self.context else direct_clock_ms()
+
+    # -- commands ------------------------------------------------------------------------------
+
+    def prepare_command(self, command: bytes) -> bytes:
+        return (self.own.prepare_command or self.prepare_call)(command)
 
     def prepare_call(self, command: bytes) -> bytes:
         """Do the work of ``MethodMachine.prepare_command``."""
@@ -99,55 +189,29 @@ class MethodAdapter(StateAdapter):
         call = method.logged_call(arguments)
         call.encode_result = received.encode_result
         call.encode_exception = received.encode_exception
-        if self.context and self.context.stores_results:  # no group admits the call
-            return self.encode_for_members(call, tagged=bool(received.tagged_text))
         return call.encode(self.table.codec if received.tagged_text else None)
 
-    def encode_for_members(self, call: Call, *, tagged: bool) -> bytes:
-        """Return a checked call without the features that some member's Raftyard lacks.
-
-        Raises:
-            InvalidCommand: that member could not decode the arguments.
-        """
-        level = self.level()
-        if level is Level.PLAIN and tagged:
-            raise InvalidCommand(
-                "arguments must be JSON until all members are upgraded: one runs a release of "
-                "Raftyard that has no other types"
-            )
-        if level < Level.TAGGED_2:
-            call.atomic = False
-            if self.context and self.context.stores_results:
-                call.encode_exception = False
-                call.encode_result &= level > Level.PLAIN
-        try:
-            return call.encode(self.table.codec.at_level(level) if tagged else None)
-        except NeedsUpgrade as error:
-            raise InvalidCommand(str(error)) from None
+    def apply_steps(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
+        return (self.own.apply_steps or self.apply_calls)(entries)
 
     def apply_calls(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         """Do the work of ``MethodMachine.apply_steps``."""
-        if self._has_own_batches:
-            return self.change_state(self.apply_batch, entries)
-        return (yield from apply_in_slices(self.apply_one, entries))
+        if self.own.apply_batch:
+            return self.change_state(self.own.apply_batch, entries)
+        return (yield from apply_in_slices(self._apply_one, entries))
+
+    def apply_batch(self, entries: Sequence[Entry]) -> list[Any]:
+        return (self.own.apply_batch or self.apply_all)(entries)
 
     def apply_all(self, entries: Sequence[Entry]) -> list[Any]:
         """Do the work of ``MethodMachine.apply_batch``."""
-        return [self.apply_one(entry) for entry in entries]
-
-    @functools.cached_property
-    def _has_own_batches(self) -> bool:
-        return self.overrides("apply_batch")
-
-    @functools.cached_property
-    def apply_one(self) -> Callable[[Entry], Any]:
-        """The machine's ``apply``, which may call commands itself."""
-        return self._run_own_apply if self.overrides("apply") else self.apply_call
+        return [self._apply_one(entry) for entry in entries]
 
     def _run_own_apply(self, entry: Entry) -> Any:
+        """Call the class's own ``apply``, which may call commands itself."""
         self.freeze_snapshots()
         running = RunningCommand(self.machine, entry)
-        result = Context().run(running.run, self.hook("apply"), entry)
+        result = Context().run(running.run, self.own.apply or self.apply_call, entry)
         if running.events:
             self.publish(entry.index, running.events)
         return result
@@ -159,7 +223,7 @@ class MethodAdapter(StateAdapter):
         except InvalidCommand as error:
             return refusal_result(str(error))
         if call.tagged_text and not call.checked and self.context is not None:
-            # Logged by a member without tagged values, which refuses it too.
+            # A member of release 0.1.0 has logged the call, and has refused it in the same way.
             return refusal_result("not a call: expected JSON with 'method' and 'args'")
         try:
             method, arguments = self.table.resolve(call, "command")
@@ -189,10 +253,9 @@ class MethodAdapter(StateAdapter):
             running, run = outer, _call
         else:
             running, run = RunningCommand(self.machine, entry), Context().run
-        if self._checking:
-            result = run(checking.run_command, self, running, method, arguments, call)
-        else:
-            result = run(self.run_command, running, method, arguments, call)
+        result = run(
+            self.observer.run_command or self.run_command, running, method, arguments, call
+        )
         stats = self.stats[method.name]
         stats.seconds += perf_counter() - began_s
         stats.calls += 1
@@ -200,8 +263,8 @@ class MethodAdapter(StateAdapter):
             self.publish(entry.index, running.events)
         if type(result) is ErrorResult:
             stats.failures += 1
-        elif stats.calls >= stats.check_at:
-            return self._check_state_after(method, call) or result
+        elif stats.calls >= stats.observe_at:
+            return self.observer.command(method, call) or result
         return result
 
     def run_command(
@@ -255,42 +318,10 @@ class MethodAdapter(StateAdapter):
         result = exception_result(error, self.table)
         return portable(result) if call.encode_result and call.encode_exception else result
 
-    def state_is_unstorable(self, reason: str) -> None:
-        """Let the next command tell its caller what a pass over the whole state has newly found."""
-        if bool(reason) != bool(self._reported):
-            self._unstorable = self._reported = reason
-            for stats in self.stats.values():
-                stats.check_at = 0
+    # -- queries -------------------------------------------------------------------------------
 
-    def report_unstorable(self, reason: str) -> None:
-        if self.context is not None and not self.context.stores_results:
-            self.state_is_unstorable(reason)
-            self.context.report(UNSTORABLE, unstorable_problem(type(self.machine).__name__, reason))
-
-    def _check_state_after(self, method: Method, call: Call) -> ErrorResult | None:
-        self.check_outside_variables()
-        stats = self.stats[method.name]
-        reason, self._unstorable = self._unstorable, ""
-        context, known = self.context, "" if reason else self._reported
-        if context is not None and not context.stores_results:
-            try:
-                # The cost of a class's own methods may grow with the state.
-                if stats.check_at <= 1 or not self.overrides("snapshot", "dump_state"):
-                    self.check_state()
-            except TypeError as error:
-                reason = str(error)
-            except Exception:  # the next snapshot reports it
-                pass
-            if reason:
-                self._reported = reason
-                context.report(UNSTORABLE, unstorable_problem(type(self.machine).__name__, reason))
-            # A single machine can run from its log, so only one typed call fails.
-            is_typed = call.encode_result and call.encode_exception
-            if reason and (context.in_set or (is_typed and reason != known)):
-                message = f"{method.name} was applied, but the state cannot be stored: {reason}"
-                return failure_result(TypeError(message))
-        stats.check_at = stats.calls + min(stats.calls, _CHECK_CALLS_MAX)
-        return None
+    def query(self, request: Any) -> Any:
+        return (self.own.query or self.answer_call)(request)
 
     def answer_call(self, request: bytes) -> Any:
         """Do the work of ``MethodMachine.query``."""
@@ -298,10 +329,10 @@ class MethodAdapter(StateAdapter):
             call = decode_call(request)
             method, arguments = self.table.resolve(call, "query")
         except InvalidCommand as error:
-            return refusal_result(str(error))
+            return invalid_call_result(str(error))
         run = functools.partial(method.body, self.machine, **arguments)
-        if self._checking:
-            run = functools.partial(checking.run_query, self, method, run)
+        if self.observer.run_query:
+            run = functools.partial(self.observer.run_query, method, run)
         try:
             if call.encode_result:
                 return self.run_query(lambda: encoded_result(run(), self.table.codec))
@@ -322,14 +353,124 @@ class MethodAdapter(StateAdapter):
         now_ms = self.clock_ms if self.context else functools.partial(int, self.clock_ms())
         return Context().run(RunningCall(self.machine, now_ms).run, run)
 
+    # -- snapshots and hashes ------------------------------------------------------------------
+
+    def dump_state(self) -> Any:
+        return self.own.dump_state() if self.own.dump_state else get_state(self.machine)
+
+    def _state_codec(self) -> ValueCodec:
+        if self.own.restore:
+            return self.table.compatible_codec
+        return self.table.lenient_codec if self.own.load_state else self.table.codec
+
+    def snapshot(self) -> StateSnapshot:
+        return self.observer.snapshot(self.own.snapshot or self.json_snapshot)
+
+    def trial_snapshot(self) -> StateSnapshot:
+        self._is_trial = True
+        try:
+            return (self.own.snapshot or self.json_snapshot)()
+        finally:
+            self._is_trial = False
+
+    def json_snapshot(self, *, share: bool = True, state: Any = None) -> StateSnapshot:
+        """Do the work of ``MethodMachine.snapshot``; ``state`` replaces ``dump_state``."""
+        snapshot = JsonSnapshot(
+            type(self.machine).__name__,
+            self.dump_state() if state is None else state,
+            self._state_codec().at_level(self.level()),
+            attributes=not self.own.dump_state,
+            share=share and not self.own.restore,
+        )
+        steps = snapshot.freeze_steps()
+        while snapshot.is_small:
+            if next(steps, steps) is steps:  # there is no further step
+                return BytesSnapshot(b"".join(snapshot.checked_chunks()))
+        self._unfrozen = [*(other for other in self._unfrozen if not other.is_frozen), snapshot]
+        return snapshot
+
+    def freeze_snapshots(self) -> None:
+        """Finish all snapshots, because the state is about to change."""
+        while self._unfrozen:
+            self._unfrozen.pop().freeze()
+
+    def check_state(self) -> None:
+        if self.own.snapshot:
+            super().check_state()
+        else:
+            check_sample(self.dump_state(), self._state_codec(), attributes=not self.own.dump_state)
+
+    def state_hash(self) -> bytes:
+        return (self.own.state_hash or self.snapshot_hash)()
+
+    def snapshot_hash(self) -> bytes:
+        """Do the work of ``MethodMachine.state_hash``."""
+        snapshot = self.own.snapshot() if self.own.snapshot else self.json_snapshot(share=False)
+        return bytes(run_steps(digest_steps(snapshot)))
+
+    def hash_steps(self) -> Steps[Hashes]:
+        return (self.own.hash_steps or self.attribute_hashes)()
+
+    def attribute_hashes(self) -> Steps[Hashes]:
+        """Do the work of ``MethodMachine.hash_steps``."""
+        if self.own.state_hash:
+            return {"": self.own.state_hash()}
+        if self.own.snapshot:
+            return (yield from freeze(self.trial_snapshot()))
+        codec = self._state_codec().at_level(self.level())
+        return (yield from hash_steps(self.dump_state(), codec, attributes=not self.own.dump_state))
+
+    # -- restoring -----------------------------------------------------------------------------
+
+    def restore(self, data: bytes) -> None:
+        (self.own.restore or self.load_snapshot)(data)
+
+    def load_snapshot(self, data: bytes) -> None:
+        """Do the work of ``MethodMachine.restore``."""
+        self.load(self.table.codec.loads(b"".join(_own_section([data])).decode()))
+
+    def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
+        yield from (self.own.restore_steps or self.load_snapshot_steps)(chunks, position)
+
+    def load_snapshot_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
+        """Do the work of ``MethodMachine.restore_steps``."""
+        if self.own.restore:
+            data = b"".join(_own_section(chunks))
+            yield None
+            self.own.restore(data)
+        else:
+            self.load((yield from read_steps(_own_section(chunks), self.table.codec)))
+
+    def prepare_restore(self, chunks: Iterable[bytes], position: Position) -> Steps[ReplaceState]:
+        if self.own.restore or self.own.restore_steps:
+            return (yield from super().prepare_restore(chunks, position))
+        return functools.partial(self.load, (yield from read_steps(chunks, self.table.codec)))
+
+    def load(self, state: Any) -> None:
+        """Replace the state with a decoded snapshot."""
+        with self.observer.restore(state):
+            self.change_state(self.own.load_state or self.set_attributes, state)
+
+    def set_attributes(self, state: Any) -> None:
+        """Do the work of ``MethodMachine.load_state``."""
+        set_state(self.machine, state, self.create())
+
+    def change_state(self, function: Callable[..., T], *args: Any) -> T:
+        """Call a function that may change the state and call commands directly."""
+        self.freeze_snapshots()
+        running = RunningCall(self.machine, self.clock_ms, may_change=True)
+        return Context().run(running.run, function, *args)
+
 
 def _call(function: Callable[..., Any], /, *args: Any, **options: Any) -> Any:
     return function(*args, **options)
 
 
-def unstorable_problem(machine: str, reason: str) -> str:
-    """Return the text of the problem ``UNSTORABLE``."""
-    return f"the state of {machine} cannot be stored, so the log is kept and grows: {reason}"
+def _own_section(chunks: Iterable[bytes]) -> Iterator[bytes]:
+    """Yield the machine's part of a snapshot that may also have sections of the framework."""
+    for section in read_sections(chunks):
+        if section.is_machine:
+            yield from section.chunks
 
 
 def _log_failure(command: str, error: BaseException) -> None:

@@ -9,20 +9,11 @@ from typing import Any, ClassVar, Self, cast
 import attrs
 
 from consensus.machines.adapter import adapter_of
-from consensus.machines.frames import read_sections
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.running import RUNNING, RunningCommand
 from consensus.machines.signatures import MethodTable
-from consensus.machines.state import get_state, isolate_class_attributes, set_state
-from consensus.statemachine import (
-    Hashes,
-    StateMachine,
-    StateSnapshot,
-    Step,
-    Steps,
-    digest_steps,
-    run_steps,
-)
+from consensus.machines.state import get_state, isolate_class_attributes
+from consensus.statemachine import Hashes, StateMachine, StateSnapshot, Step, Steps
 from consensus.types import Entry, Position
 
 
@@ -34,6 +25,11 @@ class _RunningEntry:
         if machine is None or not isinstance(running, RunningCommand):
             raise AttributeError("the attribute 'entry' exists only while a command runs")
         return running.entry
+
+
+class _FormerName:
+    def __get__(self, machine: object, owner: type[MethodMachine]) -> MethodTable:
+        return owner._raftyard_methods
 
 
 def _adapter(machine: MethodMachine) -> MethodAdapter:
@@ -70,7 +66,8 @@ class MethodMachine(StateMachine, adapter=MethodAdapter):
 
     __slots__ = ("_raftyard_adapter",)
 
-    _methods: ClassVar[MethodTable] = MethodTable(object)
+    _raftyard_methods: ClassVar[MethodTable] = MethodTable(object)
+    _methods = _FormerName()
 
     #: The log entry of the running command, like ``context.entry()``.
     entry = _RunningEntry()
@@ -91,7 +88,7 @@ class MethodMachine(StateMachine, adapter=MethodAdapter):
             cls._raftyard_options = attrs.evolve(cls._raftyard_options, halt_on_error=halt_on_error)
         if atomic is not None:
             cls._raftyard_options = attrs.evolve(cls._raftyard_options, atomic=atomic)
-        cls._methods = MethodTable(cls, json_only=cls._raftyard_options.adapter.json_only)
+        cls._raftyard_methods = MethodTable(cls, json_only=cls._raftyard_options.adapter.json_only)
 
     @classmethod
     def encode(cls, method: str, /, **arguments: Any) -> bytes:
@@ -107,12 +104,12 @@ class MethodMachine(StateMachine, adapter=MethodAdapter):
             TypeError: there is no such method, the arguments do not match it, or one has an
                 unsupported type.
         """
-        return cls._methods.encode(method, arguments)
+        return cls._raftyard_methods.encode(method, arguments)
 
     @classmethod
     def kind(cls, method: str) -> str | None:
         """Return "command" or "query", or None if the machine has no such method."""
-        found = cls._methods.get(method)
+        found = cls._raftyard_methods.get(method)
         return found.mark.kind if found else None
 
     def prepare_command(self, command: bytes) -> bytes:
@@ -151,7 +148,7 @@ class MethodMachine(StateMachine, adapter=MethodAdapter):
 
     def load_state(self, state: Any) -> None:
         """Replace the state with what ``dump_state`` returned, perhaps in an earlier release."""
-        set_state(self, state, _adapter(self).create())
+        _adapter(self).set_attributes(state)
 
     def snapshot(self) -> StateSnapshot:
         """Return the state as JSON.
@@ -168,33 +165,16 @@ class MethodMachine(StateMachine, adapter=MethodAdapter):
 
     def restore(self, data: bytes) -> None:
         """Load a snapshot of this machine, or of a node that has no other."""
-        adapter = _adapter(self)
-        adapter.load(adapter.table.codec.loads(b"".join(_own_section([data])).decode()))
+        _adapter(self).load_snapshot(data)
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
         """Load a snapshot in steps; the state changes in the last one."""
-        adapter = _adapter(self)
-        if adapter.overrides("restore"):
-            data = b"".join(_own_section(chunks))
-            yield None
-            adapter.restore(data)
-        else:
-            replace_state = yield from adapter.read_state(_own_section(chunks))
-            replace_state()
+        return _adapter(self).load_snapshot_steps(chunks, position)
 
     def state_hash(self) -> bytes:
         """Return a hash of the snapshot, in which an object in several places counts as copies."""
-        adapter = _adapter(self)
-        is_own = adapter.overrides("snapshot")
-        snapshot = adapter.snapshot() if is_own else adapter.json_snapshot(share=False)
-        return cast(bytes, run_steps(digest_steps(snapshot)))
+        return _adapter(self).snapshot_hash()
 
     def hash_steps(self) -> Steps[Hashes]:
         """Return a hash of each attribute."""
         return _adapter(self).attribute_hashes()
-
-
-def _own_section(chunks: Iterable[bytes]) -> Iterator[bytes]:
-    for section in read_sections(chunks):
-        if section.is_machine:
-            yield from section.chunks

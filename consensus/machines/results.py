@@ -33,6 +33,8 @@ class ErrorResult(dict[str, Any]):
 
     exception: dict[str, Any] | None = None
     """See ``describe_exception``. It is not a key, because programs compare the keys."""
+    is_invalid_call = False
+    """Whether a query was refused because it matches no method."""
 
 
 class EncodedResult(dict[str, Any]):
@@ -87,6 +89,13 @@ def _copy_object(value: Any) -> Any:
 def refusal_result(reason: str) -> ErrorResult:
     """Return the result of a refused command."""
     return ErrorResult(refused=reason)
+
+
+def invalid_call_result(reason: str) -> ErrorResult:
+    """Return the result of a query that matches no method."""
+    result = refusal_result(reason)
+    result.is_invalid_call = True
+    return result
 
 
 def failure_result(error: BaseException) -> ErrorResult:

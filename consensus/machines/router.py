@@ -1,8 +1,8 @@
-"""Passes requests and snapshots to the machines of one member.
+"""The layout of a member's log and snapshots: which machine a command or section belongs to.
 
-The log has one of two layouts. In that of a set, a request is the name of a machine, a space, and
-the request for that machine. In that of a single machine, requests have no name. A router writes
-one layout and reads both.
+The log has one of two layouts. In the layout of a set, a request is the name of a machine, a space,
+and the request for that machine. In the layout of a single machine, requests have no name. A router
+writes one layout and reads both, so a program can add machines to its first one.
 """
 
 from __future__ import annotations
@@ -11,13 +11,14 @@ import contextlib
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any
 
-from consensus.errors import InvalidCommand
+from consensus.errors import InvalidCommand, StorageError
 from consensus.machines.adapter import Adapter, ReplaceState
 from consensus.machines.calls import decode_call, encode_call
-from consensus.machines.frames import FramedSnapshot, read_sections
+from consensus.machines.frames import FORMAT, FramedSnapshot, read_sections
+from consensus.machines.machine_record import MachineRecord
 from consensus.machines.results import refusal_result
 from consensus.machines.unknown_calls import UnknownCall
-from consensus.statemachine import StateSnapshot, Steps
+from consensus.statemachine import MachineIdentity, StateSnapshot, Steps
 from consensus.types import Entry, Position
 
 SectionReader = Callable[[Iterable[bytes]], Steps[None]]
@@ -28,7 +29,7 @@ def prefix_of(name: str) -> bytes:
     return f"{name} ".encode()
 
 
-def missing_machine(name: str) -> str:
+def _missing_machine(name: str) -> str:
     """Return the message for a machine that the group has and this program lacks."""
     return (
         f"the group has a machine {name!r} that this program does not have. Add it, or discard its "
@@ -37,12 +38,12 @@ def missing_machine(name: str) -> str:
 
 
 class Router:
-    """The machines of one member by name; ``single`` selects the layout without names."""
+    """The machines of one member by name: the ``single`` one, or those that a set adds."""
 
-    def __init__(self, *, single: bool = False) -> None:
+    def __init__(self, single: Adapter | None = None) -> None:
         self.single = single
-        self.adapters: dict[str, Adapter] = {}
-        self.unnamed = ""
+        self.adapters: dict[str, Adapter] = {single.default_name: single} if single else {}
+        self.unnamed = single.default_name if single else ""
         """The machine whose requests are, or were, logged without a name, if that is known."""
         self.had_names = False
         """Whether a set has written a part of the log."""
@@ -52,6 +53,58 @@ class Router:
         self.skipped: frozenset[str] = frozenset()
         self.used: set[str] = set()
         """Machines that have applied a command. A member may lack the others."""
+
+    def open(self, record: MachineRecord, skipped: frozenset[str]) -> None:
+        """Match the machines with the record of the data directory, which may have either layout.
+
+        Raises:
+            StorageError: the data belong to other machines.
+        """
+        self.skipped, self.had_names = skipped, record.is_set
+        if self.single and record.is_set:
+            names = (
+                name for name in record.names_of(self.single.identity()) if name not in skipped
+            )
+            self.unnamed = next(names, self.single.default_name)
+            self.adapters.clear()
+            self.adapters[self.unnamed] = self.single
+        elif record.machine and not record.is_set:
+            identities = {name: each.identity() for name, each in self.adapters.items()}
+            found = [name for name, each in identities.items() if record.machine in each.names]
+            if not found:
+                record.check(next(iter(identities.values()), self.identity()))
+            self.unnamed = found[0]
+        elif not self.single:
+            self.unnamed = record.unnamed
+        if self.unnamed in self.adapters:
+            self.former_name = self.adapters[self.unnamed].default_name
+        if record.is_set:
+            self.check_recorded(record.commands)
+
+    def check_recorded(self, recorded: Mapping[str, Sequence[str]]) -> None:
+        """Raise ``StorageError`` unless this router has the machines that a set has recorded."""
+        for name, classes in recorded.items():
+            if name in self.adapters:
+                identity = self.adapters[name].identity()
+                if identity.names.isdisjoint(classes):
+                    raise StorageError(
+                        f"the stored machine {name!r} is a {classes[-1]}, not a {identity.name}. "
+                        f'Use another name, or declare renamed_from="{classes[-1]}" in the class'
+                    )
+            elif name not in self.skipped:
+                raise StorageError(_missing_machine(name))
+
+    def write_record(self, record: MachineRecord) -> None:
+        """Record the machines. The record of a set keeps its form if only one machine is left."""
+        if self.single and not record.is_set:
+            record.write(self.single.identity())
+        else:
+            record.write(self.identity(), self.unnamed)
+
+    def identity(self) -> MachineIdentity:
+        """Return the identity of a set, which lists the machines with their classes."""
+        classes = {name: [each.identity().name] for name, each in self.adapters.items()}
+        return MachineIdentity(FORMAT, commands=classes)
 
     def default(self) -> str:
         """Return the machine for requests without a name, or ""."""
@@ -121,17 +174,6 @@ class Router:
         name, command = self.route_request(command)
         return self.logged(name, self.adapters[name].prepare_command(command))
 
-    def query(self, request: bytes) -> Any:
-        name, request = self.route_request(request)
-        return self.adapters[name].query(request)
-
-    def due_commands(self, now_ms: int) -> list[bytes]:
-        return [
-            self.logged(name, command)
-            for name, adapter in self.adapters.items()
-            for command in adapter.due_commands(now_ms)
-        ]
-
     def apply_steps(self, name: str, entries: Sequence[Entry]) -> Steps[list[Any]]:
         """Apply commands of one machine.
 
@@ -143,7 +185,7 @@ class Router:
             return (yield from self.adapters[name].apply_steps(entries))
         if name in self.skipped:
             return [refusal_result(f"skipped: there is no machine {name!r}")] * len(entries)
-        raise UnknownCall(missing_machine(name))
+        raise UnknownCall(_missing_machine(name))
 
     def snapshot(
         self, extra: Mapping[str, StateSnapshot] | None = None, omitted: Collection[str] = ()
@@ -178,7 +220,7 @@ class Router:
             elif extra and name in extra:
                 yield from extra[name](section.chunks)
             elif section.used and name not in self.skipped:
-                raise UnknownCall(missing_machine(name))
+                raise UnknownCall(_missing_machine(name))
             for _ in section.chunks:
                 yield None
 

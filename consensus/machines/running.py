@@ -75,7 +75,7 @@ class RunningCommand(RunningCall):
         return other
 
     def emit(self, event: Any) -> None:
-        text = type(self.machine)._methods.codec.dumps(event)
+        text = type(self.machine)._raftyard_methods.codec.dumps(event)
         self._event_bytes += len(text)
         if len(self.events) >= COMMAND_EVENTS_MAX or self._event_bytes > COMMAND_EVENT_BYTES_MAX:
             raise ValueError(

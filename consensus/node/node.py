@@ -12,17 +12,19 @@ The path of a write, with the function of each step:
 The path of a linearizable read: ``Node.query``, ``LinearizableReads.wait``, ``Engine.read_index``,
 ``Applier.wait_applied``, ``StateMachine.query``.
 
-Only the node calls the state machine, from the event loop, one method at a time.
+``GroupMember`` attaches the machine: it opens, checks, saves and closes it.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from functools import cached_property, partial
 from typing import Any, Final
 
+from consensus.checks import reports
 from consensus.engine import Engine
 from consensus.errors import (
     CommandTooLarge,
@@ -30,7 +32,6 @@ from consensus.errors import (
     DataDamaged,
     FeatureUnavailable,
     Halted,
-    InvalidCommand,
     NotLeader,
     OutcomeUnknown,
     ProposalDropped,
@@ -41,11 +42,9 @@ from consensus.errors import (
     StorageError,
     Unsupported,
 )
-from consensus.group import members
-from consensus.group.group import Group
+from consensus.group.member import GroupMember
 from consensus.machines.query_threads import PendingAnswer
 from consensus.node.applier import Applier
-from consensus.node.attachment import Attachment
 from consensus.node.leadership import LeaderRetry
 from consensus.node.proposals import ProposalQueue
 from consensus.node.reads import LinearizableReads
@@ -100,6 +99,8 @@ class Node:
             otherwise such a call halts the node. Set the same names on all members.
         checking: check each call against the rules for commands, at a cost that grows with the
             state. A call that breaks one raises ``AssertionError``.
+        compare: let the members also compare the states of a machine that is neither a
+            ``MethodMachine`` nor a ``MachineSet``.
         clock: wall clock for the timestamps of commands; simulations replace it.
 
     Raises:
@@ -115,6 +116,7 @@ class Node:
         answer_waits: bool = True,
         skip_calls: Sequence[str] = (),
         checking: bool = False,
+        compare: bool = False,
         clock: Clock | None = None,
     ) -> None:
         if isinstance(machine, type):
@@ -123,8 +125,6 @@ class Node:
             )
         self.machine = machine
         self.engine = engine
-        self.group: Group | None = None
-        """From ``start`` on, for a ``MethodMachine`` or a ``MachineSet``."""
         self._prepare_command: Callable[[bytes], bytes] | None = None
         self._command_bytes_max = engine.command_bytes_max
         self._answer = answer
@@ -136,15 +136,17 @@ class Node:
         self._applier = Applier(
             machine, self._clock, self._proposals, halt=self.halt, rebuild=self.rebuild
         )
-        context = NodeContext(
-            skipped_calls=frozenset(skip_calls), clock_ms=self._clock.now_ms, checking=checking
-        )
-        self._attachment = Attachment(machine, engine, self._applier, context)
+        context = NodeContext(skipped_calls=frozenset(skip_calls), clock_ms=self._clock.now_ms)
+        self.group = GroupMember(machine, engine, context, checking=checking, compare=compare)
+        self._admission = self.group.admission
+        self._is_storage_open = False
         self._reads = LinearizableReads(engine, self._applier, deadlines, READ_TIMEOUT_S)
         self._running = False
         self._stopped = False
         self._halted: asyncio.Future[str] | None = None
         self._halted_reason = ""
+        self.logged_halt_reason = ""
+        """Why the node halted, without arguments or messages of the machine's exceptions."""
         self._removed = False
         self._wants_restart = False
 
@@ -165,13 +167,27 @@ class Node:
         self._loop = asyncio.get_running_loop()
         self._halted = self._loop.create_future()
         self._running = True
-        attachment = self._attachment
-        self.group = attachment.attach()
+        group = self.group
+        group.open()
+        if not group.adapter.is_durable:
+            self._open_storage()
         # Not for a machine that accepts any bytes, because the call would slow down every proposal.
-        if self.group is not None or attachment.adapter.overrides("prepare_command"):
-            self._prepare_command = attachment.machine.prepare_command
+        if (
+            group.deduplicates
+            or type(self.machine).prepare_command is not StateMachine.prepare_command
+        ):
+            self._prepare_command = group.machine.prepare_command
         await self.engine.start(self)
-        await attachment.engine_started(self._task_failed, self._propose_setup)
+        self._open_storage()
+        group.start(self._applier.run_between_batches, self._task_failed, self._propose_setup)
+        with contextlib.suppress(ConsensusError):  # the node has halted
+            await self._applier.wait_delivered()
+
+    def _open_storage(self) -> None:
+        if not self._is_storage_open:
+            self._is_storage_open = True
+            self.group.open_storage()
+            self._applier.start(self.group.machine)
 
     async def stop(self) -> None:
         """Stop the engine, fail all pending calls and close the machine. Safe to call twice.
@@ -186,7 +202,7 @@ class Node:
         self._proposals.close()
         self._leader_retry.close()
         try:
-            await self._attachment.prepare_stop(save=not self._halted_reason)
+            await self.group.stop(self._applier.wait_delivered)
         finally:
             await self.engine.stop()
         self._applier.close()
@@ -195,7 +211,7 @@ class Node:
         )
         self._fail_reads(Stopped("the node was stopped"))
         self._reads.close()
-        self._attachment.close()
+        self.group.close()
 
     async def __aenter__(self) -> Node:
         await self.start()
@@ -210,7 +226,7 @@ class Node:
         Raises:
             InvalidCommand: the machine does not accept the command.
         """
-        return self._attachment.machine.prepare_command(command)
+        return self.group.machine.prepare_command(command)
 
     async def propose(
         self,
@@ -252,13 +268,10 @@ class Node:
                 f"a command is bytes, not {type(command).__name__}: use the machine's encode()"
             )
         checked = command if self._prepare_command is None else self._prepare_command(command)
-        if self.group is not None and not self.group.exchange.uniform:
-            (admitted,), timeout_s = await self.group.exchange.admit([checked], timeout_s)
-            if isinstance(admitted, InvalidCommand):
-                raise admitted
-            checked = admitted
-        if self.group is not None and self.group.setup.pending:
-            timeout_s = await self.group.setup.wait(timeout_s, ProposalDropped)
+        if not self._admission.admits_all:
+            refused, timeout_s = await self._admission.admit([checked], timeout_s)
+            if refused:
+                raise refused[0]
         if len(checked) > self._command_bytes_max:
             raise self._too_large(checked)
         if feature_level and self.engine.status().feature_level < feature_level:
@@ -293,45 +306,34 @@ class Node:
         """
         if not self._running:
             return [self._not_running() for _ in commands]
-        admitted: Sequence[bytes | InvalidCommand] = commands
-        if self.group is not None and not self.group.exchange.uniform:
-            admitted, timeout_s = await self.group.exchange.admit(commands, timeout_s)
-        if self.group is not None and self.group.setup.pending:
-            try:
-                timeout_s = await self.group.setup.wait(timeout_s, ProposalDropped)
-            except ProposalDropped as error:
-                return [error for _ in commands]
+        refused: dict[int, ConsensusError] = {}
+        if not self._admission.admits_all:
+            refused, timeout_s = await self._admission.admit(commands, timeout_s)
         proposals = self._proposals
         room = PROPOSALS_PENDING_MAX - len(proposals.pending) - len(self._leader_retry.waiting)
         limit = self._command_bytes_max
-        if admitted is commands and 0 < len(commands) <= room and max(map(len, commands)) <= limit:
+        if not refused and 0 < len(commands) <= room and max(map(len, commands)) <= limit:
             return await proposals.propose_all(commands, timeout_s, self._loop)
         accepted: list[bytes] = []
-        refused: dict[int, ConsensusError] = {}
-        for place, command in enumerate(admitted):
-            if not isinstance(command, bytes):
-                refused[place] = command
-            elif len(command) > limit:
+        for place, command in enumerate(commands):
+            if place in refused:
+                continue
+            if len(command) > limit:
                 refused[place] = self._too_large(command)
             elif len(accepted) >= room:
                 refused[place] = _queue_full()
             else:
                 accepted.append(command)
         outcomes = await proposals.propose_all(accepted, timeout_s, self._loop)
-        for place, refusal in refused.items():
-            outcomes.insert(place, refusal)
+        for place in sorted(refused):
+            outcomes.insert(place, refused[place])
         return outcomes
 
     async def _propose_setup(self, command: bytes) -> None:
         """Propose a command for which other calls wait."""
         if len(command) > self._command_bytes_max:
             raise ValueError(f"a migration is too large: {self._too_large(command)}")
-        applied: asyncio.Future[Applied] = self._loop.create_future()
-        added = self._proposals.add(command, PROPOSE_TIMEOUT_S, applied)
-        try:
-            await applied
-        finally:
-            self._proposals.remove(*added)
+        await self._proposals.propose_all([command], PROPOSE_TIMEOUT_S, self._loop)
 
     async def query(
         self,
@@ -356,9 +358,9 @@ class Node:
             consistency = Consistency(consistency)
         if consistency is Consistency.LINEARIZABLE:
             await self._reads.wait(timeout_s)
-            if self.group is not None and self.group.setup.pending:
-                await self.group.setup.wait(timeout_s, ReadFailed)
-        answer = self._attachment.machine.query(request)
+            if self._admission.needs_setup:
+                await self._admission.wait_for_setup(timeout_s, ReadFailed)
+        answer = self.group.machine.query(request)
         if type(answer) is Future:
             answer = asyncio.wrap_future(answer)
         elif type(answer) is not PendingAnswer:
@@ -390,8 +392,8 @@ class Node:
         if not self._running:
             raise self._not_running()
         await self._reads.wait(timeout_s)
-        if self.group is not None and self.group.setup.pending:
-            await self.group.setup.wait(timeout_s, ReadFailed)
+        if self._admission.needs_setup:
+            await self._admission.wait_for_setup(timeout_s, ReadFailed)
         return self._applier.applied.index
 
     async def wait_applied(self, index: int) -> None:
@@ -405,6 +407,10 @@ class Node:
     async def wait_delivered(self) -> None:
         """Wait until this machine has applied all commands that are known to be committed."""
         await self._applier.wait_delivered()
+
+    def visible_index(self) -> int:
+        """Return the highest index whose effect a query may have seen, also within a batch."""
+        return max(self._applier.applied.index, self.group.machine.visible_index())
 
     def unapplied(self) -> Sequence[Committed]:
         """Return the committed commands that ``wait_delivered`` would wait for."""
@@ -495,7 +501,7 @@ class Node:
             pending_proposals=len(self._proposals.pending) + len(self._leader_retry.waiting),
             halted=self._halted_reason,
             removed=self._removed,
-            problems=self._attachment.problems.texts(),
+            problems=self.group.monitor.problems.texts(),
         )
 
     def watch_status(self) -> AsyncIterator[EngineStatus]:
@@ -508,7 +514,7 @@ class Node:
         For tests: it reads the whole state and blocks the event loop meanwhile.
         """
         self._applier.finish_applying()
-        return self._applier.applied.index, self._attachment.adapter.state_hash()
+        return self._applier.applied.index, self.group.adapter.state_hash()
 
     async def wait_halted(self) -> str:
         """Wait until the node halts and return the reason."""
@@ -533,7 +539,8 @@ class Node:
             return
         self._halted_reason = reason
         self._running = False
-        log.error("node halted", reason=logged_reason or reason)
+        self.logged_halt_reason = logged_reason or reason
+        log.error("node halted", reason=self.logged_halt_reason)
         self._proposals.close()
         self._proposals.fail_sent(OutcomeUnknown(f"the node halted: {reason}"))
         self._fail_reads(self._not_running())
@@ -568,11 +575,11 @@ class Node:
             self.rebuild(str(error))
         else:
             log.error("a task of the node failed", exc_info=without_message(error))
-            self.halt(f"a task of the node failed: {type(error).__name__}: {error}")
+            reason = f"a task of the node failed: {type(error).__name__}"
+            self.halt(f"{reason}: {error}", reason)
 
     def _fail_reads(self, error: ConsensusError) -> None:
-        if self.group is not None:
-            self.group.fail(error)
+        self.group.fail(error)
         self._applier.fail(error)
         self._reads.fail(error)
 
@@ -593,12 +600,12 @@ class Node:
 
     def position(self) -> Position:
         """Return the position up to which the machine's state is on disk."""
-        self._attachment.open_storage()
-        return self._attachment.machine.position()
+        self._open_storage()
+        return self.group.machine.position()
 
     def discard(self, reason: str) -> None:
         """Discard the machine's state, which belongs to another log."""
-        self._attachment.open_storage()
+        self._open_storage()
         self._applier.discard(reason)
 
     def committed(self, batch: Sequence[Committed]) -> None:
@@ -631,8 +638,8 @@ class Node:
         Raises:
             ReadFailed: this node was created without an ``answer`` handler.
         """
-        if self.group is not None and request.startswith(members.REQUEST):
-            return self.group.exchange.answer(request)
+        if self.group.is_compared and request.startswith(reports.REQUEST):
+            return self.group.monitor.exchange.answer(request)
         if self._answer is None:
             raise ReadFailed("the leader's node has no `answer` handler")
         if self._answer_waits:

@@ -3,18 +3,19 @@ import contextlib
 import pytest
 
 from consensus import Node
+from consensus.checks import exchange, hashing, monitor
 from consensus.engines.local import LocalEngine, LocalLog
-from consensus.group import exchange, group, hashing
+from consensus.group import admission
 
 
 @pytest.fixture
 def frequent_checks(monkeypatch):
-    monkeypatch.setattr(group, "TICK_S", 0.01)
-    monkeypatch.setattr(group, "IDLE_HASH_DELAY_MS", 10)
+    monkeypatch.setattr(monitor, "TICK_S", 0.01)
+    monkeypatch.setattr(monitor, "IDLE_HASH_DELAY_MS", 10)
     monkeypatch.setattr(hashing, "INTERVAL_MS_MIN", 32)
     monkeypatch.setattr(hashing, "INTERVAL_MS_MAX", 32)
     monkeypatch.setattr(exchange, "INTERVAL_S", 0.05)
-    monkeypatch.setattr(exchange, "START_S", 0)
+    monkeypatch.setattr(admission, "START_S", 0)
 
 
 @pytest.fixture

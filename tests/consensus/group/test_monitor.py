@@ -19,8 +19,8 @@ from consensus import (
     proxy,
     query,
 )
+from consensus.checks.hashing import interval_ms
 from consensus.errors import SnapshotFailed
-from consensus.group.hashing import interval_ms
 from statemachines import Counter
 from tests.waiting import wait_until
 

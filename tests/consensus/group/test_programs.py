@@ -6,9 +6,9 @@ import enum
 import pytest
 
 from consensus import InvalidCommand, MachineSet, MethodMachine, Node, command, proxy
+from consensus.checks.programs import fingerprint
 from consensus.engines.native import NativeEngine
 from consensus.launcher.ports import free_ports
-from consensus.machines.code import fingerprint
 from tests.waiting import wait_until
 
 

@@ -200,7 +200,7 @@ async def test_a_command_called_directly_is_refused_with_the_right_call() -> Non
     async with Node(shop, LocalEngine()) as node:
         with pytest.raises(RuntimeError) as refused:
             shop.put("b", 2)
-        assert "await Handle(node, Shop).put(name=..., item=...)" in str(refused.value)
+        assert "await proxy(node, Shop).put.aio(name=..., item=...)" in str(refused.value)
         assert "Shop.encode('put', name=..., item=...)" in str(refused.value)
         with pytest.raises(RuntimeError, match=r"Shop.put is a command"):
             await node.query(Shop.encode("meddle"))

@@ -16,8 +16,8 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Final
 
+from consensus.checks.reports import StateHashes
 from consensus.errors import DataDamaged, SnapshotFailed
-from consensus.group.members import StateHashes
 from consensus.machines.adapter import Adapter
 from consensus.runtime.logs import get_logger
 from consensus.runtime.steps import wait_step
@@ -50,6 +50,7 @@ class Hasher:
     Args:
         adapters: the machines by name.
         clock_ms: the member's clock.
+        hash_steps: returns the ``hash_steps`` of a machine, by its name.
         storable: receives a machine's name and why its state cannot be stored, or "".
     """
 
@@ -57,10 +58,12 @@ class Hasher:
         self,
         adapters: Mapping[str, Adapter],
         clock_ms: Callable[[], int],
+        hash_steps: Callable[[str], Steps[Hashes]],
         storable: Callable[[str, str], None],
     ) -> None:
         self._adapters = adapters
         self._clock_ms = clock_ms
+        self._hash_steps = hash_steps
         self._storable = storable
         self.due_ms = _NEVER
         self.seconds = 0.0
@@ -82,9 +85,9 @@ class Hasher:
             return
         results: dict[str, Hashes] = {}
         try:
-            for name, adapter in self._adapters.items():
+            for name in self._adapters:
                 try:
-                    results[name] = yield from self._timed(adapter.hash_steps())
+                    results[name] = yield from self._timed(self._hash_steps(name))
                 except Exception as error:
                     self._failed(name, error)
         except BaseException:

@@ -20,19 +20,18 @@ import zlib
 from collections.abc import Callable, Iterator, Mapping
 from contextvars import copy_context
 from types import FrameType
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
+from consensus.checks.problems import ReportProblem
 from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.calls import Call, decode_call
 from consensus.machines.code import is_own_code
+from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.results import ErrorResult, dump_result, failure_result
 from consensus.machines.running import RunningCommand
 from consensus.machines.signatures import Method
 from consensus.machines.state import copy_state, put_back
 from consensus.statemachine import StateSnapshot, digest_steps, run_steps
-
-if TYPE_CHECKING:
-    from consensus.machines.method_adapter import MethodAdapter
 
 _NOW: Final = "use context.now() or context.time()"
 _RANDOM: Final = "use context.random() or context.uuid4()"
@@ -57,8 +56,14 @@ _ADVICE: Final = {
 _GLOBAL_GENERATOR: Final = random.random.__self__  # type: ignore[attr-defined]
 
 
+Trace = Callable[[int, str, int, int], None]
+"""Receives the index and name of a command, and checksums of the state before and after it."""
+
+
 def run_command(
     adapter: MethodAdapter,
+    report: ReportProblem,
+    trace: Trace,
     running: RunningCommand,
     method: Method,
     arguments: dict[str, Any],
@@ -71,10 +76,10 @@ def run_command(
     with _watch_calls(type(adapter.machine)) as mistakes:
         result = adapter.run_command(running, method, arguments, call)
     after = hashes_of(adapter)
-    if adapter.context and before and after:
-        name = f"{type(adapter.machine).__name__}.{method.name}"
+    name = f"{type(adapter.machine).__name__}.{method.name}"
+    if before and after:
         checksums = [zlib.crc32(b"".join(each.values())) for each in (before, after)]
-        adapter.context.trace(running.entry.index, name, *checksums)
+        trace(running.entry.index, name, *checksums)
     if names := _differing(after, copy_hashes):
         mistakes.append(f"is not deterministic: two runs left different values in {names}")
     elif copy_outcome != _outcome(adapter, running, result):
@@ -86,18 +91,26 @@ def run_command(
         )
     if not mistakes:
         return result
-    error = _report(adapter, method, shown, f"at index {running.entry.index} {mistakes[0]}")
+    mistake = f"at index {running.entry.index} {mistakes[0]}"
+    report(f"mistake in {method.name}", f"{name} {mistake}")  # a problem quotes no arguments
+    error = AssertionError(f"{name}({shown}) {mistake}" if shown else f"{name} {mistake}")
     return result if adapter.context and adapter.context.stores_results else failure_result(error)
 
 
-def run_query(adapter: MethodAdapter, method: Method, run: Callable[[], Any]) -> Any:
+def run_query(
+    adapter: MethodAdapter, report: ReportProblem, method: Method, run: Callable[[], Any]
+) -> Any:
     """Run a query; raise ``AssertionError`` if it changes the state."""
     before = hashes_of(adapter)
     try:
         return run()
     finally:
         if names := _differing(before, hashes_of(adapter)):
-            raise _report(adapter, method, "", f"is a query, but changed {names}")
+            name = f"{type(adapter.machine).__name__}.{method.name}"
+            report(
+                f"mistake in {method.name}", mistake := f"{name} is a query, but changed {names}"
+            )
+            raise AssertionError(mistake)
 
 
 def hashes_of(adapter: Adapter) -> Mapping[str, bytes] | None:
@@ -159,11 +172,3 @@ def _watch_calls(machine: type) -> Iterator[list[str]]:
             stack.callback(sys.setprofile, None)
             sys.setprofile(watch)
         yield mistakes
-
-
-def _report(adapter: MethodAdapter, method: Method, arguments: str, mistake: str) -> AssertionError:
-    """Put a mistake into the status. Only the returned error quotes the arguments."""
-    name = f"{type(adapter.machine).__name__}.{method.name}"
-    if adapter.context is not None:
-        adapter.context.report(f"mistake in {method.name}", f"{name} {mistake}")
-    return AssertionError(f"{name}({arguments}) {mistake}" if arguments else f"{name} {mistake}")

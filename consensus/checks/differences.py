@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping
 
-from consensus.group.members import MemberTable, StateHashes
-from consensus.group.programs import Program, changed_commands
+from consensus.checks.programs import Program, changed_commands
+from consensus.checks.reports import ReportTable, StateHashes
 from consensus.types import NodeId
 
 
@@ -18,7 +18,7 @@ class StateDifferences:
         self.compared_index = 0
         """The highest index at which this member's state was compared with another."""
 
-    def update(self, table: MemberTable) -> dict[str, str]:
+    def update(self, table: ReportTable) -> dict[str, str]:
         """Return a problem for each part of the state that differs."""
         hashes = {name: dict(report["hashes"]) for name, report in table.others.items()}
         own = hashes[table.node_id] = dict(table.own["hashes"])
@@ -80,7 +80,7 @@ def _describe(hashes: Mapping[NodeId, StateHashes], index: int, machine: str, pa
     )
 
 
-def code_differences(table: MemberTable) -> dict[str, str]:
+def code_differences(table: ReportTable) -> dict[str, str]:
     """Return a problem for each command whose code is another on some member."""
     return {
         f"{machine}.{method}": (
@@ -92,7 +92,7 @@ def code_differences(table: MemberTable) -> dict[str, str]:
     }
 
 
-def environment_differences(table: MemberTable) -> dict[str, str]:
+def environment_differences(table: ReportTable) -> dict[str, str]:
     """Return a problem for each machine that has another library or setting on some member."""
     own = table.own["program"]
     return {
@@ -107,7 +107,7 @@ def environment_differences(table: MemberTable) -> dict[str, str]:
     }
 
 
-def diverging_calls(table: MemberTable, calls: Mapping[int, str]) -> dict[str, str]:
+def diverging_calls(table: ReportTable, calls: Mapping[int, str]) -> dict[str, str]:
     """Return a problem for each of the ``calls``, by index, that made equal states differ."""
     own = {index: (before, after) for index, before, after in table.own["trace"]}
     return {

@@ -1,8 +1,8 @@
 """What the members know about each other: their programs and the hashes of their states.
 
 Each member sends its table of reports to the leader, which answers with its own. Nothing of this is
-logged, so members before 0.2.0 are not affected; they only never report. ``group.json`` keeps the
-programs, because a member that is down still has to apply every call later.
+logged. ``group.json`` keeps the programs, because a member that is down still has to apply every
+call later. Members of release 0.2.0 require the key ``upgraded`` in messages and in the file.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Any, Final, TypedDict
 
-from consensus.group.programs import Program
+from consensus.checks.programs import Program
 from consensus.runtime.logs import get_logger
 from consensus.types import NodeId
 
@@ -27,7 +27,7 @@ StateHashes = dict[str, dict[str, str]]
 """The hash of each part of each machine."""
 
 
-class Report(TypedDict):
+class MemberReport(TypedDict):
     """What one member tells the others."""
 
     version: int
@@ -39,21 +39,18 @@ class Report(TypedDict):
     """In checking mode: the latest commands' indexes, with checksums before and after them."""
 
 
-class MemberTable:
+class ReportTable:
     """The latest report of each member."""
 
-    def __init__(self, node_id: NodeId, program: Program) -> None:
+    def __init__(self, node_id: NodeId) -> None:
         self.node_id = node_id
-        self.own = Report(version=time.time_ns(), program=program, hashes=[], trace=[])
-        self.others: dict[NodeId, Report] = {}
-        self.upgraded = False
+        self.own = MemberReport(version=time.time_ns(), program={}, hashes=[], trace=[])
+        self.others: dict[NodeId, MemberReport] = {}
         self.original: Program | None = None
         """The program of the last run, if its log was applied again with changed commands."""
 
-    def load(self, directory: Path | None) -> Program:
+    def load(self, directory: Path) -> Program:
         """Read the file, if there is one; return this member's program of its last run."""
-        if directory is None:
-            return {}
         try:
             stored = json.loads((directory / FILE_NAME).read_bytes())
             self._merge(stored)
@@ -73,11 +70,11 @@ class MemberTable:
             name: {**report, "hashes": [], "trace": []} for name, report in self._reports().items()
         }
         return json.dumps(
-            {"format": 1, "upgraded": self.upgraded, "reports": reports, "original": self.original}
+            {"format": 1, "upgraded": True, "reports": reports, "original": self.original}
         )
 
     def message(self) -> bytes:
-        table = {"upgraded": self.upgraded, "reports": self._reports()}
+        table = {"upgraded": True, "reports": self._reports()}
         return REQUEST + json.dumps(table).encode()
 
     def receive(self, message: bytes) -> None:
@@ -88,13 +85,12 @@ class MemberTable:
     def keep_only(self, members: Collection[NodeId]) -> None:
         self.others = {name: report for name, report in self.others.items() if name in members}
 
-    def _reports(self) -> dict[NodeId, Report]:
+    def _reports(self) -> dict[NodeId, MemberReport]:
         return {**self.others, self.node_id: self.own}
 
     def _merge(self, table: Mapping[str, Any]) -> None:
-        self.upgraded = self.upgraded or table["upgraded"] is True
         for name, report in table["reports"].items():
-            if not report.keys() >= self.own.keys():
+            if not report.keys() >= MemberReport.__required_keys__:
                 raise ValueError("a report is incomplete")
             if name == self.node_id:
                 if report["version"] > self.own["version"]:  # the clock was set back

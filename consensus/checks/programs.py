@@ -2,18 +2,28 @@
 
 from __future__ import annotations
 
+import ast
+import functools
+import hashlib
+import inspect
+import sys
 from collections.abc import Iterator, Mapping
-from typing import NotRequired, TypedDict
+from types import CodeType
+from typing import Any, Final, NotRequired, TypedDict
 
 from consensus.machines.adapter import Adapter
 from consensus.machines.calls import Call
-from consensus.machines.code import fingerprint, has_changed
+from consensus.machines.code import own_functions
+from consensus.machines.durable import DurableAdapter
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.shapes import Shape, changed_meaning, missing_shape, shapes_of
 from consensus.machines.signatures import Method, matches_types
 
+FORMAT: Final = 2
+"""Rises when a release of Raftyard changes what it reports or hashes. 0.2.0 has no such key."""
 
-class Command(TypedDict):
+
+class CommandDescription(TypedDict):
     """A command, with its arguments by every name that it accepts."""
 
     arguments: list[str] | None
@@ -23,16 +33,17 @@ class Command(TypedDict):
     code: str
 
 
-class Machine(TypedDict):
+class MachineDescription(TypedDict):
     """A machine, with its commands by every name; None if it accepts other commands than calls."""
 
-    commands: dict[str, Command] | None
+    commands: dict[str, CommandDescription] | None
     classes: dict[str, Shape]
     code: str
     environment: NotRequired[str]
+    format: NotRequired[int]
 
 
-Program = dict[str, Machine]
+Program = dict[str, MachineDescription]
 
 
 def describe_program(adapters: Mapping[str, Adapter]) -> Program:
@@ -40,9 +51,9 @@ def describe_program(adapters: Mapping[str, Adapter]) -> Program:
     return {name: _describe_machine(adapter) for name, adapter in adapters.items()}
 
 
-def _describe_machine(adapter: Adapter) -> Machine:
+def _describe_machine(adapter: Adapter) -> MachineDescription:
     if not isinstance(adapter, MethodAdapter) or not adapter.takes_only_calls:
-        return {"commands": None, "classes": {}, "code": ""}
+        return {"commands": None, "classes": {}, "code": "", "format": FORMAT}
     kind = type(adapter.machine)
     commands = {
         name: _describe_command(kind, method)
@@ -54,12 +65,15 @@ def _describe_machine(adapter: Adapter) -> Machine:
     return {
         "commands": commands,
         "classes": classes,
+        "format": FORMAT,
         "code": fingerprint(kind, "__init__"),
-        "environment": adapter.environment(),
+        "environment": str(adapter.store.environment())
+        if isinstance(adapter, DurableAdapter)
+        else "",
     }
 
 
-def _describe_command(machine: type, method: Method) -> Command:
+def _describe_command(machine: type, method: Method) -> CommandDescription:
     current = {**{name: name for name in method.by_name}, **method.mark.former_arguments}
     takes_any = any(each.kind is each.VAR_KEYWORD for each in method.signature.parameters.values())
     return {
@@ -114,3 +128,55 @@ def changed_commands(one: Program, other: Program) -> Iterator[tuple[str, str]]:
         for method in ours.keys() & theirs.keys():
             if has_changed(ours[method]["code"], theirs[method]["code"]):
                 yield name, method
+
+
+def fingerprint(machine: type, method: str) -> str:
+    """Return a hash of a method and of the functions that it names; see ``has_changed``.
+
+    Comments, layout, docstrings, annotations and the names of parameters do not count. Neither does
+    the code of ``statemachines``, whose commands keep their meaning in all releases.
+    """
+    functions = own_functions(machine, [method])
+    codes = [
+        each.__code__ for each in functions if each.__module__.partition(".")[0] != "statemachines"
+    ]
+    try:
+        kind, texts = "source", sorted(map(_source_text, codes))
+    except (OSError, SyntaxError):
+        kind, texts = sys.implementation.cache_tag, sorted(map(_bytecode_text, codes))
+    return f"{kind}:{hashlib.sha256(ascii(texts).encode()).hexdigest()[:16]}"
+
+
+def has_changed(one: str, other: str) -> bool:
+    """Return whether two fingerprints can be compared, and differ."""
+    return one != other and one.partition(":")[0] == other.partition(":")[0]
+
+
+@functools.lru_cache(maxsize=4096)
+def _source_text(code: CodeType) -> str:
+    """Return a function's syntax tree. ``ast.dump`` differs between versions of Python."""
+    source = inspect.getsource(code)
+    tree = ast.parse(f"if 1:\n{source}" if source[0].isspace() else source)
+    definition = next((each for each in ast.walk(tree) if isinstance(each, ast.FunctionDef)), tree)
+    body = definition.body[ast.get_docstring(definition) is not None :]
+    parameters = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
+
+    def reduced(node: Any) -> Any:
+        if isinstance(node, list):
+            return [reduced(each) for each in node]
+        if isinstance(node, ast.Name) and node.id in parameters:
+            return parameters.index(node.id)
+        if isinstance(node, ast.JoinedStr):  # some versions add empty parts
+            return reduced([each for each in node.values if getattr(each, "value", 0) != ""])
+        if not isinstance(node, ast.AST):
+            return node
+        fields = [each for each in ast.iter_fields(node) if each[1] not in (None, [])]
+        return type(node).__name__, [(k, reduced(v)) for k, v in fields if k != "annotation"]
+
+    return ascii(reduced(body))
+
+
+def _bytecode_text(value: Any) -> str:
+    if isinstance(value, CodeType):
+        return ascii([value.co_code, value.co_names, *map(_bytecode_text, value.co_consts)])
+    return ascii(sorted(map(ascii, value)) if isinstance(value, frozenset) else value)

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from consensus.runtime.logs import get_logger
 
 log = get_logger(__name__)
+
+ReportProblem = Callable[[str, str], None]
+"""See ``Problems.report``."""
 
 
 class Problems:

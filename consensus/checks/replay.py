@@ -12,20 +12,20 @@ import math
 from pathlib import Path
 from typing import Final
 
-from consensus.group.differences import hash_equally, layouts_of
-from consensus.group.members import StateHashes
-from consensus.group.problems import Problems
-from consensus.group.programs import Program
+from consensus.checks.differences import hash_equally, layouts_of
+from consensus.checks.problems import Problems
+from consensus.checks.programs import Program
+from consensus.checks.reports import StateHashes
 
 FILE_NAME: Final = "hashes.json"
 
 
 class ReplayCheck:
-    """The hashes of the member's last run in ``directory``; ``program`` is that of this run."""
+    """Compares the state with the hashes of the member's last run."""
 
-    def __init__(self, directory: Path | None, program: Program, problems: Problems) -> None:
-        self._path = directory and directory / FILE_NAME
-        self._classes = {name: layouts_of(program, name) for name in program}
+    def __init__(self, problems: Problems) -> None:
+        self._path: Path | None = None
+        self._classes: dict[str, dict[str, list[str]]] = {}
         self._problems = problems
         self.index = math.inf
         """The index after which ``compare`` must be called."""
@@ -34,19 +34,20 @@ class ReplayCheck:
         self._clock_ms = 0
         self._hashes: StateHashes = {}
         self._has_differed = False
-        if self._path is not None:
-            with contextlib.suppress(OSError, ValueError, KeyError, TypeError, AttributeError):
-                self._load(self._path)
 
-    def _load(self, path: Path) -> None:
-        stored = json.loads(path.read_bytes())
-        if stored["format"] == 1:
-            self._hashes = {
-                name: dict(parts)
-                for name, parts in stored["hashes"].items()
-                if hash_equally(stored["classes"][name], self._classes.get(name, {}))
-            }
-            self._clock_ms, self.index = stored["clock_ms"], int(stored["index"])
+    def load(self, directory: Path, program: Program) -> None:
+        """Read the hashes in the data directory; ``program`` is the program of this run."""
+        self._path = directory / FILE_NAME
+        self._classes = {name: layouts_of(program, name) for name in program}
+        with contextlib.suppress(OSError, ValueError, KeyError, TypeError, AttributeError):
+            stored = json.loads(self._path.read_bytes())
+            if stored["format"] == 1:
+                self._hashes = {
+                    name: dict(parts)
+                    for name, parts in stored["hashes"].items()
+                    if hash_equally(stored["classes"][name], self._classes.get(name, {}))
+                }
+                self._clock_ms, self.index = stored["clock_ms"], int(stored["index"])
 
     def started(self, log_index: int) -> None:
         """Set ``log_index``. Later commands come from other members."""

@@ -1,0 +1,1 @@
+"""Checks that observe the machines of a member and report problems. They change no state."""

@@ -1,0 +1,167 @@
+"""Decides whether a command may be logged now.
+
+A command is refused if the program of some member could not apply it. It waits while a machine
+still needs setup commands, such as schema migrations.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
+
+from consensus.checks.exchange import Exchange
+from consensus.checks.programs import missing_part
+from consensus.engine import Engine
+from consensus.errors import ConsensusError, InvalidCommand, ProposalDropped
+from consensus.group import headers
+from consensus.machines.calls import Call, decode_call
+from consensus.machines.durable import durable_adapters
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.router import Router
+
+RETRY_S: Final = 0.05
+START_S: Final = 3.0
+"""For so long after its start, a member waits for the others' reports before it refuses a call."""
+REPORTS_S: Final = 1.0
+"""For so long after the first exchange, calls wait for setup commands that a member still lacks."""
+
+
+class Admission:
+    """The conditions for new commands of one member. Until ``open`` there are none."""
+
+    def __init__(self, engine: Engine, router: Router, exchange: Exchange) -> None:
+        self._engine = engine
+        self._router = router
+        self._exchange = exchange
+        self.admits_all = True
+        """False while commands must pass through ``admit``."""
+        self.needs_setup = False
+        """True while reads must pass through ``wait_for_setup``."""
+        self._known_at_s: float | None = None
+        self._setup_wanted = asyncio.Event()
+        self._setup_progress = asyncio.Event()
+        self._is_closed = False
+
+    def open(self) -> None:
+        """Follow the reports of the other members from now on."""
+        self._exchange.listeners.append(self._update)
+        self._update()
+
+    def close(self) -> None:
+        """Let no call wait for setup commands any more."""
+        self._is_closed = True
+        self.update_setup()
+
+    def _update(self) -> None:
+        self.admits_all = self._exchange.uniform and not self.needs_setup
+
+    async def admit(
+        self, commands: Sequence[bytes], timeout_s: float
+    ) -> tuple[dict[int, ConsensusError], float]:
+        """Return the errors of the refused commands by their places, and the time that is left."""
+        refused = self._refusals(commands)
+        exchange, began_s = self._exchange, time.monotonic()
+        if refused or not (exchange.known.is_set() or self._engine.status().leader is None):
+            # Reports may be out of date, so a command is refused only after a further exchange.
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(timeout_s / 2):
+                    await exchange.known.wait()
+                    is_current = False
+                    while not is_current and self._refusals(commands):
+                        await exchange.refresh()
+                        is_current = time.monotonic() > exchange.started_s + START_S
+                        await asyncio.sleep(0 if is_current else RETRY_S)
+            refused = self._refusals(commands)
+            timeout_s = max(timeout_s / 2, timeout_s - (time.monotonic() - began_s))
+        if self.needs_setup and len(refused) < len(commands):
+            try:
+                timeout_s = await self.wait_for_setup(timeout_s, ProposalDropped)
+            except ProposalDropped as error:
+                refused = {**dict.fromkeys(range(len(commands)), error), **refused}
+        return refused, timeout_s
+
+    def _refusals(self, commands: Sequence[bytes]) -> dict[int, ConsensusError]:
+        table, refused = self._exchange.table, dict[int, ConsensusError]()
+        programs = {k: each for k, each in table.programs().items() if each != table.own["program"]}
+        for place, command in enumerate(commands if programs else ()):
+            try:
+                name, call = self._decode(command)
+                for member, program in programs.items():
+                    if lack := missing_part(program, name, call):
+                        raise InvalidCommand(
+                            f"the call was not logged, because the program of member {member} "
+                            f"{lack}. Call it when all members run the same release"
+                        )
+            except InvalidCommand as error:
+                refused[place] = error
+        return refused
+
+    def _decode(self, command: bytes) -> tuple[str, Call | None]:
+        name, inner = self._router.route_logged(headers.split(command)[1])
+        adapter, call = self._router.adapters.get(name), None
+        if isinstance(adapter, MethodAdapter):
+            with contextlib.suppress(InvalidCommand):
+                call = decode_call(inner)
+            if call and call.tagged_text:
+                call.arguments = call.decode_values(adapter.table.codec)
+        return name, call
+
+    def update_setup(self) -> None:
+        """Ask the machines for setup commands, after their state was opened or replaced."""
+        needed = not self._is_closed and bool(self._setup_commands())
+        if needed != self.needs_setup:
+            self.needs_setup = needed
+            self._update()
+        self._setup_wanted.set()
+        self._setup_progress.set()
+        self._setup_progress = asyncio.Event()
+
+    async def propose_setup(self, propose: Callable[[bytes], Awaitable[object]]) -> None:
+        """Propose setup commands until cancelled. Every member does; repetitions have no effect."""
+        await self._exchange.known.wait()
+        self._known_at_s = time.monotonic()
+        while True:
+            self.update_setup()
+            self._setup_wanted.clear()
+            if not self.needs_setup:
+                await self._setup_wanted.wait()
+                continue
+            if command := self._next_setup_command():
+                await propose(command)
+            if command == self._next_setup_command():
+                await asyncio.sleep(RETRY_S)
+
+    async def wait_for_setup(self, timeout_s: float, error: type[ConsensusError]) -> float:
+        """Wait for the setup commands that can be applied now; return the time that is left.
+
+        Raises:
+            error: they were not applied in time.
+        """
+        began_s = time.monotonic()
+        try:
+            async with asyncio.timeout(timeout_s):
+                while self.needs_setup and (self._awaits_reports() or self._next_setup_command()):
+                    await self._setup_progress.wait()
+        except TimeoutError:
+            raise error(
+                f"the migrations were not applied within {timeout_s:g} s: they take longer, or "
+                "the group has no majority"
+            ) from None
+        return max(RETRY_S, timeout_s - round(time.monotonic() - began_s, 2))
+
+    def _awaits_reports(self) -> bool:
+        return self._known_at_s is None or time.monotonic() < self._known_at_s + REPORTS_S
+
+    def _setup_commands(self) -> list[bytes]:
+        """Return the first setup command of each machine that has one."""
+        return [
+            self._router.logged(name, command)
+            for name, adapter in durable_adapters(self._router.adapters).items()
+            for command in list(adapter.store.setup_commands())[:1]
+        ]
+
+    def _next_setup_command(self) -> bytes | None:
+        return next((each for each in self._setup_commands() if not self._refusals([each])), None)

@@ -1,0 +1,322 @@
+"""One member's machines from the start of its node to the stop, and their background work."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import tempfile
+import time
+from collections.abc import Awaitable, Callable
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+import attrs
+
+from consensus.checks.monitor import Monitor
+from consensus.engine import Engine
+from consensus.errors import (
+    ConfigError,
+    ConsensusError,
+    InvalidCommand,
+    SnapshotFailed,
+    Stopped,
+    StorageError,
+    Unsupported,
+)
+from consensus.group.admission import Admission
+from consensus.group.durable import DurableGroupMachine, machine_directory
+from consensus.group.events import Event, position_after
+from consensus.group.machine import GroupMachine, PlainGroupMachine
+from consensus.machines.adapter import Adapter, adapter_of
+from consensus.machines.durable import DurableAdapter
+from consensus.machines.machine_record import MachineRecord
+from consensus.machines.machine_set import MachineSet
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.router import Router
+from consensus.runtime.logs import get_logger
+from consensus.runtime.threadpool import ThreadPool
+from consensus.statemachine import NodeContext, StateMachine, Steps
+
+log = get_logger(__name__)
+
+NEWEST_FORMATS_RELEASE: Final = "0.3.0"
+SAVE_TIMEOUT_S: Final = 30.0
+CHECKPOINT_INTERVAL_S: Final = 0.5
+CHECKPOINT_SHARE: Final = 0.05
+"""Checkpoints are less frequent if they would take more than this share of the time."""
+
+BetweenBatches = Callable[[Steps[Any]], Awaitable[Any]]
+
+
+def _takes_calls(adapter: Adapter) -> bool:
+    """Return whether the framework may add headers to commands, and sections to snapshots."""
+    if isinstance(adapter, MethodAdapter):
+        return isinstance(adapter, DurableAdapter) or not adapter.is_durable
+    names = ("prepare_command", "apply", "apply_batch", "query", "snapshot")
+    return all(getattr(type(adapter.machine), name) is getattr(MachineSet, name) for name in names)
+
+
+class GroupMember:
+    """Attaches a user's machine to a node. Every node has one, as ``node.group``.
+
+    The node calls ``open``, ``open_storage``, ``start``, ``stop`` and ``close`` in this order.
+    Other methods take the name of a machine in its set, or "" if there is only one machine.
+
+    Args:
+        machine: the user's machine, which may be a set.
+        engine: the node's engine.
+        context: the node's settings for its machines.
+        checking: whether each call is checked.
+        compare: whether members also compare the states of a plain machine.
+    """
+
+    def __init__(
+        self,
+        machine: StateMachine,
+        engine: Engine,
+        context: NodeContext,
+        *,
+        checking: bool,
+        compare: bool,
+    ) -> None:
+        self.adapter = adapter_of(machine)
+        self._engine = engine
+        self._context = attrs.evolve(context, members_are_current=self._members_are_current)
+        self.deduplicates = _takes_calls(self.adapter)
+        """False for a plain machine, whose commands have no headers and emit no events."""
+        self.is_compared = compare or self.deduplicates
+        is_set = self.deduplicates and isinstance(machine, MachineSet)
+        self._router: Router = self.adapter.machine.router if is_set else Router(self.adapter)
+        self._record = MachineRecord(None)
+        self._files = ThreadPool("files", 1)
+        adapters = self._router.adapters
+        self.monitor = Monitor(adapters, engine, context.clock_ms, self._files, checking)
+        self.admission = Admission(engine, self._router, self.monitor.exchange)
+        self.machine = self._new_machine()
+        """What the node applies."""
+        self._between_batches: BetweenBatches | None = None
+        self._failure: ConsensusError | None = None
+        self._tasks: list[asyncio.Task[None]] = []
+        self._running: list[Adapter] = []
+        self._resources = contextlib.ExitStack()
+
+    @property
+    def upgraded(self) -> bool:
+        return self.deduplicates
+
+    @property
+    def known(self) -> bool:
+        """Whether this member knows which calls the other members can apply."""
+        return not self.deduplicates or self.monitor.exchange.known.is_set()
+
+    async def wait_known(self, timeout_s: float) -> None:
+        """Wait for ``known`` or the end of the node, at most ``timeout_s`` seconds."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                if not self.known:
+                    await self.monitor.exchange.known.wait()
+
+    async def wait_changed(self, name: str, after_index: int) -> int:
+        """Return the applied index once a machine has changed after ``after_index``.
+
+        Raises:
+            Halted, Stopped: this node applies nothing any more.
+        """
+        name = self._resolve(name) if self.deduplicates else self._router.unnamed
+        while self._failure is None and self.machine.changed_at.get(name, 0) <= after_index:
+            await self.machine.changes[name].wait()
+        if self._failure is not None:
+            raise self._failure
+        return self.machine.applied_index
+
+    def events(self, name: str, after: int, limit: int) -> list[Event]:
+        """Return the positions and texts of a machine's events; see ``EventHistory.read``."""
+        return self.machine.events.read(self._resolve(name), after, limit)
+
+    def event_position(self) -> int:
+        """Return the position after the events of all applied commands."""
+        if not self.deduplicates:
+            raise Unsupported("only the commands of a MethodMachine emit events")
+        return position_after(self.machine.applied_index)
+
+    def command_stats(self) -> dict[tuple[str, str], tuple[int, int, float]]:
+        """Return the calls, failures and seconds of each machine and command."""
+        return {
+            (name, method): (stats.calls, stats.failures, stats.seconds)
+            for name, adapter in self._router.adapters.items()
+            if isinstance(adapter, MethodAdapter)
+            for method, stats in adapter.stats.copy().items()
+        }
+
+    def _members_are_current(self) -> bool:
+        with contextlib.suppress(ConsensusError):  # the engine does not run
+            return self._engine.all_members_run(NEWEST_FORMATS_RELEASE)
+        return False
+
+    def _resolve(self, name: str) -> str:
+        resolved = name or self._router.default()
+        if resolved not in self._router.adapters:
+            raise InvalidCommand(f"name one of the machines {', '.join(self._router.adapters)}")
+        return resolved
+
+    # -- for the node --------------------------------------------------------------------------
+
+    def open(self) -> None:
+        """Match the machines with the data directory and attach them, before the engine starts.
+
+        Raises:
+            ConfigError: a machine belongs to another running member.
+            StorageError: the data directory belongs to other machines.
+        """
+        self._record = record = MachineRecord(self._engine.data_directory)
+        if record.names_of(self.adapter.identity()):  # the machine has to read the log of a set
+            self.deduplicates = self.is_compared = True
+        if self.deduplicates:
+            self._router.open(record, self._context.skipped_calls)
+            self.admission.open()
+        elif not self.adapter.is_durable:
+            record.check(self.adapter.identity())
+        if self.is_compared:
+            self.monitor.open()
+        self.machine = self._new_machine()
+        for name, adapter in self._router.adapters.items():
+            self._attach(name, adapter)
+
+    def _new_machine(self) -> GroupMachine:
+        kind = DurableGroupMachine if self.adapter.is_durable else GroupMachine
+        kind = kind if self.deduplicates else PlainGroupMachine
+        return kind(self._router, self.monitor, self.admission.update_setup)
+
+    def _attach(self, name: str, adapter: Adapter) -> None:
+        router, record = self._router, self._record
+        context = attrs.evolve(self._context, observe=partial(self.monitor.observe, name))
+        if not self.deduplicates:
+            adapter.attach(
+                attrs.evolve(context, recorded_commands=record.commands, stores_results=True)
+            )
+            return
+        if adapter.is_running:
+            raise ConfigError(
+                f"this {type(adapter.machine).__name__} object belongs to another running "
+                "member: give each member a new one"
+            )
+        if adapter.context is not None and record.machine and not adapter.is_durable:
+            adapter.reset()  # it has applied this log before
+        was_alone = name == router.unnamed and not record.is_set
+        context = attrs.evolve(
+            context,
+            recorded_commands=record.commands if was_alone else {},
+            publish=lambda index, events: self.machine.events.add(name, index, events),
+            in_set=not router.single,
+        )
+        adapter.attach(context)
+        adapter.remember_initial_state()
+
+    def open_storage(self) -> None:
+        """Open the states on disk. The engine must have locked the data directory."""
+        machine = self.machine
+        if self.adapter.is_durable and (self.deduplicates or self.adapter.own.open_storage):
+            directory = self._engine.data_directory or Path(
+                self._resources.enter_context(tempfile.TemporaryDirectory(prefix="raftyard-"))
+            )
+            try:
+                if not self.deduplicates:
+                    directory = machine_directory(directory, self.adapter.default_name)
+                machine.open_storage(directory)
+            except OSError as error:
+                raise StorageError(f"{directory} cannot be used: {error}") from error
+        if isinstance(machine, PlainGroupMachine):
+            machine.continue_at(machine.position())
+        elif isinstance(machine, DurableGroupMachine) and not self._record.machine:
+            self._router.unnamed = machine.adopt() or self._router.unnamed
+
+    def start(
+        self,
+        between_batches: BetweenBatches,
+        fail: Callable[[Exception], None],
+        propose: Callable[[bytes], Awaitable[object]],
+    ) -> None:
+        """Record the machines and start the background work, after the engine has started."""
+
+        async def run(work: Callable[[], Awaitable[None]]) -> None:
+            try:
+                await work()
+            except Stopped:
+                pass
+            except Exception as error:
+                fail(error)
+
+        if self.deduplicates:
+            self._router.write_record(self._record)
+        elif not self.adapter.is_durable:
+            self._record.write(self.adapter.identity())
+        if self._failure is not None or not self.is_compared:
+            return
+        self._between_batches = between_batches
+        self._running = list(self._router.adapters.values())
+        for adapter in self._running:
+            adapter.is_running = True
+        works = self.monitor.start(lambda: between_batches(self.machine.begin_hashing()))
+        if isinstance(self.machine, DurableGroupMachine):
+            works.append(partial(self._write_checkpoints, between_batches))
+            works.append(partial(self.admission.propose_setup, propose))
+            self.admission.update_setup()
+        self._tasks = [asyncio.create_task(run(work)) for work in works]
+
+    def fail(self, error: ConsensusError) -> None:
+        """End the background work, and raise ``error`` in callers of ``wait_changed``."""
+        self._failure = self._failure or error
+        while self._running:
+            self._running.pop().is_running = False
+        self.monitor.close()
+        self.admission.close()
+        for task in self._tasks:
+            task.cancel()
+        for changed in self.machine.changes.values():
+            changed.set()
+
+    async def stop(self, finish_commands: Callable[[], Awaitable[None]]) -> None:
+        """End the background work and save the state, while the engine still runs."""
+        # After a replay with changed code, the log is the only way back to the right state.
+        saves = self.deduplicates and self._failure is None and not self.monitor.replayed_changes
+        self.fail(Stopped("the node was stopped"))
+        try:
+            if saves and self._between_batches and self._engine.data_directory is not None:
+                async with asyncio.timeout(SAVE_TIMEOUT_S):
+                    await finish_commands()
+                    await self._save_state(self._between_batches)
+        except Exception as error:
+            reason = str(error) if isinstance(error, ConsensusError) else type(error).__name__
+            log.warning("the state was not saved; the next start applies the log", reason=reason)
+        finally:
+            await asyncio.gather(*self._tasks, return_exceptions=True)
+            if self._files.is_started:
+                await asyncio.wrap_future(self._files.submit(int))  # waits for earlier writes
+            self._files.close()
+
+    def close(self) -> None:
+        """Close the machines, after the engine has stopped."""
+        with self._resources:
+            self.machine.close()
+
+    async def _save_state(self, between_batches: BetweenBatches) -> None:
+        """Let the next start apply none of the commands that were applied so far."""
+        if isinstance(self.machine, DurableGroupMachine):
+            await self.machine.checkpoint(between_batches, self._files)
+        elif self.monitor.needs_log(self.machine.applied_index):
+            log.warning("the state was not saved because of a problem; the log is kept")
+        elif self.machine.applied_index > self.machine.restored_index:
+            for adapter in self._router.adapters.values():
+                adapter.check_state()
+            await self._engine.save_snapshot()
+
+    async def _write_checkpoints(self, between_batches: BetweenBatches) -> None:
+        cost_s = 0.0
+        while True:
+            await asyncio.sleep(max(CHECKPOINT_INTERVAL_S, min(cost_s / CHECKPOINT_SHARE, 10)))
+            self.monitor.ask_machines()
+            began_s = time.monotonic()
+            with contextlib.suppress(SnapshotFailed, TypeError):  # the monitor reports the cause
+                await self._save_state(between_batches)
+            cost_s = time.monotonic() - began_s
