@@ -53,7 +53,7 @@ class CallRoutes:
         in_header = request.headers.get("idempotency-key", "")
         if len(in_header) > 1 and in_header[0] == in_header[-1] == '"':
             in_header = in_header[1:-1]
-        key = request.get("idempotency_key")
+        key: str | None = request.get("idempotency_key")
         if key is None:
             key = in_header if in_header and has_keys else None
         elif not (isinstance(key, str) and key and has_keys):

@@ -1,0 +1,103 @@
+"""The answers of the HTTP API, and its refusal of web pages."""
+
+import json
+import math
+import socket
+
+import httpx
+import pytest
+
+from consensus import InvalidCommand, SyncClient
+from consensus.launcher.ports import free_addresses
+from consensus.remote.frames import UPGRADE_REQUEST
+from consensus.runtime.addresses import split_address
+from tests.consensus.calls.ledger import Ledger
+
+BOOK = {"method": "book", "args": {"account": "a"}}
+
+
+@pytest.fixture
+def http(member):
+    with httpx.Client(base_url=f"http://{member.address}", trust_env=False, timeout=60) as client:
+        yield client
+
+
+def test_pages_of_other_sites_are_refused(start_members):
+    (metrics,) = free_addresses(1)
+    (member,) = start_members(metrics_address=metrics)
+    rebound = {"Origin": "http://news.example:8001", "Host": "news.example:8001"}
+    pages = [
+        {"Origin": "https://news.example"},
+        {"Origin": "null"},
+        {"Origin": "http://["},
+        {"Origin": "http://127.0.0.1:1", "Sec-Fetch-Site": "same-site"},
+        {"Origin": "https://news.example", "Connection": "Upgrade", "Upgrade": "websocket"},
+        {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "no-cors"},
+        rebound,
+        {**rebound, "Sec-Fetch-Site": "same-origin"},
+    ]
+    with httpx.Client(base_url=f"http://{member.address}", trust_env=False, timeout=60) as http:
+        for headers in pages:
+            responses = (
+                http.post("/propose", json=BOOK, headers=headers),
+                http.post("/backup", json={}, headers=headers),
+                http.get(f"http://{metrics}/metrics", headers=headers),
+            )
+            assert [each.status_code for each in responses] == [403] * 3, headers
+    with socket.create_connection(split_address(member.address), timeout=60) as connection:
+        connection.sendall(UPGRADE_REQUEST + b"Host: a\r\nOrigin: https://news.example\r\n\r\n")
+        assert connection.recv(1000).startswith(b"HTTP/1.1 403")
+    assert member.ledger.book("a") == 1
+
+
+def test_programs_proxies_and_pages_of_the_same_origin_are_served(member, http):
+    for headers in (
+        {"Host": "any.example"},
+        {"Origin": f"http://{member.address}"},
+        {"Origin": "https://shop.example", "Sec-Fetch-Site": "same-origin"},
+    ):
+        assert http.post("/propose", json=BOOK, headers=headers).status_code == 200, headers
+    link = {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "navigate"}
+    assert http.get("/status", headers=link).status_code == 200
+
+
+def test_infinite_numbers_are_json_and_reach_python_clients(member, http, monkeypatch):
+    for value in "1e999", "[NaN]":
+        body = f'{{"method": "echo", "args": {{"value": {value}}}}}'
+        answer = json.loads(http.post("/propose", content=body).text, parse_constant=pytest.fail)
+        assert answer["result"]["text"] == repr(json.loads(value))
+    monkeypatch.setattr("consensus.remote.connection.UPGRADE_REQUEST", b"GET / HTTP/1.1\r\n")
+    monkeypatch.setattr("consensus.remote.wire.decode_result", lambda result: result)  # as 0.1.0
+    with SyncClient(member.address) as client:
+        assert client.propose(Ledger.encode("echo", value=math.inf), 60).result == math.inf
+
+
+def test_invalid_calls_get_400(http):
+    huge, deep = "1" * 5000, "[" * 5000 + "]" * 5000
+    for body in "[]", *(f'{{"method":"echo","args":{{"value":{each}}}}}' for each in (huge, deep)):
+        assert http.post("/propose", content=body).status_code == 400
+
+
+def test_a_client_raises_an_error_with_a_public_name(member):
+    with SyncClient(member.address) as client, pytest.raises(InvalidCommand) as raised:
+        client.propose(b"{}", 60)
+    assert raised.typename == "InvalidCommand"
+
+
+def test_the_header_is_an_idempotency_key(http):
+    def book(header, **fields):
+        headers = {"Idempotency-Key": header}
+        return http.post("/propose", json=BOOK | fields, headers=headers).json()
+
+    first, quoted, both = book("k"), book('"k"'), book("other", idempotency_key="k")
+    assert [each["result"] for each in (first, quoted, both, book("other"))] == [1, 1, 1, 2]
+    assert "warnings" not in first and "Idempotency-Key" in both["warnings"][0]
+
+
+def test_a_misspelled_field_is_reported(http):
+    answer = http.post("/propose", json=BOOK | {"idempotencyKey": "k"}).json()
+    assert answer["result"] == 1
+    assert answer["warnings"] == [
+        "the field 'idempotencyKey' was ignored; did you mean 'idempotency_key'?"
+    ]
+    assert "warnings" not in http.post("/snapshot", json={"timeout_s": 60}).json()
