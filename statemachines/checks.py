@@ -44,7 +44,8 @@ def check_integer(what: str, value: Any, lowest: int, highest: int) -> int:
     if isinstance(value, bool) or not isinstance(value, int):
         raise Refused(f"{what} must be a whole number, not {type(value).__name__}")
     if not lowest <= value <= highest:
-        raise Refused(f"{what} must be between {lowest} and {highest}, not {value}")
+        shown = value if value.bit_length() <= 256 else f"a number of {value.bit_length()} bits"
+        raise Refused(f"{what} must be between {lowest} and {highest}, not {shown}")
     return value
 
 

@@ -15,14 +15,16 @@
 from __future__ import annotations
 
 import json
-import re
+from array import array
 from collections.abc import Hashable, Mapping
+from itertools import accumulate
 from typing import Any, Final
 
 import attrs
 
 from consensus.errors import InvalidCommand
 from consensus.machines.codec import SCALARS, InvalidValue, ValueCodec, dumps_json, dumps_scalar
+from consensus.machines.codec.values import LARGE_CHARACTERS, no_garbage_collection
 
 CALL_DEPTH_MAX: Final = 100
 """Deepest nesting of lists and objects in a call. Python's own limit depends on the stack of the
@@ -34,9 +36,8 @@ _START: Final = '{"args":{'
 _ENCODER: Final = json.JSONEncoder(sort_keys=True, separators=(",", ":"))
 _quote: Final = json.encoder.encode_basestring_ascii
 _scan: Final = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
-_STRING: Final = re.compile(r'"(?:[^"\\]|\\.)*+(?:"|\\?\Z)', re.DOTALL)
-"""A JSON string, also an unterminated one. It never backtracks, whatever the input is."""
-_BRACKET: Final = re.compile(r"[\[\]{}]")
+_NO_STRUCTURE: Final = bytes(set(range(256)) - set(b'"[]{}'))
+_DEPTH_CHANGES: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
 
 
 @attrs.define(slots=True)
@@ -53,6 +54,8 @@ class Call:
     """Only with ``encode_result``."""
     defaults: dict[str, str] | None = None
     atomic: bool = False
+    arguments_text: str = ""
+    """The key and the value of a large call's arguments as received. ``encode`` uses it."""
 
     def encode(self, codec: ValueCodec | None) -> bytes:
         """Return the call with the exact types of its arguments; without ``codec`` as JSON.
@@ -60,7 +63,9 @@ class Call:
         Raises:
             TypeError: an argument has an unsupported type.
         """
-        if SCALARS.issuperset(map(type, self.arguments.values())):
+        if self.arguments_text:
+            text = self.arguments_text
+        elif SCALARS.issuperset(map(type, self.arguments.values())):
             try:
                 items = [f"{_quote(k)}:{dumps_scalar(each)}" for k, each in self.arguments.items()]
                 text = f'"args":{{{",".join(items)}}}'
@@ -114,11 +119,9 @@ def decode_call(data: bytes) -> Call:
     """
     try:
         text = data.decode().strip(" \t\n\r")
-        if len(text) > CALL_DEPTH_MAX and _nests_too_deep(text):
+        if len(text) > CALL_DEPTH_MAX and _nests_too_deep(data):
             raise InvalidCommand(f"not a call: it nests deeper than {CALL_DEPTH_MAX} levels")
-        call, end = _scan(text, 0)  # json.loads takes twice as long
-        if end != len(text):
-            raise ValueError("extra data")
+        call, arguments_text = _parse(text)
         tagged = "args" not in call
         method, arguments = call["method"], call["values" if tagged else "args"]
     except InvalidCommand:
@@ -129,6 +132,7 @@ def decode_call(data: bytes) -> Call:
         raise InvalidCommand("not a call: 'method' must be text and 'args' an object")
     checked = call.get(CHECKED) is True
     decoded = Call(method, arguments, checked, "encode_result" in call, text if tagged else "")
+    decoded.arguments_text = arguments_text
     if len(call) > 2 + checked:
         decoded.encode_exception = call.get("encode_result") == 2
         decoded.atomic = call.get("atomic") is True
@@ -144,20 +148,39 @@ def split_call(data: bytes) -> tuple[dict[str, Any], Hashable]:
     """
     try:
         text = data.decode()
-        if text.startswith(_START) and not (len(text) > CALL_DEPTH_MAX and _nests_too_deep(text)):
-            arguments, end = _scan(text, len(_START) - 1)
+        if text.startswith(_START) and not (len(text) > CALL_DEPTH_MAX and _nests_too_deep(data)):
+            scan = _scan if len(text) < LARGE_CHARACTERS else _scan_large
+            arguments, end = scan(text, len(_START) - 1)
             return arguments, (text[end:], *arguments, *map(type, arguments.values()))
     except (ValueError, StopIteration):
         pass
     return {}, None
 
 
-def _nests_too_deep(text: str) -> bool:
-    if text.count("[") + text.count("{") <= CALL_DEPTH_MAX:
+def _scan_large(text: str, start: int) -> Any:
+    with no_garbage_collection():
+        return _scan(text, start)
+
+
+def _parse(text: str) -> tuple[Any, str]:
+    """Return the value of a JSON text, and ``Call.arguments_text`` if the text is large."""
+    is_large = len(text) >= LARGE_CHARACTERS
+    if is_large and text.startswith((_START, '{"values":{')):
+        arguments, end = _scan_large(text, start := text.index(":") + 1)
+        call = json.loads(f'{{"":0{text[end:]}')
+        del call[""]
+        if "args" not in call and "values" not in call:
+            return {text[2 : start - 2]: arguments, **call}, text[1:end]
+    call, end = (_scan_large if is_large else _scan)(text, 0)  # json.loads takes twice as long
+    if end != len(text):
+        raise ValueError("extra data")
+    return call, ""
+
+
+def _nests_too_deep(data: bytes) -> bool:
+    if data.count(b"[") + data.count(b"{") <= CALL_DEPTH_MAX:
         return False
-    depth = 0
-    for bracket in _BRACKET.finditer(_STRING.sub("", text)):
-        depth += 1 if bracket[0] in "[{" else -1
-        if depth > CALL_DEPTH_MAX:
-            return True
-    return False
+    unescaped = data.replace(b"\\\\", b"").replace(b'\\"', b"")
+    structure = unescaped.translate(_DEPTH_CHANGES, _NO_STRUCTURE).replace(b'""', b"")
+    outside_strings = b"".join(structure.split(b'"')[::2])
+    return max(accumulate(array("b", outside_strings)), default=0) > CALL_DEPTH_MAX

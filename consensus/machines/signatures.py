@@ -16,8 +16,8 @@ from typing import Any, Final
 import attrs
 
 from consensus.errors import InvalidCommand
-from consensus.machines.calls import Call, encode_call
-from consensus.machines.codec import ClassTable, InvalidValue, ValueCodec
+from consensus.machines.calls import Call, decode_call, encode_call
+from consensus.machines.codec import ClassTable, InvalidValue, Level, ValueCodec
 from consensus.machines.codec.sharing import is_mutable
 
 MARK: Final = "_raftyard_method"
@@ -25,6 +25,10 @@ MARK: Final = "_raftyard_method"
 BODY: Final = "_raftyard_body"
 """Attribute of a decorated method that holds itself and the undecorated function."""
 
+_NOT_JSON: Final = (
+    "arguments must be JSON: text, numbers of up to 4,300 digits, lists, and dictionaries with "
+    "text as keys"
+)
 _ANY_TYPE: Final = (object,)
 _BY_NAME: Final = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY)
 _VARIADIC: Final = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
@@ -271,7 +275,33 @@ class MethodTable:
         except TypeError:
             if self._json_only:
                 raise
+        except (ValueError, RecursionError):  # a huge integer, or a value that contains itself
+            if self._json_only:
+                raise TypeError(_NOT_JSON) from None
         return call.encode(self.codec)
+
+    def prepare(self, command: bytes, level: Level = Level.NEWEST) -> bytes:
+        """Return a received command as it is logged, for members that read ``level``.
+
+        Raises:
+            InvalidCommand: ``resolve`` would refuse the logged call on one of these members.
+        """
+        received, codec = decode_call(command), self.codec.at_level(level)
+        received.defaults = None
+        method, arguments = self.resolve(received, "command")
+        call = method.logged_call(arguments)
+        call.encode_result = received.encode_result
+        call.encode_exception = received.encode_exception
+        if received.arguments_text and call.arguments.keys() == received.arguments.keys():
+            call.arguments_text = received.arguments_text
+        if call.arguments_text or not received.tagged_text:
+            return call.encode(None)
+        try:
+            logged = call.encode(codec)
+        except TypeError as error:
+            raise InvalidCommand(f"{self._machine}.{method.name}: {error}") from None
+        self.resolve(decode_call(logged))  # encoding again may have changed the values
+        return logged
 
     def resolve(self, call: Call, kind: str | None = None) -> tuple[Method, dict[str, Any]]:
         """Return the method that a call names, and the arguments by their current names.
@@ -289,9 +319,9 @@ class MethodTable:
             raise InvalidCommand(f"{self._machine} has no method {call.method!r}; it has: {names}")
         try:
             if call.tagged_text and self._json_only:
-                raise InvalidCommand(
-                    "arguments must be JSON: text, numbers, lists, dictionaries with text as keys"
-                )
+                # Release 0.2.0 logged calls with huge integers as checked. No member applied them.
+                call.checked = False
+                raise InvalidCommand(_NOT_JSON)
             arguments = call.decode_values(self.codec) if call.tagged_text else call.arguments
             if call.defaults:
                 arguments = method.with_defaults(arguments, call.defaults)

@@ -18,6 +18,7 @@ class Level(enum.IntEnum):
     """Built-in types, dates, records and enumerations."""
     TAGGED_2 = 2
     """Also shared objects, models, paths, addresses and registered types."""
+    NEWEST = TAGGED_2
 
 
 TRAILERS: Final = ("", '\n"tagged values 1"', '\n"tagged values 2"')
@@ -25,7 +26,7 @@ TRAILERS: Final = ("", '\n"tagged values 1"', '\n"tagged values 2"')
 TAGGED_TRAILER: Final = TRAILERS[Level.TAGGED_1]
 
 _FIRST_TAGS: Final = frozenset({"class", *(kind.__name__ for kind in FIRST_CONVERSIONS)})
-_TAG: Final = re.compile(r'\{"\$":"([^"]*)","\$":')
+TAG: Final = re.compile(r'\{"\$":"([^"]*)","\$":')
 
 
 def level_of_tag(tag: str) -> Level:
@@ -35,5 +36,5 @@ def level_of_tag(tag: str) -> Level:
 
 def level_of(text: str) -> Level:
     """Return the level that a text needs. It must have been written by a ``ValueCodec``."""
-    level = max(map(level_of_tag, set(_TAG.findall(text))), default=Level.PLAIN)
+    level = max(map(level_of_tag, set(TAG.findall(text))), default=Level.PLAIN)
     return Level.TAGGED_2 if level and f',{{"{ZONE_NAME}":' in text else level

@@ -8,28 +8,15 @@ from __future__ import annotations
 
 import codecs
 import contextlib
-import gc
 import json
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Generator, Iterable
 from typing import Any, Final
 
 from consensus.machines.codec.levels import TRAILERS
-from consensus.machines.codec.values import ValueCodec
+from consensus.machines.codec.values import ValueCodec, no_garbage_collection
 
 READ_CHARACTERS: Final = 64 * 1024
 """A container that is longer than this is parsed item by item."""
-
-
-@contextlib.contextmanager
-def no_garbage_collection() -> Iterator[None]:
-    """Disable garbage collection: many new objects trigger it, and it scans the whole state."""
-    was_enabled = gc.isenabled()
-    gc.disable()
-    try:
-        yield
-    finally:
-        if was_enabled:
-            gc.enable()
 
 
 def read_steps(

@@ -26,7 +26,6 @@ from consensus.machines.codec.batches import Batch, batches_of
 from consensus.machines.codec.copying import survives_pickle
 from consensus.machines.codec.errors import ENDLESS, ITEM, NeedsUpgrade, at_step, in_state
 from consensus.machines.codec.levels import TRAILERS, Level, level_of
-from consensus.machines.codec.reader import no_garbage_collection
 from consensus.machines.codec.records import slots_of
 from consensus.machines.codec.sharing import find_shared
 from consensus.machines.codec.values import (
@@ -35,6 +34,7 @@ from consensus.machines.codec.values import (
     References,
     ValueCodec,
     dumps_json,
+    no_garbage_collection,
     tag_start,
 )
 from consensus.statemachine import StateSnapshot

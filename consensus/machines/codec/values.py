@@ -15,10 +15,11 @@ from __future__ import annotations
 import contextlib
 import enum
 import functools
+import gc
 import json
 import marshal
 from collections import defaultdict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from datetime import datetime, time, timezone
 from itertools import repeat
 from typing import Any, Final
@@ -40,15 +41,29 @@ from consensus.machines.codec.errors import (
     add_path,
     add_step,
 )
-from consensus.machines.codec.levels import TRAILERS, Level, level_of_tag
+from consensus.machines.codec.levels import TAG, TRAILERS, Level, level_of_tag
 
 SCALARS: Final = frozenset({bool, int, float, str, type(None)})
 SETS: Final = (set, frozenset)
+LARGE_CHARACTERS: Final = 64 * 1024
+"""From this length on, a text is worth preparations that make its parsing faster."""
 
 dumps_json: Final = json.JSONEncoder(separators=(",", ":")).encode
 
 _BY_TAG: Final = {kind.__name__: conversion for kind, conversion in CONVERSIONS.items()}
 _quote: Final = json.encoder.encode_basestring_ascii
+
+
+@contextlib.contextmanager
+def no_garbage_collection() -> Iterator[None]:
+    """Disable garbage collection: many new objects trigger it, and it scans the whole state."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
 
 
 def dumps_scalar(value: Any) -> str:
@@ -151,20 +166,36 @@ class ValueCodec:
 
     def loads(self, text: str) -> Any:
         """Return the value of a text or snapshot, or raise ``ValueError`` or ``InvalidValue``."""
-        if text.endswith(TRAILERS[1:]):
-            return json.loads(text.rpartition("\n")[0], object_pairs_hook=self.snapshot_hook())
-        return self._decoder.decode(text)
+        try:
+            if text.endswith(TRAILERS[1:]):
+                return json.loads(text.rpartition("\n")[0], object_pairs_hook=self.snapshot_hook())
+            if len(text) < LARGE_CHARACTERS:
+                return self._decoder.decode(text)
+            with no_garbage_collection():
+                return self._decoder.decode(text)
+        except RecursionError:
+            raise InvalidValue("a value cannot be decoded: it nests too deep") from None
+
+    def class_of(self, text: str) -> type | None:
+        """Return the class of the value in a text of ``dumps``; None if the program lacks it."""
+        tag = TAG.match(text)
+        with contextlib.suppress(TypeError, InvalidValue):
+            names_class = tag and tag[1].startswith(("class ", "record ", "type "))
+            kind: type = self._factory(tag[1]) if tag and names_class else type(self.loads(text))
+            return kind
+        return None
 
     def plain_text(self, value: Any) -> str | None:
         """Return the text of a value if it is JSON without tags. Faster than ``tagged_text``."""
         try:
             if _is_small_json(value, 2):
                 return dumps_json(value)
+            text = dumps_json(value)  # first: marshal takes exponential time for nested sets
             if self.exact:
                 marshal.dumps(value)  # refuses instances of subclasses
-            text = dumps_json(value)
-            if json.loads(text) == value:
-                return text
+            with no_garbage_collection():
+                if json.loads(text) == value:
+                    return text
         except (TypeError, ValueError, RecursionError):
             pass
         return None
