@@ -34,6 +34,8 @@ class ClassTable:
 
     def __init__(self, machine: type = object) -> None:
         self.machine = machine
+        self.tried: set[Any] = set()
+        """The record classes and members of enumerations that were written and read once."""
         self._classes: dict[str, type] = {}
 
     def find(self, name: str) -> type:

@@ -42,6 +42,8 @@ class Layout:
     is_model: bool
     is_frozen: bool
     """Whether instances are immutable and compared by value."""
+    runs_own_code: bool
+    """Whether a restore calls a setter or ``__hash__`` that the program defines."""
 
 
 def is_value_class(kind: Any) -> bool:
@@ -134,7 +136,10 @@ def _layout_of(kind: Any) -> Layout:
         and not name.startswith("__")
     )
     is_frozen = frozen and kind.__eq__ is not object.__eq__
-    return Layout(fields, slots, caches_of(kind), managed, is_model, is_frozen)
+    hash_file = getattr(getattr(kind.__hash__, "__code__", None), "co_filename", "<generated>")
+    has_setters = not managed.isdisjoint(fields) and not issubclass(kind, tuple)
+    runs_own_code = has_setters or not hash_file.startswith("<")
+    return Layout(fields, slots, caches_of(kind), managed, is_model, is_frozen, runs_own_code)
 
 
 layout_of: Final[Callable[[type], Layout]] = functools.cache(_layout_of)

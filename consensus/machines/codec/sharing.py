@@ -63,8 +63,13 @@ def may_be_shared(holder: dict[str, Any], name: str, codec: ValueCodec) -> bool:
     return False
 
 
-def find_shared(state: Any, codec: ValueCodec, shared: dict[int, Any]) -> Iterator[int]:
-    """Add the shared mutable objects to ``shared``, by ``id``. Yield the size of each step."""
+def find_shared(
+    state: Any, codec: ValueCodec, shared: dict[int, Any], types: set[type]
+) -> Iterator[int]:
+    """Add the shared mutable objects to ``shared``, by ``id``, and all classes to ``types``.
+
+    Yields the size of each step.
+    """
     seen: dict[int, Any] = {}
     constants: set[int] = set()
     pending: list[Iterator[Any]] = [iter([state])]
@@ -73,6 +78,7 @@ def find_shared(state: Any, codec: ValueCodec, shared: dict[int, Any]) -> Iterat
         if (visited := len(objects)) < _STEP_OBJECTS:
             pending.pop()
         stored = {kind: codec.stored_type(kind) for kind in set(map(type, objects)) - SCALARS}
+        types.update(stored.values())
         wanted = {kind for kind in stored if kind is bytearray or has_children(stored[kind], codec)}
         objects = [each for each in objects if type(each) in wanted] if wanted else []
         new = []

@@ -14,8 +14,9 @@ import contextlib
 import heapq
 import pickle
 import traceback
+from collections import deque
 from collections.abc import Generator, Iterator
-from itertools import islice
+from itertools import chain, islice
 from operator import itemgetter
 from typing import Any, Final
 
@@ -24,8 +25,16 @@ import attrs
 from consensus.errors import SnapshotFailed
 from consensus.machines.codec.batches import Batch, batches_of
 from consensus.machines.codec.copying import survives_pickle
-from consensus.machines.codec.errors import ENDLESS, ITEM, NeedsUpgrade, at_step, in_state
+from consensus.machines.codec.errors import (
+    ENDLESS,
+    ITEM,
+    InvalidValue,
+    NeedsUpgrade,
+    at_step,
+    in_state,
+)
 from consensus.machines.codec.levels import TRAILERS, Level, level_of
+from consensus.machines.codec.reader import read_steps
 from consensus.machines.codec.records import slots_of
 from consensus.machines.codec.sharing import find_shared
 from consensus.machines.codec.values import (
@@ -86,6 +95,8 @@ class _Encoder:
         self._references = References({})
         self.level = Level.PLAIN
         """What the parts that were encoded so far need."""
+        self.may_be_unreadable = False
+        """Whether only reading the snapshot can show that it is readable."""
 
     def encode(self, part: _Part) -> str:
         """Return the JSON text of a part."""
@@ -103,8 +114,10 @@ class _Encoder:
     def freeze(self, state: Any, attributes: bool, share: bool) -> Iterator[_Part]:
         """Freeze a state part by part. The texts of all parts together are its JSON."""
         if share:
-            for count in find_shared(state, self._codec, self._references.shared):
+            types: set[type] = set()
+            for count in find_shared(state, self._codec, self._references.shared, types):
                 yield _Part(visited=count)
+            self.may_be_unreadable = any(map(self._codec.runs_own_code, types))
         # Earlier releases would load such a state without an error, but not correctly.
         if self._codec.level < Level.TAGGED_2:
             if self._references.shared:
@@ -232,7 +245,8 @@ class JsonSnapshot(StateSnapshot):
         attributes: bool = True,
         share: bool = True,
     ) -> None:
-        self._encoder = _Encoder(codec or ValueCodec(exact=False))
+        self._codec = codec or ValueCodec(exact=False)
+        self._encoder = _Encoder(self._codec)
         self._machine = machine
         self._unfrozen: Iterator[_Part] | None = self._encoder.freeze(state, attributes, share)
         self._parts: list[_Part] = []
@@ -272,6 +286,28 @@ class JsonSnapshot(StateSnapshot):
 
     def checked_chunks(self) -> Iterator[bytes]:
         """Yield the same as ``chunks``, but raise the original error."""
+        chunks = self._encoded_chunks()
+        first = next(chunks, b"")
+        if not self._encoder.may_be_unreadable:
+            yield first
+            yield from chunks
+            return
+        read: deque[bytes] = deque()
+
+        def passed_on() -> Iterator[bytes]:
+            for chunk in chain([first], chunks):
+                read.append(chunk)
+                yield chunk
+
+        try:
+            for _ in read_steps(passed_on(), self._codec):
+                while read:
+                    yield read.popleft()
+        except InvalidValue as error:
+            raise TypeError(f"the state could not be read back: {error}") from None
+        yield from read
+
+    def _encoded_chunks(self) -> Iterator[bytes]:
         text, number = "", 0
         while number < len(self._parts) or self._freeze_next():
             if number < len(self._parts):

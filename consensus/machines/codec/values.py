@@ -245,7 +245,10 @@ class ValueCodec:
 
     def split(self, value: Any) -> tuple[str, Any]:
         """Return the tag and the content of a value that JSON does not have."""
-        tag, content = self._split(value, self.stored_type(type(value)))
+        kind = self.stored_type(type(value))
+        tag, content = self._split(value, kind)
+        if kind not in CONVERSIONS:
+            self._try_reading(value, tag, content)
         if self.level < Level.TAGGED_2:
             if type(value) in (datetime, time):
                 del content[3:]  # level 1 has no names of time zones
@@ -330,6 +333,31 @@ class ValueCodec:
         """Return ``object_of`` for one snapshot. Calls cannot contain references, with which a
         short text could stand for a huge value."""
         return functools.partial(self.object_of, shared={})
+
+    def _try_reading(self, value: Any, tag: str, content: Any) -> None:
+        """Raise ``TypeError`` now if the first value of a class would fail at the next restart."""
+        kind = type(value)
+        is_enum = isinstance(value, enum.Enum)
+        key = (kind, value._name_) if is_enum and not isinstance(value, enum.Flag) else kind
+        if key in self.classes.tried or not (is_enum or self.is_record(kind)):
+            return
+        content = self.loads(self.text(content)) if is_enum else dict(content)
+        try:
+            self.object_of([("$", tag), ("$", content)])
+        except InvalidValue as error:
+            raise TypeError(
+                f"a {kind.__name__} could not be read back ({error}); call register_type with "
+                "functions that encode and decode it"
+            ) from None
+        self.classes.tried.add(key)
+
+    def runs_own_code(self, kind: type) -> bool:
+        """Return whether reading an instance runs code of its class, which any value may fail."""
+        if not self.is_record(kind):
+            return kind in registry.BY_TYPE
+        with contextlib.suppress(TypeError):  # the encoder reports it, with the path
+            return records.layout_of(kind).runs_own_code
+        return False
 
     def _split(self, value: Any, kind: type) -> tuple[str, Any]:
         if kind is defaultdict and value.default_factory not in FIRST_FACTORIES.values():

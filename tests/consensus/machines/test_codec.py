@@ -1,5 +1,6 @@
 """Types of level 2, shared objects, paths in errors, and hashes."""
 
+import enum
 import threading
 from collections import Counter, OrderedDict, defaultdict, deque
 from datetime import datetime
@@ -8,9 +9,11 @@ from decimal import Decimal
 import pytest
 
 from consensus.machines.codec import (
+    ClassTable,
     InvalidValue,
     Level,
     NeedsUpgrade,
+    ValueCodec,
     check_sample,
     hash_steps,
     level_of,
@@ -152,3 +155,44 @@ def test_all_types_together_have_the_same_hash_after_a_restore():
 
 def test_a_large_state_is_hashed_in_steps():
     assert len(list(hash_steps({"a": Box({"b": list(range(100_000))})}, CODEC))) > 15
+
+
+class Shade(enum.Enum):
+    PLAIN = 1
+    UNEQUAL = Plain(1)
+
+
+class Percent:
+    def __init__(self, number):
+        self.number = number
+
+
+def test_a_value_that_cannot_be_read_back_is_refused_at_first_sight():
+    classes = ClassTable(type("Shades", (), {"__module__": __name__}))
+    check_sample({"a": Shade.PLAIN}, ValueCodec(classes))
+    with pytest.raises(TypeError, match=r"at 'a'.*Shade could not be read back"):
+        check_sample({"a": Shade.UNEQUAL}, ValueCodec(classes))
+
+
+@pytest.mark.parametrize("size", [1, 20_000])
+def test_a_snapshot_fails_if_one_value_of_a_class_cannot_be_read_back(size):
+    register_type(Percent, lambda each: each.number, lambda number: Percent(range(101)[number]))
+    values = [Percent(number % 101) for number in range(size)]
+    assert [each.number for each in read(written(values))] == [each.number for each in values]
+    with pytest.raises(TypeError, match=r"could not be read back.*Percent"):
+        written([*values, Percent(101)])
+
+
+def test_sets_in_sets_take_no_exponential_time():
+    value = frozenset([1])
+    for _ in range(40):
+        value = frozenset([value])
+    assert CODEC.dumps([value]).count("frozenset") == 41
+
+
+def test_the_class_of_a_value_is_found_without_its_content():
+    assert [CODEC.class_of(CODEC.dumps(each)) for each in (Box(), Plain(1), (1,), 1)] == [
+        *(Box, Plain, tuple, int)
+    ]
+    assert CODEC.class_of('{"$":"class Box","$":{"item":{"$":"class New","$":1}}}') is Box
+    assert CODEC.class_of('{"$":"class New","$":{}}') is None
