@@ -10,19 +10,26 @@ import enum
 from collections.abc import Callable
 from typing import Any
 
-from consensus.machines.codec import records, registry
-from consensus.machines.codec.batches import CONTAINERS, MAPPINGS
+from consensus.machines.codec import records
+from consensus.machines.codec.children import (
+    CONTAINERS,
+    MAPPINGS,
+    Siblings,
+    children_of,
+    has_children,
+)
 from consensus.machines.codec.conversions import CONVERSIONS, FIRST_CONVERSIONS
 from consensus.machines.codec.values import SCALARS, SETS, ValueCodec
 
-_is_record = ValueCodec().is_record
+_CODEC = ValueCodec()
+_COMPARING_CODEC = ValueCodec(canonical=True)
 
 
 def survives_pickle(kind: Any) -> bool:
     """Return whether ``pickle`` is known to copy instances of a class exactly."""
     if kind in SCALARS or kind is list or kind in FIRST_CONVERSIONS or issubclass(kind, enum.Enum):
         return True
-    if not _is_record(kind) or hasattr(kind, "__del__"):
+    if not _CODEC.is_record(kind) or hasattr(kind, "__del__"):
         return False
     if (kind.__reduce__, kind.__reduce_ex__) != (object.__reduce__, object.__reduce_ex__):
         return False
@@ -81,24 +88,17 @@ class Copier:
             return new
         if kind in CONVERSIONS:
             return value
-        if (content := _content_of(value)) is None:
+        form = _CODEC.form_of(kind)
+        try:
+            content = form.content_of(value) if form and form.has_children else None
+        except TypeError:
+            content = None
+        if form is None or content is None:
             return self._copy_other(value, self.copies)
-        if not _is_record(kind):
-            return registry.BY_TYPE[kind].decode(self.copy(content))
-        if issubclass(kind, tuple):
-            return records.instance_of(kind, self.copy(content))
+        if not form.is_record or issubclass(kind, tuple):
+            return form.value_of(self.copy(content))
         new = self.copies[id(value)] = object.__new__(kind)
         return records.fill(new, self.copy(content))
-
-
-def _content_of(value: Any) -> Any:
-    """Return the content of a record or of an object of a registered type; otherwise None."""
-    try:
-        if _is_record(type(value)):
-            return records.content_of(value)
-        return registry.BY_TYPE[type(value)].content_of(value)
-    except (TypeError, KeyError):
-        return None
 
 
 def is_same(first: Any, second: Any) -> bool:
@@ -110,23 +110,17 @@ def is_same(first: Any, second: Any) -> bool:
         if first is second or (id(first), id(second)) in seen:
             continue
         seen[id(first), id(second)] = pair
-        if kind is not type(second):
+        if kind is not type(second) or (kind in CONTAINERS and len(first) != len(second)):
             return False
-        if kind in CONTAINERS and kind not in SETS:
-            if len(first) != len(second):
+        if kind in SETS or not has_children(kind, _CODEC):
+            if not (kind in SCALARS or kind in CONVERSIONS) or first != second:
                 return False
-            pending += zip(first, second, strict=True)
-            if kind in MAPPINGS:
-                pending += zip(first.values(), second.values(), strict=True)
-        elif kind in SCALARS or kind in CONVERSIONS:
-            if first != second:
-                return False
-        elif (content := _content_of(first)) is None:
+            continue
+        groups = Siblings(kind, [first], []), Siblings(kind, [second], [])
+        try:
+            pending += zip(*(children_of(each, _COMPARING_CODEC) for each in groups), strict=False)
+        except TypeError:
             return False
-        else:
-            other = _content_of(second)
-            for name in records.layout_of(kind).caches if _is_record(kind) and other else ():
-                content.pop(name, None)
-                other.pop(name, None)
-            pending.append((content, other))
+        if groups[0].names != groups[1].names:
+            return False
     return True

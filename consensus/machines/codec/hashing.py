@@ -16,14 +16,8 @@ from typing import Any, Final
 from uuid import UUID
 
 from consensus.machines.codec import registry
-from consensus.machines.codec.batches import (
-    CONTAINERS,
-    Batch,
-    Group,
-    batches_of,
-    children_of,
-    has_children,
-)
+from consensus.machines.codec.batches import ValueBatch, batches_of
+from consensus.machines.codec.children import CONTAINERS, Siblings, children_of, has_children
 from consensus.machines.codec.conversions import is_fixed_zone
 from consensus.machines.codec.errors import ENDLESS, in_state
 from consensus.machines.codec.records import UNCHANGED, UNSET, caches_of
@@ -62,7 +56,7 @@ def hash_steps(
         if len(parts) > _ATTRIBUTES_MAX:
             parts = {WHOLE_STATE: parts}
     options: dict[str, Any] = {"exact": codec.exact, "keeps_supported": codec.keeps_supported}
-    hasher = _Hasher(ValueCodec(codec.classes, canonical=True, **options))
+    hasher = _StateHasher(ValueCodec(codec.classes, canonical=True, **options))
     hashes = {}
     for name, value in parts.items():
         with in_state(f".{name}"):
@@ -70,7 +64,7 @@ def hash_steps(
     return hashes
 
 
-class _Hasher:
+class _StateHasher:
     def __init__(self, codec: ValueCodec) -> None:
         self._codec = codec
         self._large: dict[int, tuple[Any, bytes]] = {}
@@ -114,7 +108,7 @@ class _Hasher:
                 digest.update(part.encode(errors="surrogatepass") if kind is str else part)
                 yield []
         else:
-            group = Group(kind, [value], [])
+            group = Siblings(kind, [value], [])
             children = children_of(group, self._codec)
             return (yield from self._sequence(self._group_bytes(group), children))
         return digest.digest()
@@ -129,7 +123,7 @@ class _Hasher:
                 yield []
         return digest.digest()
 
-    def _batch_bytes(self, batch: Batch) -> bytes:
+    def _batch_bytes(self, batch: ValueBatch) -> bytes:
         parts = []
         for types, groups in batch.layers:
             numbers = {group.kind: chr(number) for number, group in enumerate(groups)}
@@ -137,7 +131,7 @@ class _Hasher:
             parts += [f"/{len(types)}:{order}".encode(), *map(self._group_bytes, groups)]
         return b"".join(parts)
 
-    def _group_bytes(self, group: Group) -> bytes:
+    def _group_bytes(self, group: Siblings) -> bytes:
         """Describe the objects of a group, without what the next layer contains."""
         kind, objects, names = group
         facts: list[Any] = objects

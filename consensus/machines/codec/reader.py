@@ -27,10 +27,10 @@ def read_steps(
     Raises:
         ValueError: the text is not JSON.
     """
-    return _Reader(chunks, codec or ValueCodec()).read()
+    return _JsonReader(chunks, codec or ValueCodec()).read()
 
 
-class _Reader:
+class _JsonReader:
     """Reads one JSON value."""
 
     def __init__(self, chunks: Iterable[bytes], codec: ValueCodec) -> None:

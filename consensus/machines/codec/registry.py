@@ -4,47 +4,42 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, TypeVar
 
 from consensus.machines.codec.conversions import CONVERSIONS
-from consensus.machines.codec.records import content_of, instance_of, layout_of
+from consensus.machines.codec.forms import Form, record_form
+from consensus.machines.codec.records import layout_of
 
 T = TypeVar("T")
 
 
-class Registration(NamedTuple):
-    """The arguments of ``register_type``."""
+BY_TYPE: Final[dict[type, Form]] = {}
+BY_NAME: Final[dict[str, type]] = {}
 
-    kind: type
-    name: str
-    encode: Callable[[Any], Any]
-    decode: Callable[[Any], Any]
 
-    def content_of(self, value: Any) -> Any:
-        """Return ``encode(value)``; raise ``TypeError`` if that fails."""
+def _checked(kind: type, name: str, encode: Any, decode: Any) -> Callable[[Any], Any]:
+    """Return ``encode`` with ``TypeError`` for every mistake. The first value is also decoded."""
+    decoded: type | None = None
+
+    def content_of(value: Any) -> Any:
+        nonlocal decoded
         try:
-            content = self.encode(value)
-            if self.kind not in _decoded_once:  # otherwise the next restart would find the mistake
-                decoded = type(self.decode(self.encode(value)))
-            else:
-                decoded = self.kind
+            content = encode(value)
+            if decoded is not kind:
+                decoded = type(decode(encode(value)))
         except (MemoryError, RecursionError):
             raise
         except Exception as error:
             raise TypeError(
-                f"a function that is registered for {self.name} raised {type(error).__name__}"
+                f"a function that is registered for {name} raised {type(error).__name__}"
             ) from error
-        if type(content) is self.kind or decoded is not self.kind:
+        if type(content) is kind or decoded is not kind:
             raise TypeError(
-                f"encode must turn a {self.name} into other types, and decode must turn them back"
+                f"encode must turn a {name} into other types, and decode must turn them back"
             )
-        _decoded_once.add(self.kind)
         return content
 
-
-BY_TYPE: Final[dict[type, Registration]] = {}
-BY_NAME: Final[dict[str, Registration]] = {}
-_decoded_once: Final[set[type]] = set()
+    return content_of
 
 
 def register_type(
@@ -79,19 +74,16 @@ def register_type(
         raise TypeError(f"{kind.__name__} is supported without registration")
     if not re.fullmatch(r"[\w.\[\]-]+", name):
         raise TypeError(f"the name {name!r} must consist of letters, digits, '_', '-' and '.'")
-    if name in BY_NAME and not _is_same_definition(BY_NAME[name].kind, kind):
+    if name in BY_NAME and not _is_same_definition(BY_NAME[name], kind):
         raise TypeError(f"another class is registered as {name}: pass name=...")
     if encode is None and decode is None:
         layout_of(kind)  # refuses classes that have more than attributes
-        registration = Registration(
-            kind, name, content_of, lambda content: instance_of(kind, content)
-        )
+        form = record_form(kind, "type", name)
     elif callable(encode) and callable(decode):
-        registration = Registration(kind, name, encode, decode)
+        form = Form(_checked(kind, name, encode, decode), decode, "type", name, has_children=True)
     else:
         raise TypeError("register_type needs both functions, encode and decode, or neither")
-    BY_TYPE[kind] = BY_NAME[name] = registration
-    _decoded_once.discard(kind)
+    BY_TYPE[kind], BY_NAME[name] = form, kind
     return kind
 
 

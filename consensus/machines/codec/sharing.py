@@ -8,7 +8,7 @@ from itertools import islice
 from sys import getrefcount
 from typing import Any, Final
 
-from consensus.machines.codec.batches import Group, children_of, grouped, has_children
+from consensus.machines.codec.children import Siblings, children_of, grouped, has_children
 from consensus.machines.codec.records import layout_of
 from consensus.machines.codec.values import SCALARS, ValueCodec
 
@@ -24,7 +24,7 @@ _ONE_PLACE: Final = _reference_counts([[]])[0] + 1
 need not be remembered."""
 
 
-def _children(group: Group, codec: ValueCodec) -> Iterable[Any]:
+def _children(group: Siblings, codec: ValueCodec) -> Iterable[Any]:
     try:
         return children_of(group, codec)
     except TypeError:  # the encoder reports it, with the path
@@ -47,7 +47,7 @@ def is_mutable(value: Any, codec: ValueCodec) -> bool:
                 codec.is_record(kind) and layout_of(kind).is_frozen
             ):
                 return True
-        pending += _children(Group(kind, [value], []), codec)
+        pending += _children(Siblings(kind, [value], []), codec)
     return False
 
 

@@ -23,7 +23,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.errors import SnapshotFailed
-from consensus.machines.codec.batches import Batch, batches_of
+from consensus.machines.codec.batches import ValueBatch, batches_of
 from consensus.machines.codec.copying import survives_pickle
 from consensus.machines.codec.errors import (
     ENDLESS,
@@ -203,7 +203,7 @@ class _Encoder:
             yield _Part(visited=len(run))
         return items
 
-    def _freeze_items(self, items: Any, batch: Batch, path: _Path) -> _Part:
+    def _freeze_items(self, items: Any, batch: ValueBatch, path: _Path) -> _Part:
         """Freeze some items of a dictionary or list."""
         if batch.has_skipped or batch.contains_any(self._references.shared):
             return _Part(self._items_text(items, path, self._references))

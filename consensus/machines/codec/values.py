@@ -30,7 +30,6 @@ from consensus.machines.codec.conversions import (
     CONVERSIONS,
     FACTORIES,
     FIRST_FACTORIES,
-    is_fixed_zone,
     own_name,
 )
 from consensus.machines.codec.errors import (
@@ -41,6 +40,7 @@ from consensus.machines.codec.errors import (
     add_path,
     add_step,
 )
+from consensus.machines.codec.forms import Form, standard_form
 from consensus.machines.codec.levels import TAG, TRAILERS, Level, level_of_tag
 
 SCALARS: Final = frozenset({bool, int, float, str, type(None)})
@@ -181,7 +181,7 @@ class ValueCodec:
         tag = TAG.match(text)
         with contextlib.suppress(TypeError, InvalidValue):
             names_class = tag and tag[1].startswith(("class ", "record ", "type "))
-            kind: type = self._factory(tag[1]) if tag and names_class else type(self.loads(text))
+            kind: type = self._class(tag[1]) if tag and names_class else type(self.loads(text))
             return kind
         return None
 
@@ -229,11 +229,13 @@ class ValueCodec:
         """Return whether all keys are text, as in a JSON object."""
         return all(self.stored_type(kind) is str for kind in set(map(type, keys)))
 
+    def form_of(self, kind: type) -> Form | None:
+        """Return the form of a stored type; None if it is unsupported, a scalar or ``list``."""
+        return registry.BY_TYPE.get(kind) or standard_form(kind)
+
     def is_record(self, kind: type) -> bool:
         """Return whether instances of ``kind`` are stored by their attributes."""
-        if kind in registry.BY_TYPE:
-            return registry.BY_TYPE[kind].encode is records.content_of
-        return _is_record_class(kind)
+        return (form := self.form_of(kind)) is not None and form.is_record
 
     def attributes_of(self, record: Any) -> dict[str, Any]:
         """Return the content of a record."""
@@ -364,30 +366,22 @@ class ValueCodec:
             if factory := self.factory_name(value):
                 return "factory", [factory, dict(value)]
             kind = dict
-        if is_fixed_zone(kind):
-            offset, name = value.utcoffset(None), own_name(value)
-            return ("timezone", offset) if name is None else ("zone", [offset, name])
-        if kind in CONVERSIONS:
-            return kind.__name__, CONVERSIONS[kind].content_of(value)
-        if registered := registry.BY_TYPE.get(kind):
-            encode = self.attributes_of if self.is_record(kind) else registered.content_of
-            return f"type {registered.name}", encode(value)
-        if issubclass(kind, enum.Enum):
-            return f"class {self.classes.name_of(kind)}", value.value
-        if _is_record_class(kind):
-            name, content = self.classes.name_of(kind), self.attributes_of(value)
-            beyond_level_1 = (
-                records.UNSET in content
-                or records.layout_of(kind).is_model
-                or (isinstance(value, tuple) and len(content) > len(value))
+        if (form := self.form_of(kind)) is None:
+            raise TypeError(
+                f"an object of type {kind.__name__} cannot be replicated; use a dataclass, "
+                "an enumeration, a date or a built-in type, or call register_type"
             )
-            return f"{'record' if beyond_level_1 else 'class'} {name}", content
-        if models.is_wrapper(kind):
-            return f"pydantic {kind.__name__}", models.unwrap(value)
-        raise TypeError(
-            f"an object of type {kind.__name__} cannot be replicated; use a dataclass, "
-            "an enumeration, a date or a built-in type, or call register_type"
+        content = self.attributes_of(value) if form.is_record else form.content_of(value)
+        if form.family == "timezone" and (name := own_name(value)) is not None:
+            return "zone", [content, name]
+        if form.family != "class":
+            return f"{form.family} {form.name}".rstrip(), content
+        beyond_level_1 = form.is_record and (
+            records.UNSET in content
+            or records.layout_of(kind).is_model
+            or (isinstance(value, tuple) and len(content) > len(value))
         )
+        return f"{'record' if beyond_level_1 else 'class'} {self.classes.name_of(kind)}", content
 
     def factory_name(self, value: defaultdict[Any, Any]) -> str:
         """Return the stored name of a dictionary's factory; "" if it is stored as a ``dict``."""
@@ -418,30 +412,23 @@ class ValueCodec:
                 return content
             case "ref" if shared is not None:
                 return shared[content]
-            case "type":
-                return _registered(name).decode(content)
             case "zone":
                 return timezone(*content)
             case "factory":
-                return defaultdict(self._factory(content[0]), content[1])
+                stored, items = content
+                factory = self._class(stored) if " " in stored else FACTORIES[stored]
+                return defaultdict(factory, items)
             case "pydantic":
                 return models.wrap(name, content)
-        kind = self.classes.find(name if family in ("class", "record") else tag)
-        return kind(content) if issubclass(kind, enum.Enum) else records.instance_of(kind, content)
+        kind = self._class(tag)
+        form = registry.BY_TYPE[kind] if family == "type" else standard_form(kind)
+        assert form is not None
+        return form.value_of(content)
 
-    def _factory(self, stored: str) -> Any:
-        family, _, name = stored.partition(" ")
-        if not name:
-            return FACTORIES[stored]
-        return _registered(name).kind if family == "type" else self.classes.find(name)
-
-
-_is_record_class: Final[Callable[[type], bool]] = functools.cache(
-    lambda kind: records.is_value_class(kind) and not issubclass(kind, enum.Enum)
-)
-
-
-def _registered(name: str) -> registry.Registration:
-    if name not in registry.BY_NAME:
-        raise TypeError("call register_type for it in the machine's module")
-    return registry.BY_NAME[name]
+    def _class(self, tag: str) -> type:
+        family, _, name = tag.partition(" ")
+        if family != "type":
+            return self.classes.find(name if family in ("class", "record") else tag)
+        if name not in registry.BY_NAME:
+            raise TypeError("call register_type for it in the machine's module")
+        return registry.BY_NAME[name]

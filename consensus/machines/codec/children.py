@@ -1,0 +1,92 @@
+"""The children of an object: the objects of the state that are directly inside it.
+
+Objects are visited layer by layer and grouped by type, so that the loops over them run in C.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections import Counter, OrderedDict, defaultdict, deque
+from collections.abc import Iterable, Iterator
+from itertools import chain, islice
+from operator import attrgetter, methodcaller
+from typing import Any, Final, NamedTuple
+
+from consensus.machines.codec.errors import ITEM
+from consensus.machines.codec.records import layout_of
+from consensus.machines.codec.values import SETS, ValueCodec
+
+MAPPINGS: Final = frozenset({dict, OrderedDict, Counter, defaultdict})
+CONTAINERS: Final = MAPPINGS | {list, tuple, deque, *SETS}
+
+_END_ITEMS: Final = 16
+_flatten: Final = chain.from_iterable
+
+
+class Siblings(NamedTuple):
+    """The objects of one type in one layer."""
+
+    kind: type
+    objects: list[Any]
+    names: list[str]
+    """For each record, the names of its attributes."""
+
+
+def has_children(kind: type, codec: ValueCodec) -> bool:
+    """Return whether objects of a stored type can contain mutable objects."""
+    return kind in CONTAINERS or bool((form := codec.form_of(kind)) and form.has_children)
+
+
+def grouped(objects: list[Any], types: list[type]) -> Iterator[Siblings]:
+    """Yield the objects by type, in the order in which the types first occur."""
+    groups: dict[type, list[Any]] = {kind: [] for kind in dict.fromkeys(types)}
+    if len(groups) == 1:
+        groups[types[0]] = objects
+    else:
+        deque(map(list.append, map(groups.__getitem__, types), objects), maxlen=0)
+    return (Siblings(kind, members, []) for kind, members in groups.items())
+
+
+def children_of(group: Siblings, codec: ValueCodec) -> Iterable[Any]:
+    """Return the objects directly inside those of a group, and fill in ``group.names``."""
+    kind, objects, _ = group
+    if kind in MAPPINGS:
+        # dict.values is faster, but ignores the order of an OrderedDict.
+        values: Any = dict.values if kind is dict and codec.exact else methodcaller("values")
+        return chain(_flatten(objects), _flatten(map(values, objects)))
+    if kind in SETS and codec.canonical:
+        return _flatten(sorted(items, key=codec.text) for items in objects)
+    if kind in CONTAINERS:
+        return _flatten(objects)
+    if (form := codec.form_of(kind)) is None or not form.has_children:
+        return ()
+    return _attributes_of(group, codec) if form.is_record else list(map(form.content_of, objects))
+
+
+def _attributes_of(group: Siblings, codec: ValueCodec) -> Iterable[Any]:
+    kind, objects, names = group
+    layout = layout_of(kind)
+    fields = sorted(layout.fields)
+    if len(fields) > 1 and not layout.other_slots and not layout.is_model:
+        has_dict = hasattr(objects[0], "__dict__")
+        if not has_dict or set(fields).issuperset(_flatten(map(vars, objects))):
+            with contextlib.suppress(AttributeError):  # a field is not set
+                children = list(_flatten(map(attrgetter(*fields), objects)))
+                names += [",".join(fields)] * len(objects)
+                return children
+    contents = list(map(codec.attributes_of, objects))
+    names += map(",".join, contents)
+    return list(_flatten(map(dict.values, contents)))
+
+
+def sample_of(value: Any, codec: ValueCodec) -> list[tuple[str, Any]]:
+    """Return an object's children, of a container the last and first ones, with their steps."""
+    kind = codec.stored_type(type(value))
+    if kind not in CONTAINERS:
+        children = children_of(group := Siblings(kind, [value], []), codec)
+        steps = [f".{name}" for names in group.names for name in names.split(",")]
+        return list(zip(steps or [""], children, strict=False))
+    items = value.items() if kind in MAPPINGS else value
+    ends = [] if kind in SETS else list(islice(reversed(items), _END_ITEMS))
+    ends += islice(items, min(_END_ITEMS, len(items) - len(ends)))
+    return [(ITEM, item) for item in (_flatten(ends) if kind in MAPPINGS else ends)]
