@@ -6,8 +6,7 @@ commit 5603f06 supports, as that release wrote them.
 
 from pathlib import Path
 
-from consensus.machines.codec import Level
-from tests.consensus.machines.states import CODEC, describe, every_type, hashes, read, written
+from tests.consensus.machines.states import describe, every_type, hashes, read, written
 
 STORED = Path(__file__).parent / "stored"
 
@@ -20,7 +19,7 @@ def test_level_2_is_read():
 
 def test_level_1_is_read_and_written_as_before():
     data = (STORED / "values-1.txt").read_bytes()
-    assert written(read(data)) == written(read(data), CODEC.at_level(Level.TAGGED_1)) == data
+    assert written(read(data)) == data
 
 
 def test_hashes_are_equal_in_every_release_python_version_and_process():

@@ -3,7 +3,7 @@
 from consensus.machines.codec.classes import ClassTable
 from consensus.machines.codec.errors import InvalidValue, NeedsUpgrade
 from consensus.machines.codec.hashing import hash_steps
-from consensus.machines.codec.levels import TAGGED_TRAILER, Level, level_of
+from consensus.machines.codec.levels import Level, level_of
 from consensus.machines.codec.reader import read_steps
 from consensus.machines.codec.registry import register_type
 from consensus.machines.codec.sampling import check_sample
@@ -12,7 +12,6 @@ from consensus.machines.codec.values import SCALARS, ValueCodec, dumps_json, dum
 
 __all__ = [
     "SCALARS",
-    "TAGGED_TRAILER",
     "ClassTable",
     "InvalidValue",
     "JsonSnapshot",

@@ -23,7 +23,6 @@ class Level(enum.IntEnum):
 
 TRAILERS: Final = ("", '\n"tagged values 1"', '\n"tagged values 2"')
 """What follows a snapshot, by level. A release refuses a trailer that it does not know."""
-TAGGED_TRAILER: Final = TRAILERS[Level.TAGGED_1]
 
 _FIRST_TAGS: Final = frozenset({"class", *(kind.__name__ for kind in FIRST_CONVERSIONS)})
 TAG: Final = re.compile(r'\{"\$":"([^"]*)","\$":')

@@ -29,13 +29,11 @@ from consensus.machines.codec.errors import (
     ENDLESS,
     ITEM,
     InvalidValue,
-    NeedsUpgrade,
     at_step,
     in_state,
 )
 from consensus.machines.codec.levels import TRAILERS, Level, level_of
 from consensus.machines.codec.reader import read_steps
-from consensus.machines.codec.records import slots_of
 from consensus.machines.codec.sharing import find_shared
 from consensus.machines.codec.values import (
     SCALARS,
@@ -107,8 +105,8 @@ class _Encoder:
                 with contextlib.suppress(ValueError):  # an integer with too many digits
                     return dumps_json(items)[1:-1]
             text = self._items_text(items, part.path, None)
-        if self.level < (highest := max(self._codec.level, Level.TAGGED_1)):
-            self.level = max(self.level, min(level_of(text), highest))
+        if self.level < Level.NEWEST:
+            self.level = max(self.level, level_of(text))
         return text
 
     def freeze(self, state: Any, attributes: bool, share: bool) -> Iterator[_Part]:
@@ -118,12 +116,6 @@ class _Encoder:
             for count in find_shared(state, self._codec, self._references.shared, types):
                 yield _Part(visited=count)
             self.may_be_unreadable = any(map(self._codec.runs_own_code, types))
-        # Earlier releases would load such a state without an error, but not correctly.
-        if self._codec.level < Level.TAGGED_2:
-            if self._references.shared:
-                raise NeedsUpgrade("a state with one object in several places")
-            if attributes and slots_of(self._codec.classes.machine):
-                raise NeedsUpgrade("a state in slots")
         try:
             yield from self._freeze(state, (), ".{}" if attributes else ITEM)
         except RecursionError:

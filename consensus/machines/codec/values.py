@@ -20,7 +20,7 @@ import json
 import marshal
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterator
-from datetime import datetime, time, timezone
+from datetime import timezone
 from itertools import repeat
 from typing import Any, Final
 
@@ -36,12 +36,11 @@ from consensus.machines.codec.errors import (
     ENDLESS,
     ITEM,
     InvalidValue,
-    NeedsUpgrade,
     add_path,
     add_step,
 )
 from consensus.machines.codec.forms import Form, standard_form
-from consensus.machines.codec.levels import TAG, TRAILERS, Level, level_of_tag
+from consensus.machines.codec.levels import TAG, TRAILERS, Level
 
 SCALARS: Final = frozenset({bool, int, float, str, type(None)})
 SETS: Final = (set, frozenset)
@@ -127,7 +126,7 @@ class ValueCodec:
         exact: False writes subclasses of JSON's types, such as ``defaultdict`` and ``IntEnum``, as
             their base types, which members of every release can read.
         keeps_supported: without ``exact``, only unsupported subclasses become their base types.
-        level: below ``TAGGED_2``, writing a value of that level raises ``NeedsUpgrade``.
+        level: writing a value of a higher level raises ``NeedsUpgrade``.
         canonical: for hashes; attributes are sorted, and cached properties are left out.
     """
 
@@ -137,7 +136,7 @@ class ValueCodec:
         *,
         exact: bool = True,
         keeps_supported: bool = False,
-        level: Level = Level.TAGGED_2,
+        level: Level = Level.NEWEST,
         canonical: bool = False,
     ) -> None:
         self.classes = classes or ClassTable()
@@ -152,7 +151,9 @@ class ValueCodec:
         """Return the codec for a group whose oldest member reads ``level``."""
         if level == self.level:
             return self
-        return ValueCodec(self.classes, exact=self.exact and level > Level.PLAIN, level=level)
+        return ValueCodec(
+            self.classes, exact=self.exact, keeps_supported=self.keeps_supported, level=level
+        )
 
     def dumps(self, value: Any) -> str:
         """Return the text of a value.
@@ -251,13 +252,6 @@ class ValueCodec:
         tag, content = self._split(value, kind)
         if kind not in CONVERSIONS:
             self._try_reading(value, tag, content)
-        if self.level < Level.TAGGED_2:
-            if type(value) in (datetime, time):
-                del content[3:]  # level 1 has no names of time zones
-            elif tag == "zone":
-                return "timezone", content[0]
-            elif level_of_tag(tag) is Level.TAGGED_2:
-                raise NeedsUpgrade(f"this {type(value).__name__}")
         return tag, content
 
     def text(self, value: Any, references: References | None = None) -> str:

@@ -12,7 +12,6 @@ from consensus.machines.codec import (
     ClassTable,
     InvalidValue,
     Level,
-    NeedsUpgrade,
     ValueCodec,
     check_sample,
     hash_steps,
@@ -91,17 +90,10 @@ def test_errors_name_the_path_without_keys(check, size):
         hashes({"users": users})
 
 
-def test_level_1_writes_nothing_of_level_2():
-    codec = CODEC.at_level(Level.TAGGED_1)
-    for value in every_type():
-        try:
-            assert level_of(codec.dumps(value)) < Level.TAGGED_2
-        except NeedsUpgrade:
-            assert level_of(CODEC.dumps(value)) == Level.TAGGED_2
+def test_a_text_has_the_lowest_level_that_holds_its_value():
     assert level_of(CODEC.dumps(datetime(2026, 1, 1, tzinfo=CET))) == Level.TAGGED_2
-    assert written([Sealed((1,))] * 2, codec).endswith(b'"tagged values 1"')
-    with pytest.raises(NeedsUpgrade):
-        written([[]] * 2, codec)
+    assert written([Sealed((1,))] * 2).endswith(b'"tagged values 1"')
+    assert written([[]] * 2).endswith(b'"tagged values 2"')
 
 
 def test_mistakes_in_registrations_are_reported():

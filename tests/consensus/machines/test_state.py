@@ -10,7 +10,6 @@ import attrs
 import pytest
 
 from consensus import MethodMachine, command
-from consensus.machines.codec import Level, NeedsUpgrade
 from consensus.machines.state import copy_state, get_state, lost_slots, put_back
 from tests.consensus.machines.states import attached, hashes, machine_class, restored, written
 
@@ -140,8 +139,3 @@ def test_a_snapshot_without_slots_is_recognised():
     assert not lost_slots(machine, get_state(machine))
     del machine.cents
     assert not lost_slots(machine, get_state(machine))
-
-
-def test_slots_are_not_written_for_members_that_would_ignore_them():
-    with pytest.raises(NeedsUpgrade):
-        written(get_state(Slotted()), Slotted._methods.codec.at_level(Level.TAGGED_1))
