@@ -37,8 +37,8 @@ class SessionEnded(ConsensusError):
 class Session:
     """A session with a group that replicates a ``SessionMachine``.
 
-    ``propose`` sends a command again until its outcome is known; the machine applies it once. A
-    ``Handle`` works with a session as with a node. See ``SessionMachine`` for an example.
+    ``propose`` sends a command again until its outcome is known; the machine applies it once.
+    New programs need no session: the proxies of a ``Replica`` or client apply each call once.
 
     Args:
         node: a ``Node`` or ``Client``.

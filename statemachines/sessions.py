@@ -142,12 +142,8 @@ class _SessionAdapter(Adapter):
 class SessionMachine(StateMachine, adapter=_SessionAdapter):
     """A machine in memory with client sessions.
 
-    ::
-
-        async with Node(SessionMachine(Counter()), engine) as node:
-            async with Session(node) as session:
-                counter = Handle(session, Counter)
-                await counter.add(amount=1)  # counts once, however often it was sent
+    It remains for groups whose log already has sessions. New programs need no sessions: the
+    proxies of a ``Replica`` or client apply each call once, however often they send it.
 
     Guarantees: a command of a session is applied at most once, and every copy of it has the same
     result until the client acknowledges the result or the session ends. A session ends when no

@@ -1,0 +1,71 @@
+"""Writes the state in a backup as JSON, without the classes of its machines."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import json
+from collections.abc import Iterable, Iterator
+from importlib.metadata import entry_points
+from itertools import chain
+from pathlib import Path
+from typing import Final, TextIO, cast
+
+import attrs
+
+from consensus.backup.file import open_backup
+from consensus.backup.untagged import loads_untagged
+from consensus.group.snapshots import machine_states
+
+STATES_GROUP: Final = "raftyard.states"
+"""The group of entry points by which a package shows the snapshots of its machines.
+
+Each is a function of a snapshot's first ``START_BYTES`` or more, and of all its chunks. It returns
+the parts of a JSON text, or None, without reading a chunk, if the snapshot has another format.
+"""
+START_BYTES: Final = 1024
+
+
+def write_backup_json(path: Path | str, output: TextIO) -> None:
+    """Write the fields of a backup's ``BackupInfo``, and the state of each of its ``machines``.
+
+    A state that is not JSON is written by the package of its machine: a database, for example, as
+    ``{"tables": {name: rows}}``. Any other state is written as ``{"base64": text}``.
+
+    Raises:
+        StorageError: the backup is damaged or cannot be read.
+    """
+    with open_backup(path) as backup:
+        fields = attrs.asdict(backup.info)
+        only_name = (fields.pop("machine") or {}).get("machine", "")
+        states = (
+            (name or only_name, state_json(each)) for name, each in machine_states(backup.chunks())
+        )
+        described = ((name, [json.dumps(value)]) for name, value in fields.items())
+        output.writelines(_object([*described, ("machines", _object(states))]))
+        output.write("\n")
+
+
+def _object(items: Iterable[tuple[str, Iterable[str]]]) -> Iterator[str]:
+    yield "{"
+    for number, (name, value) in enumerate(items):
+        yield f"{',' if number else ''}\n{json.dumps(name)}: "
+        yield from value
+    yield "\n}"
+
+
+def state_json(chunks: Iterator[bytes]) -> Iterable[str]:
+    """Return the JSON text of one machine's snapshot, in parts."""
+    start = b""
+    while len(start) < START_BYTES and (chunk := next(chunks, None)) is not None:
+        start += chunk
+    chunks = chain([start], chunks)
+    for entry in entry_points(group=STATES_GROUP):
+        with contextlib.suppress(ImportError):  # such as a build of Python without sqlite3
+            if (parts := entry.load()(start, chunks)) is not None:
+                return cast(Iterable[str], parts)
+    data = b"".join(chunks)
+    try:
+        return [json.dumps(loads_untagged(data.decode()), indent=1)]
+    except (ValueError, RecursionError):
+        return [json.dumps({"base64": base64.b64encode(data).decode()})]
