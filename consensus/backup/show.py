@@ -64,7 +64,11 @@ def state_json(chunks: Iterator[bytes]) -> Iterable[str]:
         with contextlib.suppress(ImportError):  # such as a build of Python without sqlite3
             if (parts := entry.load()(start, chunks)) is not None:
                 return cast(Iterable[str], parts)
-    data = b"".join(chunks)
+    return plain_json(b"".join(chunks))
+
+
+def plain_json(data: bytes) -> Iterable[str]:
+    """Return the JSON text of a snapshot for which no package has a format."""
     try:
         return [json.dumps(loads_untagged(data.decode()), indent=1)]
     except (ValueError, RecursionError):
