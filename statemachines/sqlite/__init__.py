@@ -2,6 +2,7 @@
 
 from statemachines.sqlite.connection import Connection, Cursor
 from statemachines.sqlite.database import Database, Result
+from statemachines.sqlite.definitions import Functions
 from statemachines.sqlite.machine import SqliteMachine
 from statemachines.sqlite.transfer import export_database, import_database
 
@@ -9,6 +10,7 @@ __all__ = [
     "Connection",
     "Cursor",
     "Database",
+    "Functions",
     "Result",
     "SqliteMachine",
     "export_database",

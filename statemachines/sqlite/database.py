@@ -3,11 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, TypedDict
+from typing import Any, ClassVar, Final, TypedDict, cast
 
-from consensus import command, query
+from consensus import command
+from consensus import query as _query
+from statemachines.sqlite import leases, transactions
 from statemachines.sqlite.connection import Cursor, Parameters
-from statemachines.sqlite.machine import SqliteMachine
+from statemachines.sqlite.json_values import JsonResult, decode_parameters, encode_result
+from statemachines.sqlite.machine import SqliteMachine, scope_of
+from statemachines.sqlite.scopes import CommandScope
+
+_TRANSACTION_TIMEOUT_S: Final = 600.0
 
 
 class Result(TypedDict):
@@ -33,7 +39,19 @@ def _bound(parameters: Any) -> Parameters:
 
 
 class Database(SqliteMachine):
-    """Runs the SQL of its callers. Each call is one transaction."""
+    """Runs the SQL of its callers. Each call is one transaction.
+
+    The methods whose names begin with ``transaction_`` are the protocol of
+    ``statemachines.sqlite.dbapi``, whose transactions span several calls.
+    """
+
+    transaction_timeout_s: ClassVar[float] = _TRANSACTION_TIMEOUT_S
+    """For how long a transaction can renew its lease, from the time when it began to wait."""
+
+    def environment(self) -> str:
+        is_default = self.transaction_timeout_s == _TRANSACTION_TIMEOUT_S
+        own = "" if is_default else f", transaction_timeout_s={self.transaction_timeout_s}"
+        return super().environment() + own
 
     @command
     def execute(self, sql: str, parameters: Parameters | None = None) -> Result:
@@ -59,7 +77,7 @@ class Database(SqliteMachine):
                     raise TypeError("a statement must be SQL, or a pair of SQL and its parameters")
         return results
 
-    @query
+    @_query
     def query(  # type: ignore[override]
         self, sql: str, parameters: Parameters | None = None, named: bool = False
     ) -> list[Any]:
@@ -71,6 +89,104 @@ class Database(SqliteMachine):
         if len(set(names)) < len(names):
             raise ValueError("two columns have the same name: rename one with AS")
         return [dict(zip(names, row, strict=True)) for row in cursor]
+
+    @command
+    def execute_json(self, sql: str, parameters: Parameters | None = None) -> JsonResult:
+        """Run one statement. The result names its columns, and a BLOB is ``{"base64": ...}``."""
+        return encode_result(self.db.execute(sql, decode_parameters(_bound(parameters))))
+
+    @_query
+    def query_json(self, sql: str, parameters: Parameters | None = None) -> JsonResult:
+        """Like ``execute_json``, for a statement that only reads."""
+        return encode_result(self.db.execute(sql, decode_parameters(_bound(parameters))))
+
+    @command
+    def vacuum(self) -> None:
+        """Rewrite the database without its free pages, on all members."""
+        transactions.vacuum(_command(self))
+
+    # -- The protocol of the driver; see ``transactions`` ----------------------------------------
+
+    @command
+    def transaction_lock(self, ticket: str, lease_ms: int, shared: bool) -> dict[str, Any]:
+        """Join the queue of writers."""
+        limit_s = self.transaction_timeout_s
+        return transactions.lock(_command(self), ticket, lease_ms, shared, limit_s)
+
+    @command
+    def transaction_renew(self, ticket: str, lease_ms: int) -> dict[str, Any]:
+        """Extend a lease, or a place in the queue."""
+        return transactions.renew(_command(self), ticket, lease_ms)
+
+    @command
+    def transaction_unlock(self, ticket: str) -> None:
+        """Leave the queue without a write."""
+        scope = _command(self)
+        scope.leases = leases.without(scope.leases, ticket)
+
+    @command
+    def transaction_commit(
+        self, ticket: str, writes: list[Any], time_ms: int, foreign_keys: bool | None
+    ) -> dict[str, Any]:
+        """Run the writes of the transaction that has the lease."""
+        return transactions.commit(_command(self), ticket, writes, time_ms, foreign_keys)
+
+    @command
+    def transaction_autocommit(
+        self, ticket: str | None, statement: list[Any], foreign_keys: bool | None, types: bool
+    ) -> dict[str, Any]:
+        """Run one statement, unless another transaction has the lease."""
+        return transactions.autocommit(_command(self), ticket, statement, foreign_keys, types)
+
+    @_query
+    def transaction_turn(self, ticket: str) -> str:
+        """Return whether a ticket has the lease. Waiting clients watch this query."""
+        return transactions.turn(scope_of(self).store.batches.leases, ticket)
+
+    @_query
+    def transaction_read_once(self, statement: list[Any], types: bool) -> dict[str, Any]:
+        """Run a read outside a transaction."""
+        return transactions.read_once(scope_of(self), statement, types)
+
+    @_query
+    def transaction_read(
+        self, snapshot: str | None, earlier: list[Any], statement: list[Any] | None, types: bool
+    ) -> dict[str, Any]:
+        """Run a read in the snapshot of a transaction."""
+        return transactions.read(scope_of(self).store, snapshot, earlier, statement, types)
+
+    @_query
+    def transaction_end_read(self, snapshot: str) -> None:
+        """Close the snapshot of a transaction."""
+        transactions.end_read(scope_of(self).store, snapshot)
+
+    @_query
+    def transaction_execute(
+        self,
+        ticket: str,
+        snapshot: str | None,
+        offset: int,
+        writes: list[Any],
+        statement: list[Any],
+        is_write: bool,
+        time_ms: int | None,
+        foreign_keys: bool | None,
+        types: bool,
+    ) -> dict[str, Any]:
+        """Run a statement of the transaction that has the lease, without committing it."""
+        return transactions.execute(
+            *(scope_of(self).store, ticket, snapshot, offset, writes, statement),
+            *(is_write, time_ms, foreign_keys, types),
+        )
+
+    @_query
+    def transaction_foreign_keys(self) -> bool:
+        """Return whether foreign keys are enforced for a connection that has not chosen."""
+        return bool(self.foreign_keys)
+
+
+def _command(database: Database) -> CommandScope:
+    return cast(CommandScope, scope_of(database))
 
 
 def _in_order(items: Any, name: str) -> Sequence[Any]:

@@ -58,7 +58,7 @@ class Directory:
         """Begin an empty database. The old one is kept, in case no other member has its data."""
         self.close()
         with storage_errors(self._path):
-            if self.store is None or self.store.position.index:
+            if self.store is None or self.store.batches.position.index:
                 for suffix in "", "-wal":
                     (self._path / f"{_DISCARDED}{suffix}").unlink(missing_ok=True)
                     with contextlib.suppress(FileNotFoundError):

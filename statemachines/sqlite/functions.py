@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Callable, Sequence
-from functools import partial
+from datetime import datetime
+from functools import lru_cache, partial
+from random import Random
 from typing import Any, Final, NoReturn
-
-from consensus import context
 
 TIME_FUNCTIONS: Final = {
     **dict.fromkeys(["date", "time", "datetime", "julianday"], (0,)),
@@ -40,6 +40,16 @@ def _word(argument: Any) -> str:
     return argument[:16].partition("\0")[0].lower() if isinstance(argument, str) else ""
 
 
+def _is_date(argument: Any) -> bool:
+    """Return whether an argument is certainly no keyword, without the cost of ``_word``."""
+    return type(argument) in (int, float) or (type(argument) is str and argument[:1].isdigit())
+
+
+@lru_cache(256)
+def _call_sql(function: str, count: int) -> str:
+    return f"SELECT {function}({','.join('?' * count)})"
+
+
 def reads_clock(function: str, *arguments: Any) -> bool:
     """Return whether a call of a time function depends on the current time."""
     positions = TIME_FUNCTIONS[function]
@@ -49,11 +59,15 @@ def reads_clock(function: str, *arguments: Any) -> bool:
 
 
 class TimeFunctions:
-    """Replaces 'now' with ``context.now()``, and lets another connection compute the result."""
+    """Replaces 'now' with the result of ``now``, and lets another connection compute the result."""
 
-    def __init__(self, connection: sqlite3.Connection, refuse: Refuse | None) -> None:
+    def __init__(
+        self, connection: sqlite3.Connection, refuse: Refuse | None, now: Callable[[], datetime]
+    ) -> None:
         self._refuse = refuse
+        self._now = now
         self._original = sqlite3.connect(":memory:", check_same_thread=False)
+        self._cursor = self._original.cursor()
         for name in TIME_FUNCTIONS:
             # Indexes accept only deterministic functions; see ``guards`` for 'now' in them.
             connection.create_function(name, -1, partial(self._call, name), deterministic=True)
@@ -66,6 +80,8 @@ class TimeFunctions:
     def _call(self, name: str, *given: Any) -> Any:
         positions = TIME_FUNCTIONS[name]
         arguments = [*given, "now"] if len(given) == positions[0] else list(given)
+        if len(given) == len(arguments) == 1 and _is_date(given[0]):
+            return self._compute(name, given[0])
         words = list(map(_word, arguments))
         if self._refuse and not {"localtime", "utc"}.isdisjoint(words[positions[-1] + 1 :]):
             self._refuse(
@@ -74,11 +90,13 @@ class TimeFunctions:
             )
         for at in positions:
             if at < len(words) and words[at] in _NOW:
-                arguments[at] = context.now().replace(tzinfo=None).isoformat(" ", "milliseconds")
+                arguments[at] = self._now().replace(tzinfo=None).isoformat(" ", "milliseconds")
                 if words[at] != "now" and name != "timediff":
                     arguments.append("subsec")
-        sql = f"SELECT {name}({','.join('?' * len(arguments))})"
-        return self._original.execute(sql, arguments).fetchone()[0]
+        return self._compute(name, *arguments)
+
+    def _compute(self, name: str, *arguments: Any) -> Any:
+        return self._cursor.execute(_call_sql(name, len(arguments)), arguments).fetchone()[0]
 
     def integer(self, value: Any) -> int:
         """Convert a value as SQLite does."""
@@ -92,20 +110,23 @@ def refuse_unsafe_functions(connection: sqlite3.Connection, refuse: Refuse) -> N
     _refuse_all(connection, _UNSAFE, refuse, "reaches outside the database and is not allowed")
 
 
-def replicate_functions(connection: sqlite3.Connection, refuse: Refuse) -> TimeFunctions:
-    """Make all functions of a connection depend on the running command only."""
-    times = TimeFunctions(connection, refuse)
+def replicate_functions(
+    connection: sqlite3.Connection,
+    refuse: Refuse,
+    now: Callable[[], datetime],
+    random: Callable[[], Random],
+) -> TimeFunctions:
+    """Make the functions of a connection take the time and random numbers from the arguments."""
+    times = TimeFunctions(connection, refuse, now)
     bytes_max = connection.getlimit(sqlite3.SQLITE_LIMIT_LENGTH)
 
     def random_blob(size: Any) -> bytes:
         if (size := max(1, times.integer(size))) > bytes_max:
             raise OverflowError  # becomes "string or blob too big"
-        return context.random().randbytes(size)
+        return random().randbytes(size)
 
     # Like SQLite's, it never returns the one number for which abs() fails.
-    connection.create_function(
-        "random", 0, lambda: max(1, context.random().getrandbits(64)) - 2**63
-    )
+    connection.create_function("random", 0, lambda: max(1, random().getrandbits(64)) - 2**63)
     connection.create_function("randomblob", 1, random_blob)
     _refuse_all(connection, _OF_ONE_MEMBER, refuse, "differs between members: use it in a query")
     return times

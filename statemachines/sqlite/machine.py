@@ -16,11 +16,12 @@ from consensus import Position, StateSnapshot, command
 from consensus.errors import StorageError
 from consensus.plugins import DurableMethodMachine, Hashes, RolledBack, Step, Steps, run_steps
 from statemachines.sqlite.connection import Connection
+from statemachines.sqlite.definitions import Functions, describe
 from statemachines.sqlite.directory import Directory
-from statemachines.sqlite.errors import is_statement_error, storage_errors
+from statemachines.sqlite.errors import is_statement_error
 from statemachines.sqlite.hashing import combined
 from statemachines.sqlite.migrations import Migrations, command_name
-from statemachines.sqlite.scopes import CURRENT, CommandScope, QueryScope
+from statemachines.sqlite.scopes import CURRENT, CommandScope, QueryScope, Scope
 from statemachines.sqlite.session import Settings
 from statemachines.sqlite.store import Store
 
@@ -108,13 +109,19 @@ class SqliteMachine(DurableMethodMachine):
     @property
     def db(self) -> Connection:
         """The database, while a command or query runs."""
-        scope = CURRENT.get()
-        if scope is None or scope.machine is not self:
-            raise AttributeError(
-                "self.db exists only in methods with @command or @query; create tables in the "
-                "class attribute `migrations`"
-            )
-        return scope.connection
+        return scope_of(self).connection
+
+    @classmethod
+    def define_functions(cls, functions: Functions) -> None:
+        """Override this to add SQL functions and collations. It runs for each connection.
+
+        Their results must depend only on their arguments, and must never change::
+
+            @classmethod
+            def define_functions(cls, functions):
+                super().define_functions(functions)
+                functions.create_function("casefold", 1, str.casefold, deterministic=True)
+        """
 
     # -- DurableMethodMachine ------------------------------------------------------------------
 
@@ -123,39 +130,38 @@ class SqliteMachine(DurableMethodMachine):
         if store.failure:
             raise store.failure
         self._raftyard_sqlite.migrations.running = None
-        with storage_errors(store.path):
-            store.writer.begin()
+        store.batches.begin()
 
     def command_scope(self) -> AbstractContextManager[Any]:
         store = _store(self)
         scope = CommandScope(self, store, self._raftyard_sqlite.migrations)
-        return scope if store.writer.in_transaction else scope.without_batch()
+        return scope if store.batches.is_running else scope.without_batch()
 
     def ends_batch(self) -> bool:
-        return _store(self).writer.must_commit or bool(self._raftyard_sqlite.migrations.running)
+        return _store(self).batches.must_end or bool(self._raftyard_sqlite.migrations.running)
 
     def commit_batch(self, position: Position, outcomes: bytes, obsolete_index: int) -> None:
         store, migrations = _store(self), self._raftyard_sqlite.migrations
-        if not store.writer.in_transaction:
+        batches, writer = store.batches, store.writer
+        if batches.has_writer and not writer.in_transaction:
             raise RolledBack
-        with storage_errors(store.path):
-            can_fail = store.writer.must_commit
+        with writer.storage_errors():
+            can_fail = batches.has_writer and writer.must_commit
             try:
-                store.writer.store_batch(position, outcomes, obsolete_index)
-                store.writer.commit()
+                batches.commit(position, outcomes, obsolete_index)
             except sqlite3.Error as error:
                 if not can_fail:
                     raise
                 if not is_statement_error(error):
-                    store.writer.fail(error)
+                    writer.fail(error)
                 migrations.failed(error)
                 raise RolledBack(error) from None
-            store.committed(position, migrated=bool(migrations.running))
+            if migrations.running:
+                store.read_migrations()
+        batches.end()
 
     def abort_batch(self) -> None:
-        store = _store(self)
-        with storage_errors(store.path):
-            store.writer.rollback()
+        _store(self).batches.end()
 
     def interrupt_batch(self) -> None:
         _store(self).writer.is_interrupted = True
@@ -176,9 +182,9 @@ class SqliteMachine(DurableMethodMachine):
     def environment(self) -> str:
         release = ".".join(map(str, sqlite3.sqlite_version_info[:2]))
         names = ("foreign_keys", "result_bytes_max", "statement_steps_max")
-        return ", ".join(
-            [f"SQLite {release}", *(f"{name}={getattr(self, name)}" for name in names)]
-        )
+        settings = [f"{name}={getattr(self, name)}" for name in names]
+        functions = describe(self.define_functions)
+        return ", ".join(filter(None, [f"SQLite {release}", *settings, functions]))
 
     def problems(self) -> list[str]:
         parts, store = self._raftyard_sqlite, _opened_store(self)
@@ -199,7 +205,7 @@ class SqliteMachine(DurableMethodMachine):
 
     def position(self) -> Position:
         store = _opened_store(self)
-        return store.position if store else Position()
+        return store.batches.position if store else Position()
 
     def snapshot(self) -> StateSnapshot:
         """Return the database as an SQLite file. Its bytes differ between members."""
@@ -228,6 +234,17 @@ class SqliteMachine(DurableMethodMachine):
             directory.close()
 
 
+def scope_of(machine: SqliteMachine) -> Scope:
+    """Return the running command or query of a machine."""
+    scope = CURRENT.get()
+    if scope is None or scope.machine is not machine:
+        raise AttributeError(
+            "self.db exists only in methods with @command or @query; create tables in the "
+            "class attribute `migrations`"
+        )
+    return scope
+
+
 def _migration_command(number: int) -> Any:
     def migrate(self: SqliteMachine, script: str) -> None:
         """Apply a migration. Members call this themselves."""
@@ -246,7 +263,7 @@ def _open(machine: SqliteMachine, path: Path, *, temporary: bool) -> Directory:
         )
     SqliteMachine.close(machine)
     parts = machine._raftyard_sqlite
-    settings = Settings(*(getattr(machine, name) for name in Settings._fields))
+    settings = Settings.of(machine)
     parts.migrations, parts.sizes = Migrations(type(machine)), _sizes(machine)
     parts.directory = Directory(path, settings, context_time=temporary)
     parts.directory.open()

@@ -14,7 +14,6 @@ from typing import Any
 from consensus.plugins import encode_call
 from statemachines.sqlite import tables
 from statemachines.sqlite.connection import Connection
-from statemachines.sqlite.errors import storage_errors
 from statemachines.sqlite.writer import Writer
 
 
@@ -50,7 +49,7 @@ class Migrations:
         except (sqlite3.Error, ValueError) as error:
             self.failed(error)
             raise
-        with storage_errors(writer.path):
+        with writer.storage_errors():
             tables.add_migration(writer.run, script)
 
     def failed(self, error: Exception) -> None:

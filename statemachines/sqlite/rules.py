@@ -21,9 +21,9 @@ _SCHEMA_PRAGMAS: Final = frozenset(
         "quick_check",
     }
 )
-_WRITABLE_PRAGMAS: Final = frozenset({"user_version", "application_id", "defer_foreign_keys"})
+WRITABLE_PRAGMAS: Final = frozenset({"user_version", "application_id", "defer_foreign_keys"})
 # Full-text and R*Tree indexes read the last two.
-_READABLE_PRAGMAS: Final = _WRITABLE_PRAGMAS | {
+_READABLE_PRAGMAS: Final = WRITABLE_PRAGMAS | {
     "foreign_keys",
     "encoding",
     "page_size",
@@ -61,7 +61,7 @@ def refusal(action: int, first: str, second: str, database: str | None, *, write
         if (
             first in _SCHEMA_PRAGMAS
             or (readable and not second)
-            or (writes and first in _WRITABLE_PRAGMAS)
+            or (writes and first in WRITABLE_PRAGMAS)
         ):
             return ""
         return f"this use of PRAGMA {first} is not allowed in a {'command' if writes else 'query'}"

@@ -9,34 +9,48 @@ from contextvars import ContextVar
 from typing import Final
 
 from consensus.errors import StorageError, UncertainError
+from statemachines.sqlite import leases
 from statemachines.sqlite.connection import Connection
 from statemachines.sqlite.migrations import Migrations
-from statemachines.sqlite.session import Session
+from statemachines.sqlite.session import Reader, Session
 from statemachines.sqlite.store import Store
 
 CURRENT: Final[ContextVar[Scope | None]] = ContextVar("SQLite scope", default=None)
 
 
 class Scope:
-    """One call of ``machine``."""
-
-    _session: Session
+    """One call of ``machine``. It takes a connection when it first uses the database."""
 
     def __init__(self, machine: object, store: Store, migrations: Migrations) -> None:
         self.machine = machine
-        self._store = store
+        self.store = store
         self._migrations = migrations
+        self._used: tuple[Session, Connection] | None = None
+
+    @property
+    def session(self) -> Session:
+        return self._use()[0]
+
+    @property
+    def connection(self) -> Connection:
+        return self._use()[1]
+
+    def _use(self) -> tuple[Session, Connection]:
+        if self._used is None:
+            session = self._begin()
+            self._used = session, Connection(session)
+        return self._used
 
     def __enter__(self) -> None:
-        self._session = self._begin()
-        self.connection = Connection(self._session)
         self._token = CURRENT.set(self)
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         CURRENT.reset(self._token)
-        self.connection.close()
-        failure = self._session.failure
-        self._end(succeeded=error is None and failure is None)
+        failure = None
+        if self._used is not None:
+            self.connection.close()
+            failure = self.session.failure
+        failure = self._end(succeeded=error is None and failure is None) or failure
         if (
             failure is not error
             and failure
@@ -46,51 +60,78 @@ class Scope:
         if type(error) is sqlite3.OperationalError and (
             "no such" in str(error) or "no column" in str(error)
         ):
-            reason = self._migrations.why_pending(self._store.migrations)
+            reason = self._migrations.why_pending(self.store.migrations)
             if reason and str(error) not in reason:
                 error.args = (f"{error} ({reason})",)
 
     def _begin(self) -> Session:
         raise NotImplementedError
 
-    def _end(self, *, succeeded: bool) -> None:
+    def _end(self, *, succeeded: bool) -> Exception | None:
+        """Return an error of ``_begin``, which counts even if the call has caught it."""
         raise NotImplementedError
 
 
 class CommandScope(Scope):
-    """A savepoint in the transaction of a batch."""
+    """A savepoint in the transaction of a batch.
+
+    Attributes:
+        leases: the queue, which becomes that of the batch if the command succeeds.
+        has_turn: the command has waited for its turn in the queue. Another command that uses the
+            database ends the lease of the open transaction.
+        foreign_keys: overrides the machine's setting; see ``Batches.must_end``.
+    """
+
+    has_turn = False
+    foreign_keys: bool | None = None
+    _failure: Exception | None = None
+
+    def __enter__(self) -> None:
+        self.leases = self.store.batches.new_leases
+        super().__enter__()
 
     def _begin(self) -> Session:
-        self._store.writer.begin_command()
-        return self._store.writer
+        try:
+            writer = self.store.batches.take_writer(self.foreign_keys)
+            writer.begin_command()
+        except StorageError as error:
+            self._failure = error
+            raise
+        return writer
 
-    def _end(self, *, succeeded: bool) -> None:
-        self._store.writer.end_command(keep=succeeded)
+    def _end(self, *, succeeded: bool) -> Exception | None:
+        batches = self.store.batches
+        if self._used is not None:
+            batches.writer.end_command(keep=succeeded)
+            if self.leases and not self.has_turn:
+                self.leases = leases.without(self.leases, leases.holder(self.leases))
+        if succeeded:
+            batches.new_leases = self.leases
+        return self._failure
 
     @contextmanager
     def without_batch(self) -> Iterator[None]:
         """Enter the scope in a transaction of its own, as in a unit test."""
-        writer = self._store.writer
-        writer.begin()
+        batches = self.store.batches
+        batches.begin()
         try:
             with self:
                 yield
-            writer.commit()
+            batches.commit(None, b"", 0)
+            self.store.read_migrations()
         finally:
-            writer.rollback()
-        self._store.committed(self._store.position, migrated=True)
+            batches.end()
 
 
 class QueryScope(Scope):
     """A read transaction."""
 
+    _reader: Reader | None = None
+
     def _begin(self) -> Session:
-        self._reader = self._store.take_reader()
-        self._reader.begin(self._store.writer.schema_changes)
+        self._reader = self.store.begin_read()
         return self._reader
 
     def _end(self, *, succeeded: bool) -> None:
-        try:
-            self._reader.end()
-        finally:
-            self._store.return_reader(self._reader)
+        if self._reader is not None:
+            self.store.end_read(self._reader)

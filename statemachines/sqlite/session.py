@@ -6,21 +6,38 @@ import math
 import secrets
 import sqlite3
 import time
+from collections.abc import Callable
+from contextlib import AbstractContextManager
 from pathlib import Path
+from random import Random
 from typing import Any, ClassVar, Final, NamedTuple, NoReturn
 
+from consensus import context
 from consensus.errors import ReadFailed
+from statemachines.sqlite.definitions import Define, Functions
 from statemachines.sqlite.errors import (
     code_of,
     confirmed_fault,
     is_statement_error,
+    storage_errors,
     suggests_damage,
 )
 from statemachines.sqlite.functions import TimeFunctions, refuse_unsafe_functions
 from statemachines.sqlite.rules import RESERVED_PREFIX, refusal
+from statemachines.sqlite.syntax import as_view
 
 ROW_BYTES_MAX: Final = 64 * 1024 * 1024
+LIMITS: Final = {
+    sqlite3.SQLITE_LIMIT_LENGTH: ROW_BYTES_MAX,
+    sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER: 32766,
+    sqlite3.SQLITE_LIMIT_FUNCTION_ARG: 127,
+    sqlite3.SQLITE_LIMIT_ATTACHED: 0,
+}
+"""Some of the defaults depend on how SQLite was compiled."""
 
+_TYPES_MAX: Final = 1_000
+_TYPES_CHARACTERS_MAX: Final = 10_000
+_UNREPLICATED: Final = Random()
 _CHECK_TIME_SHARE: Final = 0.05
 """The part of its time that a connection spends on checking an intact file for failing queries."""
 _OWN: Final = f" /* {secrets.token_hex(8)} */"
@@ -35,6 +52,21 @@ class Settings(NamedTuple):
     query_timeout_s: float
     result_bytes_max: int
     statement_steps_max: int
+    define_functions: Define
+
+    @classmethod
+    def of(cls, machine: object) -> Settings:
+        return cls(*(getattr(machine, name) for name in cls._fields))
+
+    def connect(self, path: Path, random: Callable[[], Random] = Random) -> sqlite3.Connection:
+        """Return a connection that has the machine's functions and collations."""
+        connection = connect(path)
+        try:
+            self.define_functions(Functions(connection, random))
+        except BaseException:
+            connection.close()
+            raise
+        return connection
 
 
 def connect(path: Path) -> sqlite3.Connection:
@@ -58,12 +90,10 @@ class Session:
         self._refusal = ""
         self._is_own = False
         self._times: TimeFunctions | None = None
-        self._raw = connect(path)
-        # Some of these defaults depend on how SQLite was compiled.
-        self._raw.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, ROW_BYTES_MAX)
-        self._raw.setlimit(sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER, 32766)
-        self._raw.setlimit(sqlite3.SQLITE_LIMIT_FUNCTION_ARG, 127)
-        self._raw.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, 0)
+        self._types: dict[tuple[int, str], list[str] | None] = {}
+        self._raw = settings.connect(path, self._random)
+        for category, limit in LIMITS.items():
+            self._raw.setlimit(category, limit)
         self._raw.set_authorizer(self._authorize)
         refuse_unsafe_functions(self._raw, self._refuse)
         self.run("PRAGMA trusted_schema = ON")
@@ -98,6 +128,41 @@ class Session:
     def _fault(self, error: Exception) -> Exception:
         """Return what ends the call after an error that other members may not have."""
         raise NotImplementedError
+
+    def storage_errors(self) -> AbstractContextManager[None]:
+        """Return the context for this package's own statements; see ``errors.storage_errors``."""
+        return storage_errors(self.path, self.settings.connect)
+
+    def declared_types(self, sql: str) -> list[str] | None:
+        """Return the declared type of each column in the result of a statement.
+
+        The ``sqlite3`` module does not reveal the types, but SQLite lists those of a view.
+        """
+        key = self.run("PRAGMA schema_version")[0][0], sql
+        if key not in self._types:
+            if len(self._types) >= _TYPES_MAX:
+                self._types.clear()
+            select = as_view(sql)
+            try:
+                types = None if select is None else self._view_types(select)
+            except sqlite3.Error as error:
+                if not is_statement_error(error):
+                    self.fail(error)
+                types = None
+            if len(sql) > _TYPES_CHARACTERS_MAX:
+                return types
+            self._types[key] = types
+        return self._types[key]
+
+    def _view_types(self, select: str) -> list[str]:
+        self.run(f"CREATE TEMP VIEW {RESERVED_PREFIX}_types AS {select}")
+        try:
+            return [row[2] for row in self.run(f"PRAGMA temp.table_info({RESERVED_PREFIX}_types)")]
+        finally:
+            self.run(f"DROP VIEW temp.{RESERVED_PREFIX}_types")
+
+    def _random(self) -> Random:
+        return _UNREPLICATED
 
     def close(self) -> None:
         if self._times:
@@ -144,7 +209,7 @@ class Reader(Session):
         self._raw.set_progress_handler(self._must_stop, 20_000)
         self.run("PRAGMA query_only = ON")
         if context_time:
-            self._times = TimeFunctions(self._raw, None)
+            self._times = TimeFunctions(self._raw, None, context.now)
 
     def begin(self, schema_changes: int) -> None:
         """Begin a query. All its statements see the same state.
@@ -158,12 +223,27 @@ class Reader(Session):
             self.run("PRAGMA writable_schema = RESET")
             self._schema_changes = schema_changes
         self.run("BEGIN")
+        self.restart_timeout()
+
+    def restart_timeout(self) -> None:
         self._deadline_s = time.monotonic() + self.settings.query_timeout_s
 
     def end(self) -> None:
         self._deadline_s = math.inf
         if self._raw.in_transaction:
-            self.run("ROLLBACK")
+            # After ``_view_types``, a rollback would make SQLite read the whole schema again.
+            try:
+                self.run("COMMIT")
+            except sqlite3.Error:
+                if self._raw.in_transaction:
+                    self.run("ROLLBACK")
+
+    def _view_types(self, select: str) -> list[str]:
+        self.run("PRAGMA query_only = OFF")
+        try:
+            return super()._view_types(select)
+        finally:
+            self.run("PRAGMA query_only = ON")
 
     def explain(self, error: sqlite3.Error | MemoryError) -> Exception:
         if code_of(error) == sqlite3.SQLITE_READONLY:
@@ -182,7 +262,7 @@ class Reader(Session):
         began_s = time.monotonic()
         if suggests_damage(error) and began_s < self._next_check_s:
             return error
-        fault = confirmed_fault(error, self.path)
+        fault = confirmed_fault(error, self.path, self.settings.connect)
         self._next_check_s = began_s + (time.monotonic() - began_s) / _CHECK_TIME_SHARE
         return fault or error
 

@@ -9,13 +9,15 @@ from concurrent.futures import Future, InvalidStateError
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from consensus import Position, StateSnapshot
+from consensus import StateSnapshot
 from consensus.errors import DataDamaged, ReadFailed, StorageError
 from consensus.plugins import Flag, start_thread, sync_data, sync_directory, unpatched
 from statemachines.sqlite import tables
+from statemachines.sqlite.batches import Batches
 from statemachines.sqlite.errors import storage_errors
 from statemachines.sqlite.hashing import hash_tables
 from statemachines.sqlite.pages import Files, PageSnapshot
+from statemachines.sqlite.readers import OPEN_MAX, OpenRead, OpenReads
 from statemachines.sqlite.session import Reader, Settings, connect
 from statemachines.sqlite.writer import Writer
 
@@ -23,7 +25,10 @@ T = TypeVar("T")
 
 CHECKPOINT_FRAMES: Final = 4_000
 """Growth of the write-ahead log after which it is copied to the database file."""
+_OPEN_READS_CHECKPOINTS: Final = 16
+"""The read transactions of clients are closed when they have prevented so many checkpoints."""
 _READER_WAIT_MS_MAX: Final = 1_000
+_IDLE_READERS_MAX: Final = 16
 _CLOSE_WAIT_S: Final = 10.0
 
 
@@ -60,30 +65,35 @@ class Store:
         self._closed = Flag()
         self._readers: list[Reader] = []
         self._idle_readers: list[Reader] = []
+        self.open_reads = OpenReads()
         self._long_reads: set[sqlite3.Connection] = set()
         self._snapshots: set[StateSnapshot] = set()
         self._checkpoint: Future[None] | None = None
         self._checkpoint_at = CHECKPOINT_FRAMES
-        with storage_errors(path), contextlib.ExitStack() as on_error:
+        with storage_errors(path, settings.connect), contextlib.ExitStack() as on_error:
             if not path.exists():
                 path.touch(0o600)
             self.writer = Writer(path, settings)
             on_error.callback(self.writer.close)
-            self.position = tables.read_position(self.writer.run)
+            self.batches = Batches(self.writer, self._limit_log)
             self.migrations = tables.read_migrations(self.writer.run)
             self._files = Files(path)
             on_error.pop_all()
 
-    def committed(self, position: Position, *, migrated: bool) -> None:
-        """Note a commit, and keep the write-ahead log short. Called by the writer's thread.
+    def read_migrations(self) -> None:
+        """Update ``migrations`` after a commit, while the batch still has the writer."""
+        if self.batches.has_writer:
+            self.migrations = tables.read_migrations(self.writer.run)
+
+    def _limit_log(self) -> None:
+        """Keep the write-ahead log short, after a commit.
 
         Another thread copies most of the log. This one copies the rest, because SQLite starts the
         log anew only if all of it is copied and no query reads from it.
         """
-        self.position = position
-        if migrated:
-            self.migrations = tables.read_migrations(self.writer.run)
         frames = self._files.frames().stop
+        is_long = frames > _OPEN_READS_CHECKPOINTS * CHECKPOINT_FRAMES
+        self._end_reads(self.open_reads.take_surplus(0 if is_long else OPEN_MAX))
         self._checkpoint_at = min(self._checkpoint_at, frames + CHECKPOINT_FRAMES)
         if self._checkpoint is None:
             if frames >= self._checkpoint_at:
@@ -92,7 +102,7 @@ class Store:
         elif self._checkpoint.done():
             self._checkpoint.result()
             self._checkpoint, self._checkpoint_at = None, frames + CHECKPOINT_FRAMES
-            if not self._long_reads:
+            if not self._long_reads and not self.open_reads:
                 wait_ms = min(10 * frames // CHECKPOINT_FRAMES, _READER_WAIT_MS_MAX)
                 self.writer.run(f"PRAGMA busy_timeout = {wait_ms}")
                 self.writer.run("PRAGMA main.wal_checkpoint(RESTART)")
@@ -109,9 +119,11 @@ class Store:
 
     def sync(self) -> None:
         """Make all commits durable. SQLite syncs the database file before it reuses the log."""
+        self.batches.store_pending(interrupt=False)
         with storage_errors(self.path):
             sync_data(self._files.wal)
             sync_directory(self.path.parent)
+        self.batches.sync_pending()
 
     def outcomes(self) -> Iterator[bytes]:
         """Yield the outcomes of the stored batches."""
@@ -120,9 +132,56 @@ class Store:
                 f"SELECT outcomes FROM {tables.BATCHES} WHERE outcomes NOT NULL"
             ):
                 yield data
+        yield from self.batches.pending_outcomes()
 
-    def take_reader(self) -> Reader:
-        """Return a connection for one query; pass it to ``return_reader`` afterwards."""
+    def begin_read(self) -> Reader:
+        """Return a connection in a read transaction; pass it to ``end_read`` afterwards."""
+        reader = self._take_reader()
+        try:
+            with reader.storage_errors():
+                reader.begin(self.writer.schema_changes)
+        except BaseException:
+            self.end_read(reader)
+            raise
+        return reader
+
+    def end_read(self, reader: Reader) -> None:
+        try:
+            reader.end()
+        finally:
+            self.note_failure(reader.failure)
+            if len(self._idle_readers) < _IDLE_READERS_MAX:
+                self._idle_readers.append(reader)
+            else:
+                self._readers.remove(reader)
+                reader.close()
+            self._remove_user()
+
+    def keep_read(self, read: OpenRead, name: str | None) -> str:
+        """Leave a read transaction open for its client; return its name in ``open_reads``."""
+        name = self.open_reads.keep(read, name)
+        self._end_reads(self.open_reads.take_surplus(0 if self._is_closing else OPEN_MAX))
+        return name
+
+    def _end_reads(self, reads: list[OpenRead]) -> None:
+        for read in reads:
+            self.end_read(read.reader)
+
+    def note_failure(self, error: Exception | None) -> None:
+        """Let the next batch raise the error of a query if the file is damaged."""
+        if isinstance(error, DataDamaged):
+            self.failure = error
+
+    @contextlib.contextmanager
+    def in_use(self) -> Iterator[None]:
+        """Keep the connections open during a block."""
+        self._add_user()
+        try:
+            yield
+        finally:
+            self._remove_user()
+
+    def _take_reader(self) -> Reader:
         with self._lock:
             self._add_user()
             if self._idle_readers:
@@ -136,14 +195,9 @@ class Store:
         self._readers.append(reader)
         return reader
 
-    def return_reader(self, reader: Reader) -> None:
-        if isinstance(reader.failure, DataDamaged):
-            self.failure = reader.failure
-        self._idle_readers.append(reader)
-        self._remove_user()
-
     def snapshot(self) -> StateSnapshot:
         """Return the committed state as an SQLite file. No batch may be running."""
+        self.batches.store_pending(interrupt=True)
         connection, sizes = self._begin_long_read()
 
         def end() -> None:
@@ -162,7 +216,7 @@ class Store:
 
         def compute() -> dict[str, bytes]:
             try:
-                with storage_errors(self.path):
+                with self.writer.storage_errors():
                     return hash_tables(connection)
             except DataDamaged as error:
                 self.failure = error
@@ -176,8 +230,9 @@ class Store:
         """Return a connection in a read transaction, and the size and number of pages."""
         if self.failure:
             raise self.failure
-        with storage_errors(self.path), contextlib.ExitStack() as on_error:
-            connection = on_error.enter_context(contextlib.closing(connect(self.path)))
+        with self.writer.storage_errors(), contextlib.ExitStack() as on_error:
+            connection = self.writer.settings.connect(self.path)
+            on_error.callback(connection.close)
             connection.execute("BEGIN")
             connection.execute("SELECT 1 FROM sqlite_master LIMIT 1").fetchall()
             sizes = [
@@ -199,11 +254,16 @@ class Store:
         with self._lock:
             was_closing, self._is_closing = self._is_closing, True
         if not was_closing:
+            self.writer.is_interrupted = True
+            self._end_reads(self.open_reads.take_surplus(0))
             self._remove_user()
 
     def close(self) -> None:
         """End queries and snapshots, and close the file."""
-        for reader in self._readers:
+        if not (self._is_closing or self.failure or self.batches.is_running):
+            with contextlib.suppress(StorageError):  # the log or the pending file has the batches
+                self.batches.store_pending(interrupt=True)
+        for reader in list(self._readers):
             reader.is_interrupted = True
         for snapshot in list(self._snapshots):
             snapshot.release()

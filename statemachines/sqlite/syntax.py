@@ -12,6 +12,9 @@ _TOKEN: Final = re.compile(
     |(?P<token>(?:'[^']*')+|(?:"[^"]*")+|(?:`[^`]*`)+|\[[^\]]*\]|[\w$]+|\S)""",
     re.DOTALL | re.VERBOSE,
 )
+_PARAMETER: Final = re.compile(
+    r"""(?P<quoted>'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\])|\?\d*|(?<![\w$])[:@$][\w$]+"""
+)
 
 
 def _tokens(sql: str) -> Iterator[re.Match[str]]:
@@ -79,3 +82,58 @@ def calls_in(definition: str, functions: Collection[str]) -> Iterator[tuple[str,
         word = token[0].lower()
         in_condition |= word == "where"
         previous = "" if previous == "references" else word.strip('"`[]')
+
+
+def is_vacuum(sql: str) -> bool:
+    """Return whether a statement is VACUUM without INTO."""
+    if first_word(sql) != "vacuum":
+        return False
+    return [unquoted(word) for word in words_of(sql) if word != ";"][1:] in ([], ["main"])
+
+
+def module_of(definition: str) -> str:
+    """Return the module of a virtual table in lower case, or "" for another table."""
+    if not definition.startswith("CREATE VIRTUAL"):
+        return ""
+    words = list(words_of(definition))
+    return unquoted(words[words.index("using") + 1])
+
+
+def outer_tokens(sql: str) -> Iterator[re.Match[str]]:
+    """Yield the tokens of a statement that are not within parentheses."""
+    depth = 0
+    for token in _tokens(sql):
+        depth -= token[0] == ")"
+        if not depth:
+            yield token
+        depth += token[0] == "("
+
+
+def main_verb(sql: str) -> str:
+    """Return the keyword that says what a statement does, also after WITH."""
+    if (word := first_word(sql)) != "with":
+        return word
+    previous = ""
+    for token in outer_tokens(sql):
+        if previous == ")" and (word := token[0].lower()) not in (",", "as"):
+            return word
+        previous = token[0]
+    return "with"
+
+
+def as_view(sql: str) -> str | None:
+    """Return a SELECT without parameters that has the columns of a statement's result."""
+    text = _TOKEN.sub(lambda token: token["token"] or " ", sql)
+    text = _PARAMETER.sub(lambda match: match["quoted"] or " NULL ", text)
+    if (verb := main_verb(text)) in ("select", "values"):
+        return text
+    tokens = list(outer_tokens(text))
+    words = [token[0].lower() for token in tokens]
+    if verb not in ("insert", "replace", "update", "delete") or "returning" not in words:
+        return None
+    at = words.index(verb) + 1
+    at += 2 * (words[at] == "or")
+    at += words[at] in ("into", "from")
+    at += 2 * (words[at + 1] == ".")
+    columns = text[tokens[words.index("returning")].end() :].strip().rstrip(";")
+    return f"SELECT {columns} FROM {tokens[at][0]}"

@@ -84,7 +84,7 @@ def import_database(
 
 def _prepare(path: Path, machine: type[SqliteMachine], schema_version: int | None) -> None:
     """Check the rows as those of a command would be checked, and record the migrations."""
-    settings = Settings(*(getattr(machine, name) for name in Settings._fields))
+    settings = Settings.of(machine)
     count = len(machine.migrations)
     with closing(Writer(path, settings)) as writer:
         guards.update_guards(writer.run, set())

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import functools
 import sqlite3
+from collections.abc import Iterable
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from random import Random
 from typing import Any, Final
 
-from consensus import Position
+from consensus import Position, context
 from consensus.errors import StorageError, UncertainError
 from statemachines.sqlite import guards, indexes, tables
 from statemachines.sqlite.errors import (
@@ -15,13 +18,13 @@ from statemachines.sqlite.errors import (
     confirmed_fault,
     is_statement_error,
     storage_error,
-    storage_errors,
 )
 from statemachines.sqlite.functions import reads_clock, replicate_functions
 from statemachines.sqlite.rules import RESERVED, RESERVED_PREFIX
 from statemachines.sqlite.session import ROW_BYTES_MAX, Session, Settings
 from statemachines.sqlite.syntax import first_word, names_in
 
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _PROGRESS_STEPS: Final = 200_000
 _CACHED_CHARACTERS_MAX: Final = 2_000
 _PRAGMAS: Final = (
@@ -49,6 +52,7 @@ def _is_ordinary(sql: str) -> bool:
         "values",
         "savepoint",
         "release",
+        "rollback",
     )
     return first_word(sql) in words and "sqlite_s" not in sql.lower()
 
@@ -64,14 +68,20 @@ class Writer(Session):
     def __init__(self, path: Path, settings: Settings) -> None:
         super().__init__(path, settings)
         self._steps = 0
+        self._is_committed = False
         self._commit_can_fail = False
         self._schema_changed = True
         self._statistics_changed = False
         self._obsolete_index = 0
+        self._foreign_keys = settings.foreign_keys
+        self._time_ms: int | None = None
+        self._seed: Random | str | None = None
+        self.is_needed = False
+        """Interrupts the statement of an open transaction; see ``Batches``."""
         self.schema_changes = 0
         """Counts the commits that may have changed the schema or the statistics."""
         try:
-            self._times = replicate_functions(self._raw, self._refuse)
+            self._times = replicate_functions(self._raw, self._refuse, self._now, self._random)
             self._raw.create_function(guards.READS_CLOCK, -1, reads_clock)
             self._raw.set_progress_handler(self._must_stop, _PROGRESS_STEPS)
             for pragma in _PRAGMAS:
@@ -94,40 +104,88 @@ class Writer(Session):
         SQLite has rolled it back, or the commit can fail because of this command: it checks
         deferred foreign keys, and writes full-text indexes.
         """
-        return self._commit_can_fail or not self._raw.in_transaction
+        return (
+            self._commit_can_fail
+            or self._foreign_keys != self.settings.foreign_keys
+            or not self._raw.in_transaction
+        )
 
-    def begin(self) -> None:
-        self.is_interrupted = False
+    def begin(self, foreign_keys: bool | None = None) -> None:
+        """Begin a transaction; ``foreign_keys`` overrides the machine's setting for it."""
+        foreign_keys = self.settings.foreign_keys if foreign_keys is None else foreign_keys
+        if foreign_keys != self._foreign_keys:
+            self.run(f"PRAGMA foreign_keys = {bool(foreign_keys):d}")
+            self._foreign_keys = foreign_keys
+        self._is_committed = False
         self.run("BEGIN IMMEDIATE")
         if self._schema_changed:
-            self._commit_can_fail, self._schema_changed = (
-                self._finds_deferred_work(),
-                False,
-            )
+            self._commit_can_fail = self._finds_deferred_work()
+            self._schema_changed = False
+            self._types.clear()
 
-    def store_batch(self, position: Position, outcomes: bytes, obsolete_index: int) -> None:
-        """Write the position and outcomes into the transaction."""
+    def store_batches(self, batches: Iterable[tuple[Position, bytes]], obsolete_index: int) -> None:
+        """Write positions and outcomes into the transaction."""
         self._raw.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, 2**31 - 1)
         try:
             if obsolete_index != self._obsolete_index:
                 tables.delete_batches(self.run, obsolete_index)
                 self._obsolete_index = obsolete_index
-            tables.add_batch(self.run, position, outcomes)
+            for position, outcomes in batches:
+                tables.add_batch(self.run, position, outcomes)
         finally:
             self._raw.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, ROW_BYTES_MAX)
 
+    def vacuum(self) -> None:
+        """Rewrite the file without its free pages. No transaction may be open."""
+        self._raw.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, 2**31 - 1)
+        self._raw.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, 1)
+        try:
+            self.run("VACUUM")
+            self.schema_changes += 1
+            self.run("PRAGMA busy_timeout = 0")  # a later checkpoint does what readers prevent
+            self.run("PRAGMA main.wal_checkpoint(TRUNCATE)")
+        finally:
+            self.run("PRAGMA busy_timeout = 5000")
+            self._raw.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, 0)
+            self._raw.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, ROW_BYTES_MAX)
+
+    def fix_context(self, time_ms: int, seed: str | None) -> None:
+        """Set the time and the random numbers of the next statements, until the command ends.
+
+        Args:
+            seed: None for a statement that is not repeated.
+        """
+        self._time_ms, self._seed = time_ms, super()._random() if seed is None else seed
+
+    def _now(self) -> datetime:
+        if self._time_ms is None:
+            return context.now()
+        return _EPOCH + timedelta(milliseconds=self._time_ms)
+
+    def _random(self) -> Random:
+        if isinstance(self._seed, str):
+            self._seed = Random(self._seed)
+        return self._seed or context.random()
+
+    def declared_types(self, sql: str) -> list[str] | None:
+        if self._schema_changed:  # after a rollback, SQLite uses a schema version again
+            self._types.clear()
+        return super().declared_types(sql)
+
     def commit(self) -> None:
         self.run("COMMIT")
+        self._is_committed = True
         self.schema_changes += self._schema_changed
 
     def rollback(self) -> None:
+        """Roll back the transaction, unless it was committed."""
         if self._raw.in_transaction:
             self.run("ROLLBACK")
-        if self._schema_changed:
+        if self._schema_changed and not self._is_committed:
             self._reload_schema()
 
     def begin_command(self) -> None:
-        self.failure = None
+        self.failure = self._time_ms = self._seed = None
         if self.is_interrupted:
             raise StorageError("the batch was interrupted")
         try:
@@ -135,7 +193,7 @@ class Writer(Session):
             self.run("REPLACE INTO _raftyard_reset VALUES (0)")
             self.run("SAVEPOINT _raftyard_command")
         except sqlite3.Error as error:
-            raise storage_error(error, self.path) from error
+            raise storage_error(error, self.path, self.settings.connect) from error
 
     def end_command(self, *, keep: bool) -> None:
         if isinstance(self.failure, StorageError | UncertainError) or not self._raw.in_transaction:
@@ -148,10 +206,10 @@ class Writer(Session):
                 self._reload_schema()
         except sqlite3.Error as error:
             if not self._commit_can_fail:
-                raise storage_error(error, self.path) from error
+                raise storage_error(error, self.path, self.settings.connect) from error
             if not is_statement_error(error):
                 raise self._fault(error) from error
-            with storage_errors(self.path):
+            with self.storage_errors():
                 self.rollback()
             raise
 
@@ -160,7 +218,7 @@ class Writer(Session):
         if (_is_known_ordinary if len(sql) < _CACHED_CHARACTERS_MAX else _is_ordinary)(sql):
             return super().execute(sql, parameters, many)
         word, text = first_word(sql), sql.lower()
-        self._schema_changed = True
+        self._schema_changed |= word != "pragma" or "defer" in text
         self._statistics_changed |= word == "analyze" or "sqlite_stat" in text
         checked: set[str] | None = None
         affected: guards.Tables = ()
@@ -184,7 +242,9 @@ class Writer(Session):
 
     def explain(self, error: sqlite3.Error | MemoryError) -> Exception:
         explained: Exception
-        if code_of(error) == sqlite3.SQLITE_INTERRUPT and not self.is_interrupted:
+        if code_of(error) == sqlite3.SQLITE_INTERRUPT and not (
+            self.is_interrupted or self.is_needed
+        ):
             self.failure = explained = sqlite3.OperationalError(
                 f"a statement took more than {self.settings.statement_steps_max} steps "
                 f"(statement_steps_max)"
@@ -196,7 +256,9 @@ class Writer(Session):
         return explained
 
     def _fault(self, error: Exception) -> Exception:
-        fault = confirmed_fault(error, self.path) or UncertainError(str(error) or "out of memory")
+        fault = confirmed_fault(error, self.path, self.settings.connect) or UncertainError(
+            str(error) or "out of memory"
+        )
         fault.__cause__ = error
         return fault
 
@@ -238,4 +300,6 @@ class Writer(Session):
         if self._is_own:
             return False
         self._steps += _PROGRESS_STEPS
-        return self.is_interrupted or self._steps > self.settings.statement_steps_max
+        return (
+            self.is_interrupted or self.is_needed or self._steps > self.settings.statement_steps_max
+        )

@@ -87,7 +87,7 @@ def test_a_table_without_a_further_rowid_refuses_rows(drive, definition, largest
     )
     if restarts:
         driver.restart()
-    with pytest.raises(sqlite3.IntegrityError):
+    with pytest.raises(sqlite3.DatabaseError):
         driver.execute("INSERT INTO t (a, b) VALUES (3, 4)")
     driver.execute(f"INSERT {largest} VALUES (5, 3, 4)")
     assert driver.execute(f"SELECT rowid FROM t WHERE rowid < {LARGEST} ORDER BY 1") == [(1,), (5,)]

@@ -1,0 +1,119 @@
+"""Connections and cursors for asyncio. They need no thread of their own."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Generator, Iterable
+from typing import Any, Self, Unpack
+
+from statemachines.sqlite.connection import Parameters
+from statemachines.sqlite.dbapi.base import BaseConnection, BaseCursor
+from statemachines.sqlite.dbapi.options import Keywords, checked_level
+
+
+def connect_async(target: Any, **options: Unpack[Keywords]) -> AsyncConnection:
+    """Like ``connect``, for asyncio. The result may be awaited, but need not be."""
+    return AsyncConnection(target, options)
+
+
+class AsyncConnection(BaseConnection):
+    """Like ``Connection``, with coroutines. A cancelled write ends its transaction."""
+
+    @property
+    def isolation_level(self) -> str | None:
+        """See ``connect``. It cannot change within a transaction."""
+        return self._session.isolation_level
+
+    @isolation_level.setter
+    def isolation_level(self, level: str | None) -> None:
+        if self.in_transaction and checked_level(level) != self.isolation_level:
+            raise sqlite3.ProgrammingError("isolation_level cannot change within a transaction")
+        self._session.isolation_level = checked_level(level)
+
+    def cursor(self) -> AsyncCursor:
+        """Return a new cursor."""
+        return AsyncCursor(self)
+
+    async def execute(self, sql: str, parameters: Parameters = ()) -> AsyncCursor:
+        """See ``Connection.execute``."""
+        return await self.cursor().execute(sql, parameters)
+
+    async def executemany(self, sql: str, parameters: Iterable[Parameters]) -> AsyncCursor:
+        """See ``Connection.executemany``."""
+        return await self.cursor().executemany(sql, parameters)
+
+    async def executescript(self, script: str) -> AsyncCursor:
+        """See ``Connection.executescript``."""
+        return await self.cursor().executescript(script)
+
+    async def commit(self) -> None:
+        """See ``Connection.commit``. If it is cancelled, the outcome is unknown."""
+        await self._calls.run_async(self._session.commit())
+
+    async def rollback(self) -> None:
+        """See ``Connection.rollback``."""
+        await self._calls.run_async(self._session.rollback())
+
+    async def close(self) -> None:
+        """See ``Connection.close``."""
+        await self._calls.run_async(self._session.close())
+
+    def __await__(self) -> Generator[Any, None, Self]:
+        return self.__aenter__().__await__()
+
+    async def __aenter__(self) -> Self:
+        """Begin a block that commits at its end, or rolls back if it raises."""
+        self._session.check_open()
+        return self
+
+    async def __aexit__(self, kind: type | None, *_: object) -> None:
+        await (self.commit() if kind is None else self.rollback())
+
+
+class AsyncCursor(BaseCursor):
+    """Like ``Cursor``, with coroutines."""
+
+    def __init__(self, connection: AsyncConnection) -> None:
+        super().__init__(connection)
+        self.connection = connection
+
+    async def execute(self, sql: str, parameters: Parameters = ()) -> Self:
+        self._reset()
+        self._receive(await self._calls.run_async(self._session.execute(sql, parameters)))
+        return self
+
+    async def executemany(self, sql: str, parameters: Iterable[Parameters]) -> Self:
+        self._reset()
+        self._receive(await self._calls.run_async(self._session.executemany(sql, parameters)))
+        return self
+
+    async def executescript(self, script: str) -> Self:
+        self._reset()
+        await self._calls.run_async(self._session.executescript(script))
+        return self
+
+    async def fetchone(self) -> Any:
+        return next(iter(self._take(1)), None)
+
+    async def fetchmany(self, size: int | None = None) -> list[Any]:
+        return self._take(self.arraysize if size is None else size)
+
+    async def fetchall(self) -> list[Any]:
+        return self._take(None)
+
+    async def close(self) -> None:
+        self._close()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Any:
+        for row in self._take(1):
+            return row
+        raise StopAsyncIteration
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self._close()

@@ -1,0 +1,117 @@
+"""The parts of connections and cursors that need no call to the group."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections import deque
+from collections.abc import Callable
+from typing import Any, NoReturn
+
+from statemachines.sqlite.dbapi.calls import Calls
+from statemachines.sqlite.dbapi.options import Keywords, resolve
+from statemachines.sqlite.dbapi.session import Session
+from statemachines.sqlite.dbapi.values import Description, Row, converted, description_of
+from statemachines.sqlite.session import LIMITS
+from statemachines.sqlite.transactions import Answer
+
+RowFactory = Callable[[Any, Any], Any]
+
+
+class BaseConnection:
+    """A connection to a replicated database, for one thread or task at a time.
+
+    Attributes:
+        row_factory: as in ``sqlite3``.
+    """
+
+    Warning, Error, InterfaceError = sqlite3.Warning, sqlite3.Error, sqlite3.InterfaceError
+    DatabaseError, DataError = sqlite3.DatabaseError, sqlite3.DataError
+    OperationalError, IntegrityError = sqlite3.OperationalError, sqlite3.IntegrityError
+    InternalError, ProgrammingError = sqlite3.InternalError, sqlite3.ProgrammingError
+    NotSupportedError = sqlite3.NotSupportedError
+
+    def __init__(self, target: Any, keywords: Keywords) -> None:
+        database, options = resolve(target, keywords, self)
+        self.row_factory: RowFactory | None = None
+        self._calls = Calls(database)
+        self._session = Session(options)
+
+    @property
+    def in_transaction(self) -> bool:
+        """Whether a transaction has begun, and has not ended with a commit or a rollback."""
+        return self._session.transaction is not None
+
+    @property
+    def foreign_keys(self) -> bool | None:
+        """Whether later transactions enforce foreign keys; None for the machine's setting."""
+        return self._session.foreign_keys
+
+    @foreign_keys.setter
+    def foreign_keys(self, value: bool | None) -> None:
+        if self.in_transaction:
+            raise sqlite3.ProgrammingError("foreign_keys cannot change within a transaction")
+        self._session.foreign_keys = None if value is None else bool(value)
+
+    def getlimit(self, category: int) -> int:
+        """Return a limit of the members, such as ``sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER``."""
+        if category not in LIMITS:
+            raise sqlite3.NotSupportedError("this limit depends on how a member's SQLite was built")
+        return LIMITS[category]
+
+    def create_function(self, *args: Any, **options: Any) -> NoReturn:
+        """Refuse to define a function or a collation, because the members run the statements."""
+        raise sqlite3.NotSupportedError(
+            "functions and collations run on the members: define them in a subclass of Database, "
+            "with define_functions()"
+        )
+
+    create_aggregate = create_window_function = create_collation = create_function
+
+
+class BaseCursor:
+    """The result of the last statement. All rows have arrived when ``execute`` returns."""
+
+    description: Description | None = None
+    rowcount = -1
+    lastrowid: int | None = None
+    arraysize = 1
+
+    def __init__(self, connection: BaseConnection) -> None:
+        connection._session.check_open()
+        self.row_factory = connection.row_factory
+        self._calls, self._session = connection._calls, connection._session
+        self._rows: deque[Any] = deque()
+        self._is_closed = False
+
+    def setinputsizes(self, sizes: Any) -> None:
+        """Do nothing, as PEP 249 allows."""
+
+    def setoutputsize(self, size: Any, column: Any = None) -> None:
+        """Do nothing, as PEP 249 allows."""
+
+    def _check_open(self) -> None:
+        if self._is_closed:
+            raise sqlite3.ProgrammingError("Cannot operate on a closed cursor.")
+        self._session.check_open()
+
+    def _reset(self) -> None:
+        self._check_open()
+        self.description, self.rowcount, self._rows = None, -1, deque()
+
+    def _close(self) -> None:
+        self._is_closed, self._rows = True, deque()
+
+    def _receive(self, answer: Answer) -> None:
+        detect_types = self._session.options.detect_types
+        if "columns" in answer:
+            self.description = description_of(answer["columns"], detect_types)
+        self._rows, self.rowcount = deque(converted(answer, detect_types)), answer["rowcount"]
+        if answer.get("lastrowid") is not None:
+            self.lastrowid = answer["lastrowid"]
+
+    def _take(self, count: int | None) -> list[Any]:
+        self._check_open()
+        count = len(self._rows) if count is None or count < 0 else min(count, len(self._rows))
+        rows = [self._rows.popleft() for _ in range(count)]
+        factory = Row if self.row_factory is sqlite3.Row else self.row_factory
+        return rows if factory is None else [factory(self, row) for row in rows]

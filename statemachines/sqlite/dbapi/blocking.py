@@ -1,0 +1,144 @@
+"""Connections and cursors as PEP 249 describes them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, Self, Unpack
+
+from statemachines.sqlite.connection import Parameters
+from statemachines.sqlite.dbapi.base import BaseConnection, BaseCursor
+from statemachines.sqlite.dbapi.options import Keywords, checked_level
+from statemachines.sqlite.dumps import dump
+
+
+def connect(target: Any, **options: Unpack[Keywords]) -> Connection:
+    """Return a connection to a ``statemachines.Database``. The first statement reaches the group.
+
+    Args:
+        target: a URL such as ``raftyard://host1:2379,host2:2379/Name?secret_file=path``, which can
+            have all options; a list of endpoints; a ``Replica`` or a client; or a proxy.
+        name: the name of the machine, if the group has several.
+        isolation_level: how a statement begins a transaction. With "DEFERRED" the transaction takes
+            the lease at its first write, and with "IMMEDIATE" at once. None commits each statement
+            outside ``BEGIN`` and ``COMMIT``.
+        timeout: seconds to wait for the lease, and for the answer to each statement.
+        lease_s: for how long a transaction with the lease can pause while other writers wait.
+        foreign_keys: whether they are enforced; by default as the machine says.
+        detect_types: as in ``sqlite3``.
+        secret, cacert, cert, key: see ``Client``.
+        secret_file: a file with the secret.
+
+    Raises:
+        InterfaceError: the URL or an option is wrong, or a file cannot be used.
+    """
+    return Connection(target, options)
+
+
+class Connection(BaseConnection):
+    """See ``connect``. The methods are those of ``sqlite3.Connection``."""
+
+    @property
+    def isolation_level(self) -> str | None:
+        """See ``connect``. Assigning None commits the open transaction."""
+        return self._session.isolation_level
+
+    @isolation_level.setter
+    def isolation_level(self, level: str | None) -> None:
+        if checked_level(level) is None:
+            self.commit()
+        self._session.isolation_level = checked_level(level)
+
+    def cursor(self, factory: Callable[[Connection], Cursor] | None = None) -> Cursor:
+        """Return a new cursor."""
+        return (factory or Cursor)(self)
+
+    def execute(self, sql: str, parameters: Parameters = ()) -> Cursor:
+        """Run one statement with a new cursor."""
+        return self.cursor().execute(sql, parameters)
+
+    def executemany(self, sql: str, parameters: Iterable[Parameters]) -> Cursor:
+        """Run one statement once for each item of ``parameters``, with a new cursor."""
+        return self.cursor().executemany(sql, parameters)
+
+    def executescript(self, script: str) -> Cursor:
+        """Run statements that are separated by semicolons, as ``execute`` would run each."""
+        return self.cursor().executescript(script)
+
+    def commit(self) -> None:
+        """Commit the transaction. It has ended afterwards, also after an error."""
+        self._calls.run(self._session.commit())
+
+    def rollback(self) -> None:
+        """Roll the transaction back. This succeeds even if the group cannot be reached."""
+        self._calls.run(self._session.rollback())
+
+    def close(self) -> None:
+        """Roll the transaction back, and refuse further statements."""
+        self._calls.run(self._session.close())
+
+    def iterdump(self) -> Iterator[str]:
+        """Yield the statements that create the database again. One transaction reads it."""
+
+        def run(sql: str, parameters: Parameters = ()) -> list[Any]:
+            return list(self._calls.run(self._session.execute(sql, parameters))["rows"])
+
+        is_own = not self.in_transaction
+        if is_own:
+            run("BEGIN DEFERRED")
+        try:
+            yield from dump(run)
+        finally:
+            if is_own and not self._session.is_closed:
+                self.rollback()
+
+    def __enter__(self) -> Self:
+        """Begin a block that commits at its end, or rolls back if it raises."""
+        self._session.check_open()
+        return self
+
+    def __exit__(self, kind: type | None, *_: object) -> None:
+        if kind is None:
+            self.commit()
+        else:
+            self.rollback()
+
+
+class Cursor(BaseCursor):
+    """The attributes and methods are those of ``sqlite3.Cursor``."""
+
+    def __init__(self, connection: Connection) -> None:
+        super().__init__(connection)
+        self.connection = connection
+
+    def execute(self, sql: str, parameters: Parameters = ()) -> Self:
+        self._reset()
+        self._receive(self._calls.run(self._session.execute(sql, parameters)))
+        return self
+
+    def executemany(self, sql: str, parameters: Iterable[Parameters]) -> Self:
+        self._reset()
+        self._receive(self._calls.run(self._session.executemany(sql, parameters)))
+        return self
+
+    def executescript(self, script: str) -> Self:
+        self._reset()
+        self._calls.run(self._session.executescript(script))
+        return self
+
+    def fetchone(self) -> Any:
+        return next(iter(self._take(1)), None)
+
+    def fetchmany(self, size: int | None = None) -> list[Any]:
+        return self._take(self.arraysize if size is None else size)
+
+    def fetchall(self) -> list[Any]:
+        return self._take(None)
+
+    def close(self) -> None:
+        self._close()
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Any:
+        return next(iter(self._take(1)))

@@ -1,0 +1,65 @@
+"""The driver's own exceptions, and the translation of the errors of members and of the group."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Mapping
+from typing import Any
+
+from consensus.errors import (
+    CommandFailed,
+    CommandTooLarge,
+    ConsensusError,
+    InvalidCommand,
+    OutcomeUnknown,
+    Refused,
+)
+
+
+class SerializationFailure(sqlite3.OperationalError):
+    """Another write came in between. The transaction was rolled back; run it again."""
+
+    sqlite_errorcode = sqlite3.SQLITE_BUSY_SNAPSHOT
+    sqlite_errorname = "SQLITE_BUSY_SNAPSHOT"
+
+
+class LockTimeout(sqlite3.OperationalError):
+    """Other transactions had the lease for longer than ``timeout``. The statement has not run."""
+
+    sqlite_errorcode = sqlite3.SQLITE_BUSY
+    sqlite_errorname = "SQLITE_BUSY"
+
+
+class Unavailable(sqlite3.OperationalError):
+    """The group did not answer within ``timeout``. The transaction was not committed."""
+
+
+class CommitUnknown(sqlite3.OperationalError):
+    """The commit may have been applied, or may be applied later. Only the data can tell."""
+
+
+def statement_error(name: str, message: str, codes: Mapping[str, Any]) -> sqlite3.Error:
+    """Return the exception of ``sqlite3`` that a member has described."""
+    kind = getattr(sqlite3, name, None)
+    if isinstance(kind, type) and issubclass(kind, sqlite3.Error):
+        error = kind(message)
+    else:
+        error = sqlite3.OperationalError(f"{name}: {message}" if message else name)
+    vars(error).update({key: value for key, value in codes.items() if key.startswith("sqlite_")})
+    return error
+
+
+def translated(error: ConsensusError | Refused, *, commits: bool) -> sqlite3.Error:
+    """Return the driver's exception for a failed call; ``commits`` says whether it writes."""
+    if isinstance(error, CommandFailed):
+        return statement_error(error.error, error.message, vars(error))
+    if isinstance(error, CommandTooLarge):
+        return sqlite3.DataError(f"the transaction is too large, so divide it: {error}")
+    if isinstance(error, InvalidCommand | Refused):
+        return sqlite3.OperationalError(
+            f"{error} (the driver needs statemachines.Database or a subclass, and Raftyard 0.3 or "
+            "later on all members)"
+        )
+    if commits and isinstance(error, OutcomeUnknown):
+        return CommitUnknown(f"the transaction may have been committed: {error}")
+    return Unavailable(f"the database is not available: {error}")

@@ -1,0 +1,81 @@
+"""The client's side of the queue of writers; see ``statemachines.sqlite.leases``."""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+import sqlite3
+import time
+from typing import Any
+
+from statemachines.sqlite.dbapi.calls import Call, Steps, Wait
+from statemachines.sqlite.dbapi.errors import LockTimeout
+from statemachines.sqlite.dbapi.options import CALL_TIMEOUT_S_MIN, Options
+
+
+class Lease:
+    """The place of one connection in the queue.
+
+    It is requested for 1.5 times ``lease_s``, and renewed by the first statement after half of
+    ``lease_s``. So a transaction can always pause for ``lease_s``, and needs no thread.
+
+    Attributes:
+        ticket: its name while the queue may contain it.
+    """
+
+    def __init__(self, options: Options) -> None:
+        self.ticket: str | None = None
+        self._timeout_s = options.timeout
+        self._renewal_s = options.lease_s / 2
+        self._lease_ms = round(options.lease_s * 1500)
+        self._renewed_s = 0.0
+
+    def acquire(self, ends_s: float, *, shared: bool = False) -> Steps[None]:
+        """Wait for the lease, or raise ``LockTimeout`` at the monotonic time ``ends_s``."""
+        yield from self.release()
+        try:
+            answer: dict[str, Any] = {"status": "lost"}
+            while True:
+                if answer["status"] == "lost" or self.ticket is None:
+                    self.ticket, self._renewed_s = secrets.token_hex(12), time.monotonic()
+                    answer = yield Call("lock", (self.ticket, self._lease_ms, shared))
+                if answer["status"] == "granted":
+                    return
+                if answer["status"] == "busy":
+                    raise LockTimeout("database is locked: too many transactions wait to write")
+                now_s = time.monotonic()
+                wait_s = min(
+                    ends_s - now_s,
+                    self._renewed_s + self._renewal_s - now_s,
+                    answer.get("wait_ms", 0) / 1000 + 0.005,
+                )
+                if wait_s > 0 and (yield Wait(self.ticket, wait_s)) == "granted":
+                    return
+                answer = yield from self._renew()
+                if answer["status"] != "granted":
+                    self.check_time(ends_s)
+        except sqlite3.Error:
+            yield from self.release()
+            raise
+
+    def check_time(self, ends_s: float) -> None:
+        if time.monotonic() >= ends_s:
+            raise LockTimeout(
+                f"database is locked: other transactions wrote for {self._timeout_s:g} s (timeout)"
+            )
+
+    def keep(self) -> Steps[None]:
+        """Renew the lease if that is due. The next call shows whether it was lost."""
+        if time.monotonic() > self._renewed_s + self._renewal_s:
+            yield from self._renew()
+
+    def release(self) -> Steps[None]:
+        """Leave the queue. If the group cannot be reached, the lease expires."""
+        ticket, self.ticket = self.ticket, None
+        if ticket is not None:
+            with contextlib.suppress(sqlite3.Error):
+                yield Call("unlock", (ticket,), timeout_s=CALL_TIMEOUT_S_MIN)
+
+    def _renew(self) -> Steps[Any]:
+        self._renewed_s = time.monotonic()
+        return (yield Call("renew", (self.ticket, self._lease_ms)))

@@ -1,0 +1,176 @@
+"""The arguments of ``connect``, and the clients that the connections of a process share."""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+import threading
+import weakref
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, Final, TypedDict
+from urllib.parse import parse_qsl, unquote
+
+import attrs
+
+from consensus import SyncClient, proxy, with_options
+from consensus.errors import ConfigError
+from statemachines.sqlite.database import Database
+
+CALL_TIMEOUT_S_MIN: Final = 5.0
+"""A call has at least this time, which covers an election, however short ``timeout`` is."""
+
+_SCHEMES: Final = {"raftyard": "", "raftyards": "https://", "http": "http://", "https": "https://"}
+_IDLE_CLIENTS_MAX: Final = 4
+_SWITCHES: Final = {
+    **dict.fromkeys(["1", "on", "true", "yes"], True),
+    **dict.fromkeys(["0", "off", "false", "no"], False),
+}
+
+
+class Keywords(TypedDict, total=False):
+    """The keyword arguments of ``connect``."""
+
+    name: str | None
+    isolation_level: str | None
+    timeout: float
+    lease_s: float
+    foreign_keys: bool | None
+    detect_types: int
+    secret: str | bytes | None
+    secret_file: Path | str | None
+    cacert: Path | str | None
+    cert: Path | str | None
+    key: Path | str | None
+
+
+def checked_level(level: str | None) -> str | None:
+    """Return an isolation level in upper case."""
+    if level is None or str(level).upper() in ("", "DEFERRED", "IMMEDIATE", "EXCLUSIVE"):
+        return level and level.upper()
+    raise ValueError(f"isolation_level must be None, 'DEFERRED' or 'IMMEDIATE', not {level!r}")
+
+
+def switch(value: Any) -> bool | None:
+    """Return the meaning of a value such as ``ON``, or None."""
+    return _SWITCHES.get(str(value).lower())
+
+
+def _foreign_keys(value: Any) -> bool | None:
+    if value is not None and switch(value) is None:
+        raise ValueError(f"foreign_keys must be true or false, not {value!r}")
+    return switch(value)
+
+
+@attrs.frozen
+class Options:
+    """See ``connect``."""
+
+    name: str | None = None
+    isolation_level: str | None = attrs.field(default="DEFERRED", converter=checked_level)
+    timeout: float = attrs.field(default=30.0, converter=float, validator=attrs.validators.ge(0))
+    lease_s: float = attrs.field(
+        default=10.0,
+        converter=float,
+        validator=[attrs.validators.ge(0.01), attrs.validators.le(86_400)],
+    )
+    foreign_keys: bool | None = attrs.field(default=None, converter=_foreign_keys)
+    detect_types: int = attrs.field(default=0, converter=int)
+    secret: str | bytes | None = attrs.field(default=None, repr=False)
+    secret_file: Path | str | None = None
+    cacert: Path | str | None = None
+    cert: Path | str | None = None
+    key: Path | str | None = None
+
+    @property
+    def call_timeout_s(self) -> float:
+        return max(self.timeout, CALL_TIMEOUT_S_MIN)
+
+
+def resolve(target: Any, keywords: Keywords, user: object) -> tuple[Database, Options]:
+    """Return the proxy and the options of a connection. A shared client stays open for ``user``.
+
+    Raises:
+        sqlite3.InterfaceError: the URL or an option is wrong, or a file cannot be used.
+    """
+    if unknown := keywords.keys() - Keywords.__annotations__.keys():
+        raise TypeError(f"connect() got an unexpected keyword argument {min(unknown)!r}")
+    try:
+        given: dict[str, Any] = dict(keywords)
+        if isinstance(target, str):
+            target, from_url = _parse_url(target)
+            given = from_url | {
+                name: value
+                for name, value in given.items()
+                if value is not None or name == "isolation_level"
+            }
+        options = Options(**given)
+        if isinstance(target, list | tuple):
+            target = _CLIENTS.get(target, options, user)
+    except (ValueError, ConfigError, OSError) as error:
+        raise sqlite3.InterfaceError(f"cannot connect: {error}") from None
+    if hasattr(target, "transaction_commit"):
+        timeout_s = options.call_timeout_s
+        return with_options(target, consistency="linearizable", timeout_s=timeout_s), options
+    return proxy(target, Database, options.name, timeout_s=options.call_timeout_s), options
+
+
+def _parse_url(url: str) -> tuple[list[str], dict[str, Any]]:
+    url, _, parameters = url.partition("?")
+    options: dict[str, Any] = dict(parse_qsl(parameters, keep_blank_values=True))
+    if unknown := options.keys() - Keywords.__annotations__.keys():
+        known = ", ".join(Keywords.__annotations__)
+        raise ValueError(f"the URL has the option {min(unknown)!r}; the options are {known}")
+    if options.get("isolation_level", "").lower() in ("none", "autocommit"):
+        options["isolation_level"] = None
+    if url.count("://") > 1:
+        return url.split(","), options
+    scheme, _, rest = url.rpartition("://")
+    if scheme and scheme not in _SCHEMES:
+        raise ValueError(f"the URL must begin with raftyard:// or raftyards://, not {scheme}://")
+    hosts, _, name = rest.partition("/")
+    if "@" in hosts:
+        raise ValueError("the URL has no user or password: use secret_file, or certificates")
+    if name:
+        options["name"] = unquote(name)
+    return [_SCHEMES.get(scheme, "") + host.strip() for host in hosts.split(",") if host], options
+
+
+class _Clients:
+    """One client for each group and credentials, because each has a thread and a connection."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._clients: dict[object, tuple[SyncClient, weakref.WeakSet[object]]] = {}
+        os.register_at_fork(after_in_child=self._replace_lock)
+
+    def _replace_lock(self) -> None:
+        self._lock = threading.Lock()
+
+    def get(self, endpoints: Sequence[str], options: Options, user: object) -> SyncClient:
+        secret = options.secret
+        if options.secret_file is not None:
+            secret = Path(options.secret_file).read_bytes().strip()
+        name = (*endpoints, secret, options.cacert, options.cert, options.key)
+        with self._lock:
+            if name in self._clients:
+                client, users = self._clients.pop(name)
+            else:
+                users = weakref.WeakSet()
+                client = SyncClient(
+                    endpoints,
+                    secret=secret,
+                    cacert=options.cacert,
+                    cert=options.cert,
+                    key=options.key,
+                )
+            users.add(user)
+            self._clients[name] = client, users
+            idle = [name for name, (_, users) in self._clients.items() if not users]
+            surplus = [self._clients.pop(name)[0] for name in idle[:-_IDLE_CLIENTS_MAX]]
+        for each in surplus:
+            each.close()
+        return client
+
+
+_CLIENTS: Final = _Clients()

@@ -1,0 +1,65 @@
+"""Sorts statements into reads, writes, and those that the connection handles itself."""
+
+from __future__ import annotations
+
+import functools
+import re
+from itertools import islice
+from typing import Final, Literal, NamedTuple
+
+from statemachines.sqlite.rules import WRITABLE_PRAGMAS
+from statemachines.sqlite.syntax import is_vacuum, main_verb, unquoted, words_of
+
+Kind = Literal[
+    "read", "write", "vacuum", "foreign_keys",
+    "begin", "commit", "rollback", "savepoint", "release", "rollback_to",
+]  # fmt: skip
+
+_CACHED_CHARACTERS_MAX: Final = 2_000
+_CONTROL_WORDS_MAX: Final = 12
+_NAME: Final = r"(?P<argument>[^\0;]+)"
+_TRANSACTION: Final = r"(?:\0transaction(?:\0(?!to\0)[^\0;]+)?)?"
+_CONTROL: Final[dict[Kind, str]] = {
+    "begin": rf"begin(?:\0(?P<argument>deferred|immediate|exclusive))?{_TRANSACTION}",
+    "commit": rf"(?:commit|end){_TRANSACTION}",
+    "rollback": rf"rollback{_TRANSACTION}",
+    "rollback_to": rf"rollback{_TRANSACTION}\0to(?:\0savepoint)?\0{_NAME}",
+    "savepoint": rf"savepoint\0{_NAME}",
+    "release": rf"release(?:\0savepoint)?\0{_NAME}",
+    "foreign_keys": rf"pragma(?:\0main\0\.)?\0foreign_keys(?:\0[=(]\0{_NAME}(?:\0\))?)?",
+}
+"""Patterns for the words of a statement, joined by null characters."""
+
+
+class Parsed(NamedTuple):
+    """The kind of a statement, and its mode, savepoint or value in lower case."""
+
+    kind: Kind
+    argument: str = ""
+
+
+def parse(sql: str) -> Parsed:
+    """Return what a statement does. One with wrong syntax counts as a write, and then fails."""
+    return (_parse_cached if len(sql) < _CACHED_CHARACTERS_MAX else _parse)(sql)
+
+
+def _parse(sql: str) -> Parsed:
+    verb = main_verb(sql)
+    if verb in ("select", "values", "explain", ""):
+        return Parsed("read")
+    if is_vacuum(sql):
+        return Parsed("vacuum")
+    words = list(islice(words_of(sql), _CONTROL_WORDS_MAX))
+    text = "\0".join(words).strip("\0;")
+    for kind, pattern in _CONTROL.items() if len(words) < _CONTROL_WORDS_MAX else ():
+        if match := re.fullmatch(pattern, text):
+            argument = match.groupdict().get("argument")
+            return Parsed(kind, unquoted(argument) if argument else "")
+    if verb == "pragma":
+        names = list(map(unquoted, words))
+        is_set = "=" in words or "(" in words
+        return Parsed("write" if is_set and not WRITABLE_PRAGMAS.isdisjoint(names) else "read")
+    return Parsed("write")
+
+
+_parse_cached: Final = functools.lru_cache(1024)(_parse)

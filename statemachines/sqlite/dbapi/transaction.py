@@ -1,0 +1,151 @@
+"""The client's side of one transaction; see ``statemachines.sqlite.transactions``."""
+
+from __future__ import annotations
+
+import contextlib
+import sqlite3
+import time
+from typing import Any, Final
+
+from statemachines.sqlite.dbapi.calls import Call, Steps
+from statemachines.sqlite.dbapi.errors import SerializationFailure, Unavailable
+from statemachines.sqlite.dbapi.lease import Lease
+from statemachines.sqlite.dbapi.options import CALL_TIMEOUT_S_MIN, Options
+from statemachines.sqlite.transactions import Answer
+
+READS_MAX: Final = 10_000
+"""The number of reads that are kept, so that they can be verified after another write."""
+
+_CHANGED: Final = "another transaction has changed what this one has read"
+_LOST: Final = (
+    "the transaction has lost its lease, because it paused for longer than lease_s, ran for longer "
+    "than transaction_timeout_s, or a command wrote without waiting for it"
+)
+
+
+def _conflict(reason: str) -> SerializationFailure:
+    return SerializationFailure(f"could not serialize access: {reason}; run it again")
+
+
+class Transaction:
+    """Keeps the statements, so that any member can continue the transaction.
+
+    Attributes:
+        savepoints: their names, the outermost first.
+        failure: why the transaction cannot be committed.
+    """
+
+    def __init__(self, lease: Lease, options: Options, foreign_keys: bool | None) -> None:
+        self.savepoints: list[str] = []
+        self.failure: sqlite3.Error | None = None
+        self.ends_with_savepoint = False
+        self._lease = lease
+        self._options = options
+        self._foreign_keys = foreign_keys
+        self._types = bool(options.detect_types & sqlite3.PARSE_DECLTYPES)
+        self._snapshot: str | None = None
+        self._reads: list[Any] | None = []
+        self._has_lease = self._has_written = False
+        self._writes: list[Any] = []
+        self._sent = 0
+        """The number of writes that the member has run."""
+        self._time_ms: int | None = None
+
+    def lock(self) -> Steps[None]:
+        """Take the lease. After ``LockTimeout`` the transaction can continue."""
+        if not self._has_lease:
+            yield from self._lease.acquire(time.monotonic() + self._options.timeout)
+            self._has_lease = True
+
+    def add_savepoint_statement(self, sql: str) -> None:
+        """Send a statement that cannot fail together with the next one."""
+        self._writes.append([sql, [], False, False])
+
+    def execute(self, statement: list[Any], *, is_write: bool) -> Steps[Answer]:
+        """Return the answer to a statement, which may contain its error."""
+        if not (is_write or self._has_lease):
+            return (yield from self._read(statement))
+        yield from self.lock()
+        # A statement without an answer may have run, so it ends the transaction.
+        self.failure = sqlite3.OperationalError("a statement was interrupted")
+        try:
+            answer = yield from self._execute_with_lease(statement, is_write)
+        except sqlite3.Error as error:
+            self.failure = error
+            yield from self.close()
+            raise
+        self.failure, self._time_ms = None, answer["time_ms"]
+        if is_write:
+            self._writes.append([*statement, "error" in answer])
+            self._has_written = True
+        self._sent = len(self._writes)
+        return answer
+
+    def commit(self) -> Steps[None]:
+        if self._has_written:
+            arguments = self._lease.ticket, self._writes, self._time_ms, self._foreign_keys
+            answer = yield Call("commit", arguments)
+            self._lease.ticket = None
+            if answer["status"] != "done":
+                raise _conflict(_LOST)
+
+    def close(self) -> Steps[None]:
+        """Release what the transaction holds on the members."""
+        snapshot, self._snapshot = self._snapshot, None
+        yield from self._lease.release()
+        if snapshot is not None:
+            with contextlib.suppress(sqlite3.Error):
+                yield Call("end_read", (snapshot,), is_local=True, timeout_s=CALL_TIMEOUT_S_MIN)
+
+    def _read(self, statement: list[Any]) -> Steps[Answer]:
+        answer: Answer = {"status": "unknown"}
+        if self._snapshot is not None:
+            answer = yield Call("read", (self._snapshot, [], statement, self._types), is_local=True)
+        if answer["status"] == "unknown":
+            answer = yield from self._read_anew(statement)
+        self._snapshot = answer["snapshot"]
+        if self._reads is not None and len(self._reads) < READS_MAX:
+            self._reads.append([statement, answer["digest"]])
+        else:
+            self._reads = None
+        return answer
+
+    def _read_anew(self, statement: list[Any] | None) -> Steps[Answer]:
+        """Move to the current state, provided that the earlier reads have the same results."""
+        self._snapshot, answer = None, {"status": "changed"}
+        if self._reads is not None:
+            answer = yield Call("read", (None, self._reads, statement, self._types))
+        if answer["status"] != "done":
+            self.failure = _conflict(_CHANGED)
+            raise self.failure
+        return answer
+
+    def _execute_with_lease(self, statement: list[Any], is_write: bool) -> Steps[Answer]:
+        began_s, is_local, is_first = time.monotonic(), True, self._time_ms is None
+        has_read = is_first and self._reads != []
+        while True:
+            yield from self._lease.keep()
+            if has_read and self._snapshot is None:
+                yield from self._read_anew(None)
+            answer: Answer = yield Call(
+                "execute",
+                (
+                    *(self._lease.ticket, self._snapshot, self._sent, self._writes[self._sent :]),
+                    *(statement, is_write, self._time_ms, self._foreign_keys, self._types),
+                ),
+                is_local,
+            )
+            if answer["status"] != "lost":
+                self._snapshot = None
+            if answer["status"] == "done":
+                return answer
+            if answer["status"] == "lost" and not is_local:
+                if not is_first:
+                    raise _conflict(_LOST)
+                self._lease.check_time(began_s + self._options.timeout)
+                yield from self._lease.acquire(began_s + self._options.timeout)
+            elif time.monotonic() > began_s + self._options.call_timeout_s:
+                raise Unavailable("the statement did not finish on any member in time (timeout)")
+            if answer["status"] == "unknown":
+                self._sent = 0
+            is_local = answer["status"] != "lost"  # the member may not have applied the grant
