@@ -2,19 +2,45 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
+import json
 from collections.abc import Awaitable, Callable
 from typing import Any
 
 from consensus.calls.callers import AnyCaller, dispatcher_getter
-from consensus.calls.channels import JsonChannel
+from consensus.calls.channels import Arguments, MachineChannel, Values
 from consensus.calls.options import CallOptions
 from consensus.calls.proxies import target_of
 from consensus.calls.retries import Retry
+from consensus.machines.calls import decode_call
 from consensus.machines.method_machine import MethodMachine
 from consensus.machines.signatures import Method
 from consensus.node.node import PROPOSE_TIMEOUT_S
 from consensus.types import Caller, Consistency
+
+
+class _JsonChannel(MachineChannel):
+    """The channel of a ``Handle``: what JSON can encode travels as JSON, tuples as lists."""
+
+    def encode(
+        self, method: Method, args: Values, named: Arguments, options: CallOptions
+    ) -> tuple[bytes, bool]:
+        request = self.machine._methods.encode(method.name, method.name_arguments(args, named))
+        if self.dispatcher().route.is_remote:
+            call = decode_call(request)
+            if call.tagged_text:
+                return super().encode(method, args, named, options)
+            call.encode_result = call.encode_exception = True
+            request = call.encode(None)
+        return request, False
+
+    def decode(self, result: Any, options: CallOptions) -> Any:
+        value = super().decode(result, options)
+        if self.dispatcher().route.is_remote:
+            with contextlib.suppress(TypeError, ValueError):
+                return json.loads(json.dumps(value))
+        return value
 
 
 class Handle:
@@ -46,7 +72,7 @@ class Handle:
         timeout_s: float = PROPOSE_TIMEOUT_S,
     ) -> None:
         self._machine = machine
-        self._channel = JsonChannel(machine, target_of(machine), dispatcher_getter(caller))
+        self._channel = _JsonChannel(machine, target_of(machine), dispatcher_getter(caller))
         self._options = CallOptions(consistency, timeout_s)
 
     def __getattr__(self, method: str) -> Callable[..., Awaitable[Any]]:

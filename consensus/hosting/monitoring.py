@@ -6,12 +6,12 @@ from http import HTTPStatus
 
 from consensus.hosting import metrics
 from consensus.hosting.operations import LocalOperations
-from consensus.hosting.routing import Response, Router, json_response
+from consensus.hosting.routing import HttpRouter, Response, json_response
 from consensus.hosting.runner import Runner
 from consensus.operations import Health
 
 
-class MonitoringApplication(Router):
+class MonitoringApplication(HttpRouter):
     """Serves health and metrics.
 
     Args:

@@ -78,22 +78,6 @@ class Port(Protocol):
         """Close everything, also after a failed start."""
 
 
-class _RunnerLink(NodeLink):
-    """Lets calls wait for the next node from the moment in which the current one halts."""
-
-    def __init__(self, node: Node, will_restart: Callable[[], bool]) -> None:
-        super().__init__(node)
-        self._will_restart = will_restart
-
-    @property
-    def restarting(self) -> bool:
-        return self._restarting or (self.node.wants_restart and self._will_restart())
-
-    @restarting.setter
-    def restarting(self, value: bool) -> None:
-        self._restarting = value
-
-
 class Runner:
     """Starts a node with its timers and ports, replaces it for a rebuild, and stops it.
 
@@ -130,7 +114,8 @@ class Runner:
             checking=checking,
             clock=clock,
         )
-        self.link = _RunnerLink(node or self._new_node(launcher.engine), self._may_restart)
+        self.link = NodeLink(node or self._new_node(launcher.engine))
+        self.link.will_restart = self._may_restart
         self.background: dict[str, Work] = {}
         self.ports: list[Port] = []
         self.tasks = TaskSupervisor(self._task_failed)

@@ -17,8 +17,14 @@ from consensus.backup.file import BackupInfo
 from consensus.calls.retries import Retry
 from consensus.node.node import CHANGE_TIMEOUT_S
 from consensus.operations import Health, Operations, save_backup
-from consensus.remote.http import CONNECT_TIMEOUT_S, TIMEOUT_S_MAX
-from consensus.remote.wire import BadRequest, decode_error, decode_result, encode_changes
+from consensus.remote.http import CONNECT_TIMEOUT_S
+from consensus.remote.wire import (
+    TIMEOUT_S_MAX,
+    BadRequest,
+    decode_error,
+    decode_result,
+    encode_changes,
+)
 from consensus.runtime.extras import needs_extra
 from consensus.types import Consistency, Member, MemberChange
 
