@@ -113,7 +113,7 @@ class LocalOperations(Operations):
         """Yield the content of a backup file. The member applies commands meanwhile."""
         if consistency is Consistency.LINEARIZABLE:
             await self._runner.wait_ready(timeout_s)
-        elif self._runner.is_catching_up:
+        elif self._runner.is_catching_up or not self._runner.node.engine.has_state:
             raise ReadFailed("this member has not received the state yet: use another one")
         node = self._runner.node
         position, snapshot = await node.take_snapshot()

@@ -193,3 +193,10 @@ def test_a_backup_before_the_first_command_is_restored(hosts, tmp_path):
     hosts.start("a", addresses("a"))
     hosts["a"].backup(tmp_path / "backup")
     assert hosts.start("x", addresses("x"), restore=tmp_path / "backup").add("first") == 1
+
+
+def test_a_member_that_has_never_had_the_state_saves_no_backup(hosts, tmp_path):
+    hosts.start("a", addresses("abc"))
+    with pytest.raises(ReadFailed, match="has not received the state"):
+        hosts["a"].backup(tmp_path / "backup", consistency=Consistency.SERIALIZABLE)
+    assert not [*tmp_path.glob("backup*")]
