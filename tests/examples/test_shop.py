@@ -107,3 +107,7 @@ def test_the_tests_in_the_manual_pass(reader, tmp_path):
         (tmp_path / f"test_{number}.py").write_text(program)
     plugins = "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 PYTEST_PLUGINS=consensus.pytest_plugin"
     reader.run(f"{plugins} python -m pytest --basetemp=tmp >pytest.out")
+
+
+def test_the_extensions_run_as_described(reader):
+    assert '1\n"10.0.0.1"\nsaved directory.backup' in reader.follow("EXTENDING")
