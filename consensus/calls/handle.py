@@ -26,7 +26,7 @@ class _JsonChannel(MachineChannel):
     def encode(
         self, method: Method, args: Values, named: Arguments, options: CallOptions
     ) -> tuple[bytes, bool]:
-        request = self.machine._methods.encode(method.name, method.name_arguments(args, named))
+        request = self.machine._raftyard_methods.encode(method.name, method.name_arguments(args, named))
         if self.dispatcher().route.is_remote:
             call = decode_call(request)
             if call.tagged_text:
@@ -76,7 +76,7 @@ class Handle:
         self._options = CallOptions(consistency, timeout_s)
 
     def __getattr__(self, method: str) -> Callable[..., Awaitable[Any]]:
-        found = self._machine._methods.get(method)
+        found = self._machine._raftyard_methods.get(method)
         if found is None:
             raise AttributeError(f"{self._machine.__name__} has no command or query {method!r}")
         return functools.partial(self._call, found)
