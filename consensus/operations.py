@@ -63,8 +63,8 @@ class Health:
 
     @property
     def healthy(self) -> bool:
-        """Whether the member is ready and has no problems."""
-        return self.ready and not self.problems
+        """Whether the member is ready and has no problems other than warnings."""
+        return self.ready and all(each.startswith("warning: ") for each in self.problems)
 
     def __bool__(self) -> bool:
         return self.healthy

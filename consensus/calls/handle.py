@@ -26,7 +26,9 @@ class _JsonChannel(MachineChannel):
     def encode(
         self, method: Method, args: Values, named: Arguments, options: CallOptions
     ) -> tuple[bytes, bool]:
-        request = self.machine._raftyard_methods.encode(method.name, method.name_arguments(args, named))
+        request = self.machine._raftyard_methods.encode(
+            method.name, method.name_arguments(args, named)
+        )
         if self.dispatcher().route.is_remote:
             call = decode_call(request)
             if call.tagged_text:

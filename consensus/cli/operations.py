@@ -101,7 +101,8 @@ def health(client: SyncClient) -> None:
     """Check each member. Exits with 1 unless all are ready and have no problems."""
     found = client.health(timeout_s())
     for endpoint, each in found.items():
-        click.echo(f"{endpoint}: {'healthy' if each else '; '.join(each.problems) or 'not ready'}")
+        texts = ("healthy", *each.problems) if each else each.problems
+        click.echo(f"{endpoint}: {'; '.join(texts) or 'not ready'}")
     if not all(found.values()):
         sys.exit(EXIT_FAILED)
 

@@ -67,8 +67,7 @@ def _member(runner: Runner) -> Iterator[Metric]:
 
 
 def _commands(runner: Runner) -> Iterator[Metric]:
-    group = runner.node.group
-    stats = group.command_stats() if group is not None else {}
+    stats = runner.node.group.command_stats()
     only_name = adapter_of(runner.node.machine).default_name
     for column, (name, text) in enumerate(
         (

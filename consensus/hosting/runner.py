@@ -113,6 +113,7 @@ class Runner:
             skip_calls=skip_calls,
             checking=checking,
             clock=clock,
+            compare=True,
         )
         self.link = NodeLink(node or self._new_node(launcher.engine))
         self.link.will_restart = self._may_restart
