@@ -13,7 +13,7 @@ import attrs
 
 from consensus.calls.links import NodeLink
 from consensus.engine import Engine
-from consensus.errors import ConsensusError, Halted, ReadFailed, Stopped
+from consensus.errors import ConfigError, ConsensusError, Halted, ReadFailed, Stopped, StorageError
 from consensus.hosting.leader import POLL_S, LeaderService
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_machine import MethodMachine
@@ -127,7 +127,7 @@ class Runner:
         self._closing: asyncio.Task[None] | None = None
         self._stopping = asyncio.Event()
         self._ended = asyncio.Event()
-        self._failure = ""
+        self._failure = self._logged_failure = ""
         self._last_status: NodeStatus | None = None
         self._rebuilt_s: list[float] = []
 
@@ -168,9 +168,12 @@ class Runner:
         return self._closing
 
     async def wait_ended(self) -> str:
-        """Wait until the member has halted for good or was stopped; return why it halted."""
+        """Wait until the member has halted for good or was stopped; return why it halted.
+
+        The text is for logs: unlike the status, it has no messages of the machine's exceptions.
+        """
         await self._ended.wait()
-        return self._failure
+        return self._logged_failure
 
     async def wait_ready(self, timeout_s: float) -> None:
         """Wait until this member has joined and caught up; raise ``ReadFailed`` otherwise."""
@@ -269,14 +272,18 @@ class Runner:
                 self.link.restarting = self._may_restart()
                 await self._stop_node()
                 if not self.link.restarting:
-                    self._failure = reason
+                    self._failure, self._logged_failure = reason, self.node.logged_halt_reason
                     return
                 log.warning("rebuilding this member from the others")
                 self.rebuilds += 1
                 self._rebuilt_s.append(time.monotonic())
                 await self._start_node()
         except Exception as error:
-            self._failure = f"the member halted and could not be restarted: {error}"
+            failed = "the member halted and could not be restarted"
+            logged = (
+                error if isinstance(error, ConfigError | StorageError) else type(error).__name__
+            )
+            self._failure, self._logged_failure = f"{failed}: {error}", f"{failed}: {logged}"
             log.error("the member could not be restarted", error=type(error).__name__)
         finally:
             self.link.restarting = False

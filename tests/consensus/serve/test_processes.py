@@ -175,7 +175,8 @@ async def test_a_machine_that_raises_stops_its_process_and_says_why(
                 assert cluster.processes[name].returncode == 1
                 last = cluster.log(name).read_text().splitlines()[-1]
                 assert last.startswith("raftyard: stopped: the state machine failed in the batch")
-                assert "this command is broken" in last
+                assert "RuntimeError" in last
+                assert "this command is broken" not in cluster.log(name).read_text()
 
 
 def ended(cluster: Served) -> list[str]:
