@@ -67,6 +67,11 @@ DEFAULT_PEER_URL: Final = "http://localhost:2380"
     help="Continue as the only member after the loss of the majority. Acts at one start.",
 )
 @click.option(
+    "--no-bootstrap",
+    is_flag=True,
+    help="Never found a group: refuse an empty data directory, unless the member joins.",
+)
+@click.option(
     "--secret-file",
     metavar="PATH",
     envvar="RAFTYARD_SECRET_FILE",
