@@ -11,6 +11,7 @@ from consensus.runtime.exports import export_lazily
 if TYPE_CHECKING:
     from consensus import context
     from consensus.backup.file import BackupInfo
+    from consensus.backup.show import write_backup_json
     from consensus.calls.callers import MachineCaller
     from consensus.calls.handle import Handle
     from consensus.calls.proxies import proxy, with_options
@@ -50,10 +51,9 @@ if TYPE_CHECKING:
         UnknownMember,
         Unsupported,
     )
-    from consensus.hosting.backup_json import write_backup_json
     from consensus.hosting.restore import restore_backup
     from consensus.hosting.settings import MemberSettings
-    from consensus.machines.codec import register_type
+    from consensus.machines.codec import InvalidValue, register_type
     from consensus.machines.durable import DurableMethodMachine
     from consensus.machines.machine_set import MachineSet
     from consensus.methods import MethodMachine, Refused, command, query
@@ -115,6 +115,7 @@ __all__ = [
     "Handle",
     "Health",
     "InvalidCommand",
+    "InvalidValue",
     "LearnerNotReady",
     "MachineCaller",
     "MachineSet",
@@ -185,5 +186,5 @@ export_lazily(
     ".client",
     ".hosting.replica",
     ".hosting.restore",
-    ".hosting.backup_json",
+    ".backup.show",
 )

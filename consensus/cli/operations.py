@@ -10,9 +10,9 @@ from typing import Any
 import click
 
 from consensus.backup.file import BackupInfo, open_backup
+from consensus.backup.show import write_backup_json
 from consensus.cli.common import EXIT_FAILED, print_table, timeout_s, with_client
 from consensus.cli.flags import parse_founders
-from consensus.hosting.backup_json import write_backup_json
 from consensus.hosting.restore import restore_backup
 from consensus.remote.client import SyncClient
 from consensus.types import Consistency
