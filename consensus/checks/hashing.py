@@ -70,6 +70,8 @@ class Hasher:
         """Total cost."""
         self._interval_ms = INTERVAL_MS_MIN
         self._begun: tuple[int, dict[str, Hashes]] | None = None
+        self.is_stale = False
+        """Whether the state was replaced since the last ``begin_steps``."""
         self.hashed_clock_ms = 0
         """The timestamp of the last command before ``begin_steps``."""
         self._measured = time.monotonic(), time.process_time(), 0.0
@@ -83,6 +85,7 @@ class Hasher:
         """Do the part of the work during which the state at ``index`` must not change."""
         if self._begun is not None:
             return
+        self.is_stale = False
         results: dict[str, Hashes] = {}
         try:
             for name in self._adapters:
@@ -125,7 +128,7 @@ class Hasher:
         self._interval_ms = interval_ms(cost_s, (cpu_s - cost_s) / max(elapsed_s, 1e-3))
         self._measured = now
         self.schedule()
-        return index, hashes
+        return None if self.is_stale else (index, hashes)
 
     def memory_steps(self) -> Steps[StateHashes]:
         """Return the hashes of the machines in memory. Commands wait until the last step."""

@@ -109,6 +109,13 @@ class Monitor:
         self._is_closed = True
         self.exchange.close()
 
+    def state_replaced(self) -> None:
+        """Forget the hashes of the former state, so that they are compared with no later ones."""
+        self.hasher.is_stale = True
+        self._table.own["hashes"] = []
+        self._table.own["version"] += 1
+        self.problems.replace("change", {})
+
     def needs_log(self, applied_index: int) -> bool:
         """Return whether a snapshot would lose data, or would keep a state that may be wrong."""
         return self.replay.can_be_undone(applied_index) or any(
@@ -220,7 +227,7 @@ class Monitor:
             for part in {part for part, _ in before[machine].items() ^ after[machine].items()}:
                 self._report(
                     machine,
-                    f"change of {part}",
+                    f"change: {part}",
                     f"{machine}{part and '.'}{part} has changed without a command, so the change "
                     "is not replicated and a crash loses it. A query or the program has changed "
                     "it: use a method with @command. checking=True names such a query",

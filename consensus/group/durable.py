@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from concurrent.futures import Future, wait
 from pathlib import Path
 from typing import Any, Final
 
@@ -52,6 +53,9 @@ class DurableGroupMachine(GroupMachine):
         """The positions of machines that have applied more than ``applied_index``."""
         self._waiting: Checkpoint | None = None
         """It is written when all machines have the required index on disk."""
+        self._writing: Future[None] | None = None
+        self._replacements = 0
+        """Counts restores, so that no checkpoint of a replaced state is written."""
 
     def open_storage(self, directory: Path) -> None:
         """Open the machines, and continue from the checkpoint in the data ``directory``."""
@@ -128,6 +132,10 @@ class DurableGroupMachine(GroupMachine):
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
         self._waiting = None
+        self._replacements += 1
+        if position.index <= self._applied.index:  # a start would prefer the checkpoint
+            yield self._writing
+            self._remove_checkpoint()
         yield from super().restore_steps(chunks, position)
         stored = self._stored_positions()  # the snapshot lacks machines that were added later
         self._applied = position
@@ -135,10 +143,16 @@ class DurableGroupMachine(GroupMachine):
         self._ahead = {name: at for name, at in stored.items() if at.index > position.index}
 
     def discard(self) -> None:
-        remove_checkpoint(self._directory)
+        self._replacements += 1
+        self._remove_checkpoint()
         super().discard()
-        self._position = self._applied = Position()
+        self._applied = Position()
         self._required, self._ahead, self._waiting = {}, {}, None
+
+    def _remove_checkpoint(self) -> None:
+        wait([self._writing] if self._writing else [])
+        remove_checkpoint(self._directory)
+        self._position = Position()
 
     async def checkpoint(
         self, between_batches: Callable[[Steps[Any]], Awaitable[Any]], files: ThreadPool
@@ -149,16 +163,21 @@ class DurableGroupMachine(GroupMachine):
             SnapshotFailed: the state cannot be stored, or was replaced.
             OSError: the file cannot be written.
         """
+        replacements = self._replacements
         if self._waiting is None and self._applied != self._position:
             position, required, snapshot = await between_batches(self._freeze_steps())
             try:
                 chunks = [await asyncio.sleep(0, chunk) for chunk in snapshot.chunks()]
             finally:
                 snapshot.release()
-            self._waiting = Checkpoint(position, required, chunks)
+            if replacements == self._replacements:
+                self._waiting = Checkpoint(position, required, chunks)
         if (checkpoint := self._waiting) is not None and self._is_complete(checkpoint):
             self._waiting = None
-            await asyncio.wrap_future(files.submit(write_checkpoint, self._directory, checkpoint))
+            self._writing = files.submit(write_checkpoint, self._directory, checkpoint)
+            await asyncio.wrap_future(self._writing)
+            if replacements != self._replacements:
+                return
             self._position = checkpoint.position
             for adapter in self._stores.values():
                 adapter.checkpointed(checkpoint.position.index)

@@ -276,6 +276,7 @@ class GroupMachine(StateMachine):
             self._replay.cancel()
         last = Entry(position.term, position.index, position.clock_ms, b"")
         self._applied_runs([(name, []) for name in self._router.adapters], last)
+        self._monitor.state_replaced()
         self._on_replaced()
 
     def close(self) -> None:

@@ -360,6 +360,8 @@ class Node:
             await self._reads.wait(timeout_s)
             if self._admission.needs_setup:
                 await self._admission.wait_for_setup(timeout_s, ReadFailed)
+        else:
+            self.check_state()
         answer = self.group.machine.query(request)
         if type(answer) is Future:
             answer = asyncio.wrap_future(answer)
@@ -421,8 +423,15 @@ class Node:
 
         Raises:
             SnapshotFailed: the state cannot be stored, or is being replaced.
+            ReadFailed: see ``check_state``.
         """
+        self.check_state()
         return await self._applier.run_between_batches(self._applier.snapshot_steps())
+
+    def check_state(self) -> None:
+        """Raise ``ReadFailed`` if this member has no state of its group, not even an old one."""
+        if not self.engine.has_state:
+            raise ReadFailed("this member has not received the state of its group yet")
 
     async def ask_leader(self, request: bytes, timeout_s: float = READ_TIMEOUT_S) -> bytes:
         """Return the answer of the leader's ``answer`` handler to ``request``.

@@ -13,6 +13,7 @@ from structlog.testing import capture_logs
 
 from consensus import (
     CommandFailed,
+    Consistency,
     MachineSet,
     MethodMachine,
     command,
@@ -20,7 +21,8 @@ from consensus import (
     query,
 )
 from consensus.checks.hashing import interval_ms
-from consensus.errors import SnapshotFailed
+from consensus.errors import ReadFailed, SnapshotFailed
+from consensus.statemachine import run_steps
 from statemachines import Counter
 from tests.waiting import wait_until
 
@@ -209,3 +211,20 @@ async def test_what_only_a_snapshot_refuses_is_a_problem_until_it_is_removed(
 def test_the_interval_keeps_the_share_of_cpu_time(cost_s, load):
     interval = interval_ms(cost_s, load)
     assert cost_s / (load * interval / 1000) < 0.03 and interval.bit_count() == 1
+
+
+async def test_a_state_that_is_replaced_at_the_same_index_is_no_problem(start):
+    a, b = [await start(name, Orders()) for name in "ab"]
+    await proxy(a, Orders).create.aio()
+    await wait_until(has_problem("Orders.orders", a, b))
+    position, snapshot = await a.take_snapshot()
+    run_steps(b.restore_steps(position, snapshot.chunks()))
+    await wait_until(lambda: not a.status().problems + b.status().problems)
+
+
+async def test_a_member_without_the_state_of_its_group_answers_no_read(start, monkeypatch):
+    node = await start("a", Orders())
+    monkeypatch.setattr(type(node.engine), "has_state", False)
+    for read in node.query(Orders.encode("look"), Consistency.SERIALIZABLE), node.take_snapshot():
+        with pytest.raises(ReadFailed, match="has not received the state"):
+            await read
