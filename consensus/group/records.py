@@ -11,7 +11,9 @@ import json
 import zlib
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator
+from functools import partial
 from itertools import islice, repeat
+from operator import itemgetter
 from typing import Any, Final
 
 import attrs
@@ -37,7 +39,7 @@ _FIRST_ATTEMPT: Final = 2**62
 
 
 @attrs.define
-class _Caller:
+class _CallerRecord:
     evicted_ms: int
     """Calls up to this time may belong to an earlier record of this caller."""
     used_ms: int = 0
@@ -50,11 +52,14 @@ class CallRecords:
     """The calls with a header that were applied, and their results by index."""
 
     def __init__(self) -> None:
-        self._callers: OrderedDict[bytes, _Caller] = OrderedDict()
+        self._callers: OrderedDict[bytes, _CallerRecord] = OrderedDict()
         self._last_caller = b""
         self._numbered = 0
         self._keys: OrderedDict[str, tuple[int, int, int]] = OrderedDict()
         """Index, time and checksum of the call, by key."""
+        self._type_checksums: dict[str, int] = {}
+        """The checksum of the types in each keyed call that has tagged values. Like results, these
+        never decide whether a call is applied, so members and snapshots of 0.2.0 may lack them."""
         self._evicted_caller_ms = self._evicted_key_ms = _NEVER
         self._results: dict[int, str] = {}
         self._result_bytes = 0
@@ -69,7 +74,7 @@ class CallRecords:
         _, name, sequence, finished = headers.NUMBERED.unpack_from(header)
         caller = self._callers.get(name)
         if caller is None:
-            caller = self._callers[name] = _Caller(self._evicted_caller_ms)
+            caller = self._callers[name] = _CallerRecord(self._evicted_caller_ms)
             if len(self._callers) > CALLERS_MAX:
                 self._evict_caller()
         elif name != self._last_caller:
@@ -118,17 +123,21 @@ class CallRecords:
             header = header[headers.REPEATED.size :]
         if header.startswith(headers.NUMBERED_KIND):
             return self.admit_numbered(header, index, clock_ms, sent_ms)
-        key, checksum = headers.KEYED.unpack(header)[1].hex(), _checksum(machine, command)
+        key = headers.KEYED.unpack(header)[1].hex()
+        checksum, types = _checksums(machine, command)
         if key in self._keys:
-            if self._keys[key][2] != checksum:
+            if self._keys[key][2] != checksum or self._type_checksums.get(key, types) != types:
                 return refusal_result("the idempotency key was used for another call")
             return self._keys[key][0]
         if sent_ms <= self._evicted_key_ms + CLOCK_DIFFERENCE_MS:
             return _forgotten()
         self._keys[key] = index, clock_ms, checksum
+        if types:
+            self._type_checksums[key] = types
         self._results[index] = ""
         if len(self._keys) > KEYS_MAX:
-            evicted, self._evicted_key_ms, _ = self._keys.popitem(last=False)[1]
+            oldest, (evicted, self._evicted_key_ms, _) = self._keys.popitem(last=False)
+            self._type_checksums.pop(oldest, None)
             self._drop_results([evicted])
         return index
 
@@ -149,7 +158,7 @@ class CallRecords:
         """Return the encoded result of the command at ``index``, if it is kept."""
         return self._results.get(index) or None
 
-    def _finish(self, caller: _Caller, finished: int) -> None:
+    def _finish(self, caller: _CallerRecord, finished: int) -> None:
         indexes = caller.indexes
         few = finished - caller.finished <= len(indexes)
         numbers = range(caller.finished, finished) if few else [*filter(finished.__gt__, indexes)]
@@ -176,6 +185,7 @@ class CallRecords:
             for name, each in self._callers.items()
         ]
         keys, results = dict(dict.items(self._keys)), self._results.copy()
+        types = self._type_checksums.copy()
 
         def lines() -> Iterator[Any]:
             yield evicted
@@ -183,6 +193,7 @@ class CallRecords:
                 yield "caller", fields
                 yield from _lines("numbers", indexes)
             yield from _lines("keys", keys)
+            yield from _lines("types", types)
             yield from _lines("results", results)
 
         return LinesSnapshot(lines)
@@ -196,12 +207,14 @@ class CallRecords:
             case "evicted":
                 self._evicted_caller_ms, self._evicted_key_ms = items
             case "caller":
-                self._callers[bytes.fromhex(items[0])] = _Caller(*items[1:])
+                self._callers[bytes.fromhex(items[0])] = _CallerRecord(*items[1:])
             case "numbers":
                 next(reversed(self._callers.values())).indexes.update(items)
                 self._numbered += len(items)
             case "keys":
                 self._keys.update(items)
+            case "types":
+                self._type_checksums.update(items)
             case "results":
                 self._results.update(items)
                 self._result_bytes += sum(len(result) for _, result in items)
@@ -217,10 +230,18 @@ def _forgotten() -> ErrorResult:
     return unknown_result("the call was not repeated, because its record may have been dropped")
 
 
-def _checksum(machine: str, command: bytes) -> int:
-    """Return a checksum of a call that does not depend on the kind of its caller."""
+def _checksums(machine: str, command: bytes) -> tuple[int, int]:
+    """Return a checksum of a call without its type tags, and one with them; 0 if it has no tags.
+
+    Neither depends on the kind of the caller, or on the order of arguments.
+    """
     try:
         call = decode_call(command)
     except InvalidCommand:
-        return zlib.crc32(machine.encode() + command)
-    return zlib.crc32(json.dumps([machine, call.method, call.arguments], sort_keys=True).encode())
+        return zlib.crc32(machine.encode() + command), 0
+    plain = zlib.crc32(json.dumps([machine, call.method, call.arguments], sort_keys=True).encode())
+    if not call.tagged_text:
+        return plain, 0
+    # A tagged value has the key "$" twice, so a dictionary would lose the tag.
+    pairs = json.loads(call.tagged_text, object_pairs_hook=partial(sorted, key=itemgetter(0)))
+    return plain, 1 + zlib.crc32(json.dumps(dict(pairs)["values"]).encode())

@@ -15,6 +15,8 @@ from consensus import (
     Refused,
     command,
     context,
+    proxy,
+    with_options,
 )
 from consensus.engines.local import LocalEngine, LocalLog
 from consensus.errors import EventsCompacted, Stopped
@@ -156,3 +158,22 @@ async def test_waiting_for_a_change_ends_with_a_command_or_the_node(start):
     await a.stop()
     with pytest.raises(Stopped):
         await waiting
+
+
+class Shelf(MethodMachine):
+    @command
+    def put(self, item):
+        return type(item).__name__
+
+
+async def test_a_key_is_refused_for_a_call_that_differs_only_in_a_type(start):
+    async def put(node, item):
+        return await with_options(proxy(node, Shelf), idempotency_key="k").put.aio(item)
+
+    a = await start("a", Shelf())
+    assert await put(a, {1}) == "set"
+    a.engine.compact()
+    for node in a, await start("b", Shelf()):
+        assert await put(node, {1}) == "set"
+        with pytest.raises(Refused, match="used for another call"):
+            await put(node, frozenset({1}))
