@@ -130,10 +130,20 @@ class Monitor:
     def _report(self, machine: str, topic: str, problem: str) -> None:
         self.problems.report(f"{topic} of {machine}", problem)
 
+    def _former_index(self) -> float:
+        """Return the highest index whose result an earlier run may have given to a caller."""
+        return min(self.replay.log_index, self._table.stopped_at)
+
+    def stopped_cleanly(self, applied_index: int) -> None:
+        """Tell the next run that this member has acknowledged no command after that index."""
+        if (directory := self._engine.data_directory) is not None:
+            text = self._table.file_text(stopped_at=max(applied_index, self._former_index()))
+            self._files.submit(replace_text, directory / reports.FILE_NAME, text)
+
     def check_replay(self, machine: str, entries: Sequence[Entry]) -> None:
-        """Report applied commands that were logged before their code changed."""
+        """Report commands that an earlier run may have applied with other code."""
         for entry in entries:
-            if entry.index > self.replay.log_index:
+            if entry.index > self._former_index():
                 return
             with contextlib.suppress(InvalidCommand):
                 method = decode_call(entry.command).method

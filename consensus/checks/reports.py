@@ -8,6 +8,7 @@ call later. Members of release 0.2.0 require the key ``upgraded`` in messages an
 from __future__ import annotations
 
 import json
+import math
 import time
 from collections.abc import Collection, Mapping
 from pathlib import Path
@@ -48,12 +49,15 @@ class ReportTable:
         self.others: dict[NodeId, MemberReport] = {}
         self.original: Program | None = None
         """The program of the last run, if its log was applied again with changed commands."""
+        self.stopped_at = math.inf
+        """After a clean stop: the highest index that earlier runs may have acknowledged."""
 
     def load(self, directory: Path) -> Program:
         """Read the file, if there is one; return this member's program of its last run."""
         try:
             stored = json.loads((directory / FILE_NAME).read_bytes())
             self._merge(stored)
+            self.stopped_at = float(stored.get("stopped_at", math.inf))
             previous: Program = stored["reports"].get(self.node_id, self.own)["program"]
             return {} if stored.get("original") == self.own["program"] else previous
         except (FileNotFoundError, NotADirectoryError):
@@ -65,12 +69,12 @@ class ReportTable:
     def programs(self) -> dict[NodeId, Program]:
         return {name: report["program"] for name, report in self._reports().items()}
 
-    def file_text(self) -> str:
+    def file_text(self, **more: float) -> str:
         reports = {
             name: {**report, "hashes": [], "trace": []} for name, report in self._reports().items()
         }
         return json.dumps(
-            {"format": 1, "upgraded": True, "reports": reports, "original": self.original}
+            {"format": 1, "upgraded": True, "reports": reports, "original": self.original, **more}
         )
 
     def message(self) -> bytes:

@@ -277,7 +277,10 @@ class GroupMember:
             changed.set()
 
     async def stop(self, finish_commands: Callable[[], Awaitable[None]]) -> None:
-        """End the background work and save the state, while the engine still runs."""
+        """End the background work and save the state, while the engine still runs.
+
+        ``finish_commands`` returns when this member acknowledges no further command.
+        """
         # After a replay with changed code, the log is the only way back to the right state.
         saves = self.deduplicates and self._failure is None and not self.monitor.replayed_changes
         self.fail(Stopped("the node was stopped"))
@@ -285,6 +288,7 @@ class GroupMember:
             if saves and self._between_batches and self._engine.data_directory is not None:
                 async with asyncio.timeout(SAVE_TIMEOUT_S):
                     await finish_commands()
+                    self.monitor.stopped_cleanly(self.machine.applied_index)
                     await self._save_state(self._between_batches)
         except Exception as error:
             reason = str(error) if isinstance(error, ConsensusError) else type(error).__name__

@@ -73,6 +73,10 @@ PROPOSALS_PENDING_MAX: Final = 20_000
 PROPOSE_TIMEOUT_S: Final = 7.0
 READ_TIMEOUT_S: Final = 7.0
 CHANGE_TIMEOUT_S: Final = 7.0
+STOP_WAIT_S: Final = 1.0
+"""A node that saves its state at a stop first waits this long for its pending proposals."""
+
+_STOPPED: Final = "the node was stopped before the proposal was applied"
 
 AnswerHandler = Callable[[bytes], Awaitable[bytes]]
 
@@ -202,16 +206,19 @@ class Node:
         self._proposals.close()
         self._leader_retry.close()
         try:
-            await self.group.stop(self._applier.wait_delivered)
+            await self.group.stop(self._finish_commands)
         finally:
             await self.engine.stop()
         self._applier.close()
-        self._proposals.fail_sent(
-            OutcomeUnknown("the node was stopped before the proposal was applied")
-        )
+        self._proposals.fail_sent(OutcomeUnknown(_STOPPED))
         self._fail_reads(Stopped("the node was stopped"))
         self._reads.close()
         self.group.close()
+
+    async def _finish_commands(self) -> None:
+        await self._proposals.wait_idle(STOP_WAIT_S)
+        await self._applier.wait_delivered()
+        self._proposals.fail_sent(OutcomeUnknown(_STOPPED))
 
     async def __aenter__(self) -> Node:
         await self.start()

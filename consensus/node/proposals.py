@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import secrets
+import time
 from collections.abc import Iterable, Sequence
 from functools import partial
 from itertools import count, repeat, takewhile
@@ -185,6 +186,12 @@ class ProposalQueue:
     def close(self) -> None:
         """Send no further batches. Proposals that were not sent fail with ``ProposalDropped``."""
         self._closed = True
+
+    async def wait_idle(self, timeout_s: float) -> None:
+        """Wait until no proposal is pending, at most ``timeout_s`` seconds."""
+        ends_s = time.monotonic() + timeout_s
+        while self.pending and time.monotonic() < ends_s:
+            await asyncio.sleep(0.005)
 
     def fail_sent(self, error: ConsensusError) -> None:
         """Fail every proposal that was passed to the engine."""

@@ -9,6 +9,7 @@ from consensus import InvalidCommand, MachineSet, MethodMachine, Node, command, 
 from consensus.checks.programs import fingerprint
 from consensus.engines.native import NativeEngine
 from consensus.launcher.ports import free_ports
+from consensus.types import Proposal, ProposalId
 from tests.waiting import wait_until
 
 
@@ -111,6 +112,7 @@ def run(tmp_path):
                 node.halt("as in a crash")
             return shop.total, node.status().problems
 
+    run.addresses = addresses
     return run
 
 
@@ -124,6 +126,22 @@ async def test_a_replay_with_changed_code_is_reported_and_can_be_undone(run):
     total, (problem,) = await run(Dearer)
     assert total == 200 and "the code of shop.buy has changed" in problem
     assert await run(Old) == await run(Dearer) == (100, ())
+
+
+async def test_commands_that_are_logged_during_a_clean_stop_are_no_replay(run, tmp_path):
+    engine = NativeEngine("a", run.addresses, tmp_path)
+    async with Node(MachineSet(shop=Old()), engine) as node:
+        await proxy(node, Old, "shop").buy.aio()
+        save_snapshot = engine.save_snapshot
+
+        async def save_and_receive_a_command():
+            await save_snapshot()
+            command = node.prepare_command(b"shop " + Old.encode("buy", count=0))
+            engine.propose([Proposal(ProposalId(1, 1, 1), node.clock_ms(), command)])
+            await wait_until(lambda: engine.status().log_index == 2)
+
+        engine.save_snapshot = save_and_receive_a_command
+    assert await run(Dearer) == (100, ())
 
 
 async def test_a_replay_uses_the_logged_default(run):
