@@ -75,8 +75,10 @@ def _describe(hashes: Mapping[NodeId, StateHashes], index: int, machine: str, pa
     return (
         f"the state differs between members at index {index}: {machine}{part and '.'}{part} on "
         f"{fewest} is not as on {' or '.join(others)}. A command is not deterministic, or the "
-        "state was changed outside a command. Find the call with checking=True, correct it, and "
-        "rebuild the members that are wrong"
+        "state was changed outside a command: find the call with checking=True and correct it. "
+        "The majority is not always right, because each member has answered callers from its own "
+        "state. A rebuild discards a member's state for good: first back up every member, and "
+        "decide which state to keep"
     )
 
 

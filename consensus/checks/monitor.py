@@ -82,8 +82,12 @@ class Monitor:
         self._saved_table: object = None
         self._is_closed = False
 
-    def open(self) -> None:
-        """Describe this member's program, and compare it with the program of its last run."""
+    def open(self, *, only_warns: bool) -> None:
+        """Describe this member's program, and compare it with the program of its last run.
+
+        ``only_warns`` is for a plain machine, whose equal states may have different snapshots.
+        """
+        self.problems.uncertain = ("state", "change", "replay", UNSTORABLE) if only_warns else ()
         program = self._table.own["program"] = describe_program(self._adapters)
         if (directory := self._engine.data_directory) is not None:
             self._previous = self._table.load(directory)
@@ -157,7 +161,8 @@ class Monitor:
                         f"the code of {machine}.{method} has changed, and its calls from index "
                         f"{entry.index} on were applied again with the new code. If its effect has "
                         "changed, this member's state is wrong: start it with the former code and "
-                        "stop it cleanly, or rebuild it from the others",
+                        "stop it cleanly. A rebuild discards this member's state and log, so use "
+                        "it only if the other members have the right state",
                     )
 
     def _trace(self, index: int, call: str, before: int, after: int) -> None:

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from typing import Final
 
 from consensus.runtime.logs import get_logger
 
 log = get_logger(__name__)
+
+WARNING: Final = "warning: "
 
 ReportProblem = Callable[[str, str], None]
 """See ``Problems.report``."""
@@ -16,10 +19,15 @@ class Problems:
     """The current problem of each topic. Their texts must not quote the state or arguments."""
 
     def __init__(self) -> None:
+        self.uncertain: tuple[str, ...] = ()
+        """Problems whose topics begin like this are warnings, which the health check ignores."""
         self._texts: dict[str, str] = {}
 
     def texts(self) -> tuple[str, ...]:
-        return tuple(self._texts.values())
+        return tuple(
+            WARNING + text if topic.startswith(self.uncertain) else text
+            for topic, text in self._texts.items()
+        )
 
     def report(self, topic: str, problem: str) -> None:
         """Set the problem of a topic, and log it if it is new; "" means that it is solved."""

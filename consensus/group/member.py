@@ -178,7 +178,7 @@ class GroupMember:
         elif not self.adapter.is_durable:
             record.check(self.adapter.identity())
         if self.is_compared:
-            self.monitor.open()
+            self.monitor.open(only_warns=not self.deduplicates)
         self.machine = self._new_machine()
         for name, adapter in self._router.adapters.items():
             self._attach(name, adapter)

@@ -47,8 +47,8 @@ def refuse_logged_call(
         raise UnknownCall(
             f"the log holds a call of {call.method!r} that this program cannot apply: {reason}. "
             "If this member's program is older than that of others, upgrade it. If the command or "
-            f"its arguments were renamed, declare it: {declaration}. To skip such calls, "
-            f"start every member with --skip-call {call.method}, or "
+            f"its arguments were renamed, declare it: {declaration}. To skip such calls and "
+            f"lose their effects, start every member with --skip-call {call.method}, or "
             f'Node(..., skip_calls=["{call.method}"])'
         )
     log.warning("refused a logged call that an older release did not check", reason=reason)

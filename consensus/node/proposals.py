@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import secrets
-import time
 from collections.abc import Iterable, Sequence
 from functools import partial
 from itertools import count, repeat, takewhile
@@ -189,9 +188,12 @@ class ProposalQueue:
 
     async def wait_idle(self, timeout_s: float) -> None:
         """Wait until no proposal is pending, at most ``timeout_s`` seconds."""
-        ends_s = time.monotonic() + timeout_s
-        while self.pending and time.monotonic() < ends_s:
-            await asyncio.sleep(0.005)
+        waiters: set[asyncio.Future[Any]] = {
+            each.complete if isinstance(each, BatchOutcomes) else each
+            for each in self.pending.values()
+        }
+        if waiters:
+            await asyncio.wait(waiters, timeout=timeout_s)
 
     def fail_sent(self, error: ConsensusError) -> None:
         """Fail every proposal that was passed to the engine."""

@@ -12,10 +12,12 @@ import pytest
 from structlog.testing import capture_logs
 
 from consensus import (
+    BytesSnapshot,
     CommandFailed,
     Consistency,
     MachineSet,
     MethodMachine,
+    StateMachine,
     command,
     proxy,
     query,
@@ -62,6 +64,7 @@ async def test_the_member_machine_and_attribute_are_named_until_the_member_is_re
     assert (
         "shop.orders" in str(logs) and "secret" not in str(logs) and "shop.count" not in str(logs)
     )
+    assert has_problem("A rebuild discards", a)() and has_problem("not always right", a)()
     await c.stop()
     c = await start("c", MachineSet(shop=Orders()))
     await wait_until(lambda: c.group.monitor.differences.compared_index == 1)
@@ -228,3 +231,30 @@ async def test_a_member_without_the_state_of_its_group_answers_no_read(start, mo
     for read in node.query(Orders.encode("look"), Consistency.SERIALIZABLE), node.take_snapshot():
         with pytest.raises(ReadFailed, match="has not received the state"):
             await read
+
+
+class Steps(StateMachine):
+    def __init__(self, step):
+        self.step, self.log = step, b""
+
+    def apply(self, entry):
+        self.log += entry.command * self.step
+
+    def query(self, request):
+        return self.log
+
+    def snapshot(self):
+        return BytesSnapshot(self.log)
+
+    def restore(self, data):
+        self.log = data
+
+
+async def test_a_plain_machine_keeps_its_log_and_its_difference_is_a_warning(start):
+    a, b = [await start(name, Steps(1), compare=True) for name in "ab"]
+    await a.propose(command := b"\xffRYn looks like a header")
+    await wait_until(lambda: b.group.monitor.differences.compared_index == 1)
+    assert b"".join(b.snapshot()[1].chunks()) == command and not b.status().problems
+    c = await start("c", Steps(2), compare=True)
+    await wait_until(has_problem("Steps on c is not as on a, b", a, c))
+    assert all(each.startswith("warning: ") for each in c.status().problems)
