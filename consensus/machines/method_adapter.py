@@ -139,9 +139,6 @@ class MethodAdapter(Adapter):
         object.__setattr__(machine, "_raftyard_adapter", adapter)
         return adapter
 
-    def hook(self, name: str) -> Any:
-        return getattr(self.own, name)
-
     @property
     def takes_only_calls(self) -> bool:
         """False for a class with its own ``apply``, which may have other commands."""
@@ -165,7 +162,7 @@ class MethodAdapter(Adapter):
     def level(self) -> Level:
         """Return the newest format of values that all members can read."""
         if self.context is None or self._is_trial or self.context.members_are_current():
-            return max(Level)
+            return Level.NEWEST
         return Level.TAGGED_2
 
     def clock_ms(self) -> int:
@@ -179,17 +176,11 @@ class MethodAdapter(Adapter):
     def prepare_call(self, command: bytes) -> bytes:
         """Do the work of ``MethodMachine.prepare_command``."""
         try:
-            received = decode_call(command)
-            received.defaults = None
-            method, arguments = self.table.resolve(received, "command")
+            return self.table.prepare(command, self.level())
         except InvalidCommand:
             if self.takes_only_calls:
                 raise
             return command
-        call = method.logged_call(arguments)
-        call.encode_result = received.encode_result
-        call.encode_exception = received.encode_exception
-        return call.encode(self.table.codec if received.tagged_text else None)
 
     def apply_steps(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         return (self.own.apply_steps or self.apply_calls)(entries)
