@@ -1,31 +1,72 @@
-"""Converts between SQLite files and backups of a group."""
+"""Converts between SQLite files or SQL dumps and backups of a group."""
 
 from __future__ import annotations
 
 import argparse
+import pkgutil
+import sys
+import warnings
 
 from consensus.errors import StorageError
+from statemachines.sqlite.database import Database
+from statemachines.sqlite.machine import SqliteMachine
 from statemachines.sqlite.transfer import export_database, import_database
+
+
+def _machine(name: str) -> type[SqliteMachine]:
+    try:
+        found = pkgutil.resolve_name(name)
+    except (ImportError, AttributeError, ValueError) as error:
+        raise argparse.ArgumentTypeError(f"cannot load {name}: {error}") from None
+    if not (isinstance(found, type) and issubclass(found, SqliteMachine)):
+        raise argparse.ArgumentTypeError(f"{name} is not a subclass of SqliteMachine")
+    return found
 
 
 def main() -> None:
     parser = argparse.ArgumentParser("python -m statemachines.sqlite", description=__doc__)
     commands = parser.add_subparsers(dest="command", required=True)
-    importing = commands.add_parser("import", help="write a backup for statemachines:Database")
-    importing.add_argument("database")
+    importing = commands.add_parser("import", help="write a backup from which a group can start")
+    importing.add_argument("database", help="an SQLite file, or a dump whose name ends with .sql")
     importing.add_argument("backup")
+    importing.add_argument(
+        "--schema-version", type=int, help="how many of the machine's migrations the file reflects"
+    )
     exporting = commands.add_parser("export", help="write the database in a backup")
     exporting.add_argument("backup")
     exporting.add_argument("database")
     exporting.add_argument("--name", help="of the machine, if the group has several databases")
+    exporting.add_argument("--sql", action="store_true", help="write a dump, not an SQLite file")
+    for command in importing, exporting:
+        command.add_argument(
+            "--machine",
+            type=_machine,
+            default=Database,
+            metavar="MODULE:CLASS",
+            help="the class that uses the database (default: statemachines:Database)",
+        )
     options = parser.parse_args()
     try:
-        if options.command == "import":
-            import_database(options.database, options.backup)
-        else:
-            export_database(options.backup, options.database, options.name)
-    except StorageError as error:
+        with warnings.catch_warnings(record=True, action="always", category=UserWarning) as found:
+            if options.command == "import":
+                import_database(
+                    options.database,
+                    options.backup,
+                    options.machine,
+                    schema_version=options.schema_version,
+                )
+            else:
+                export_database(
+                    options.backup,
+                    options.database,
+                    options.name,
+                    machine=options.machine,
+                    as_sql=options.sql,
+                )
+    except (StorageError, ValueError) as error:
         parser.exit(1, f"Error: {error}\n")
+    for warning in found:
+        print(f"Warning: {warning.message}", file=sys.stderr)
 
 
 if __name__ == "__main__":

@@ -29,6 +29,7 @@ _OF_ONE_MEMBER: Final = (
     "fts5_source_id",
 )
 _UNSAFE: Final = ("load_extension", "fts3_tokenizer")
+REFUSED_IN_COMMANDS: Final = (*_OF_ONE_MEMBER, *_UNSAFE)
 
 Refuse = Callable[[str], NoReturn]
 

@@ -1,10 +1,12 @@
-"""Converts an SQLite file to a backup from which a group can start, and a backup to such a file."""
+"""Converts an SQLite file or a dump to a backup from which a group can start, and back."""
 
 from __future__ import annotations
 
 import os
+import shutil
 import sqlite3
 import tempfile
+import warnings
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from datetime import UTC, datetime
@@ -25,9 +27,12 @@ from consensus.plugins import (
 from statemachines.sqlite import guards, tables
 from statemachines.sqlite.database import Database
 from statemachines.sqlite.directory import MAGIC
-from statemachines.sqlite.errors import storage_errors
+from statemachines.sqlite.dumps import dump
+from statemachines.sqlite.errors import code_of, is_statement_error, storage_errors
+from statemachines.sqlite.findings import find_problems
 from statemachines.sqlite.machine import SqliteMachine
-from statemachines.sqlite.session import Settings, connect
+from statemachines.sqlite.session import Settings
+from statemachines.sqlite.syntax import statements_of
 from statemachines.sqlite.writer import Writer
 
 _READ_BYTES = 1024 * 1024
@@ -42,8 +47,11 @@ def import_database(
 ) -> None:
     """Write a backup of a group whose only machine has the content of an SQLite file.
 
+    A warning lists all parts of the schema that commands will not be able to use.
+
     Args:
-        source: the file. It is not changed, and may be in use.
+        source: the file, or a dump whose name ends with ``.sql``. It is not changed, and may be in
+            use.
         backup: the new file, for ``Replica(..., restore=backup)`` on every member.
         machine: the class that will use the database.
         schema_version: how many of the class's migrations the file already reflects. A file from
@@ -55,18 +63,12 @@ def import_database(
     """
     source = Path(source)
     with _work_file(Path(backup)) as copy:
-        with storage_errors(source):
-            original = sqlite3.connect(f"{source.resolve().as_uri()}?mode=ro", uri=True)
-            with closing(original), closing(connect(copy)) as target:
-                target.execute("PRAGMA synchronous = OFF")
-                original.backup(target)
-                # This also finds indexes that need the application's functions or collations.
-                # An index that does not match its table would stop all members at a later write.
-                (verdict,) = target.execute("PRAGMA integrity_check(1)").fetchone()
-            if verdict != "ok":
-                advice = ". Run REINDEX on it" if "index" in verdict else ""
-                raise StorageError(f"{source} is damaged: {verdict}{advice}")
-            _prepare(copy, machine, schema_version)
+        settings = Settings.of(machine)
+        try:
+            _copy(source, copy, settings)
+            problems = _prepare(source, copy, machine, schema_version)
+        except (sqlite3.Error, OSError, UnicodeError) as error:
+            raise StorageError(f"cannot import {source}: {error}") from error
         info = BackupInfo(
             index=1,
             term=1,
@@ -80,15 +82,78 @@ def import_database(
             for data in encode_backup(info, iter(partial(file.read, _READ_BYTES), b"")):
                 writer.write(data)
             writer.finish()
+    if problems:
+        warnings.warn(f"{source} was imported.{problems}", stacklevel=2)
 
 
-def _prepare(path: Path, machine: type[SqliteMachine], schema_version: int | None) -> None:
-    """Check the rows as those of a command would be checked, and record the migrations."""
-    settings = Settings.of(machine)
-    count = len(machine.migrations)
+def _copy(source: Path, copy: Path, settings: Settings) -> None:
+    is_dump = False
+    if source.suffix == ".sql":
+        with source.open("rb") as file:
+            is_dump = file.read(len(MAGIC)) != MAGIC
+    with closing(settings.connect(copy)) as target:
+        target.execute("PRAGMA synchronous = OFF")
+        if is_dump:
+            _load_dump(source, target)
+            return
+        try:
+            _read_file(f"{source.resolve().as_uri()}?mode=ro", target)
+        except sqlite3.Error as error:
+            if code_of(error) != sqlite3.SQLITE_READONLY_ROLLBACK:
+                raise
+            # A program has crashed within a transaction, which SQLite rolls back in a copy.
+            crashed = copy.with_name("crashed")
+            for suffix in "", "-journal":
+                shutil.copyfile(f"{source.resolve()}{suffix}", f"{crashed}{suffix}")
+            _read_file(crashed.resolve().as_uri(), target)
+
+
+def _read_file(uri: str, target: sqlite3.Connection) -> None:
+    with closing(sqlite3.connect(uri, uri=True)) as original:
+        original.execute("PRAGMA schema_version")
+        original.backup(target)
+
+
+def _load_dump(source: Path, target: sqlite3.Connection) -> None:
+    target.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, 0)
+    with source.open(encoding="utf-8-sig", newline="") as file:
+        text, first = "", 1
+        for number, line in enumerate(chain(file, ["\n;"]), 1):
+            text += line
+            if ";" in line and sqlite3.complete_statement(text):
+                try:
+                    for sql in statements_of(text):
+                        target.execute(sql).fetchall()
+                except sqlite3.Error as error:
+                    raise StorageError(f"cannot import {source}, line {first}: {error}") from error
+                text, first = "", number + 1
+    if text or target.in_transaction:
+        raise StorageError(f"{source} is incomplete: it ends within a statement or a transaction")
+
+
+def _prepare(
+    source: Path, path: Path, machine: type[SqliteMachine], schema_version: int | None
+) -> str:
+    """Check the file and record the migrations; return a text about what will fail, or ""."""
+    settings, count = Settings.of(machine), len(machine.migrations)
     with closing(Writer(path, settings)) as writer:
-        guards.update_guards(writer.run, set())
-        guards.check_sequences(writer.run)
+        problems = "".join(f"\n- {problem}" for problem in find_problems(writer))
+        if problems:
+            problems = (
+                f" Change these parts of its schema, or define what they lack in "
+                f"{machine.__name__}.define_functions:{problems}"
+            )
+        try:
+            # An index that does not match its table would make later writes fail.
+            with closing(settings.connect(path)) as connection:
+                (verdict,) = connection.execute("PRAGMA integrity_check(1)").fetchone()
+            if verdict != "ok":
+                advice = ". Run REINDEX on it" if "index" in verdict else ""
+                raise StorageError(f"{source} is damaged: {verdict}{advice}.{problems}")
+            guards.update_guards(writer.run, set())
+            guards.check_sequences(writer.run)
+        except sqlite3.Error as error:
+            raise StorageError(f"cannot import {source}: {error}.{problems}") from error
         if schema_version is None and (not count or tables.read_migrations(writer.run)):
             pass
         elif schema_version is None or not 0 <= schema_version <= count:
@@ -101,15 +166,25 @@ def _prepare(path: Path, machine: type[SqliteMachine], schema_version: int | Non
             for script in machine.migrations[:schema_version]:
                 tables.add_migration(writer.run, script)
         writer.run("PRAGMA main.wal_checkpoint(TRUNCATE)")
+    return problems
 
 
-def export_database(backup: Path | str, target: Path | str, name: str | None = None) -> None:
-    """Write the database in a backup as an ordinary SQLite file.
+def export_database(
+    backup: Path | str,
+    target: Path | str,
+    name: str | None = None,
+    *,
+    machine: type[SqliteMachine] = Database,
+    as_sql: bool = False,
+) -> None:
+    """Write the database in a backup as an ordinary SQLite file, without deleted rows.
 
     Args:
         backup: a file from ``Replica.backup``.
         target: the new file.
         name: the name of the machine, if the group has several databases.
+        machine: its class, if the schema needs the functions or collations of that class.
+        as_sql: write a dump instead.
 
     Raises:
         StorageError: the backup is damaged or has no such database, or the target exists.
@@ -123,20 +198,51 @@ def export_database(backup: Path | str, target: Path | str, name: str | None = N
                 if name is None or found in (name, ""):
                     with copy.open("wb") as file:
                         file.writelines(chain([first], chunks))
-                        file.flush()
-                        sync_file(file.fileno())
         if not names:
             raise StorageError(f"{backup} contains no SQLite database")
         if not copy.exists() or (name is None and len(names) > 1):
             raise StorageError(f"name one of the databases in {backup}: {', '.join(names)}")
-        with closing(connect(copy)) as connection:
+        result = copy.with_name("result")
+        with closing(Settings.of(machine).connect(copy)) as connection:
             connection.execute("PRAGMA journal_mode = DELETE")
+            connection.execute("PRAGMA secure_delete = ON")
             connection.execute(f"DROP TABLE {tables.BATCHES}")
             if not connection.execute(f"SELECT 1 FROM {tables.MIGRATIONS}").fetchall():
                 connection.execute(f"DROP TABLE {tables.MIGRATIONS}")
-        copy.chmod(0o600)
-        copy.rename(target)
+            if as_sql:
+                with result.open("w", encoding="utf-8", newline="") as text:
+                    statements = dump(lambda sql: connection.execute(sql).fetchall())
+                    text.writelines(f"{sql}\n" for sql in statements)
+            elif not _compact(connection, result):
+                _erase_free_pages(connection)
+                result = copy
+        with result.open("rb+") as exported:
+            sync_file(exported.fileno())
+        result.chmod(0o600)
+        result.rename(target)
         sync_directory(target.parent)
+
+
+def _compact(connection: sqlite3.Connection, result: Path) -> bool:
+    """Write a copy without free pages; return False if an index needs a missing function."""
+    try:
+        connection.execute("VACUUM INTO ?", [str(result)])  # unlike VACUUM, it keeps all rowids
+    except sqlite3.Error as error:
+        if not is_statement_error(error):
+            raise
+        return False
+    return True
+
+
+def _erase_free_pages(connection: sqlite3.Connection) -> None:
+    """Fill the free pages with a table, and drop it with ``secure_delete``."""
+    connection.execute("BEGIN")
+    connection.execute(f"CREATE TABLE {tables.BATCHES} (zeros)")
+    while pages := connection.execute("PRAGMA freelist_count").fetchone()[0]:
+        size = min(pages * 512, _READ_BYTES)
+        connection.execute(f"INSERT INTO {tables.BATCHES} VALUES (zeroblob({size}))")
+    connection.execute(f"DROP TABLE {tables.BATCHES}")
+    connection.execute("COMMIT")
 
 
 @contextmanager

@@ -255,3 +255,55 @@ def test_wrong_use_of_a_full_text_index_stops_no_member(drive, mistake):
     ]
     *_, last = driver.apply([("batch", {"statements": statements}) for statements in calls])
     assert last[0]["rows"] == [(1,)]
+
+
+@pytest.mark.parametrize("change", ["DROP INDEX i", "CREATE INDEX j ON few (b)", "DROP TABLE gone"])
+def test_query_plans_do_not_depend_on_restarts(drive, change):
+    driver, plan = drive(), "EXPLAIN QUERY PLAN SELECT * FROM many, few"
+    driver.execute(
+        *("CREATE TABLE few (a, b)", "CREATE INDEX i ON few (a)", "CREATE TABLE many (a)"),
+        *("CREATE TABLE gone (a)", "INSERT INTO few VALUES (1, 1), (2, 2)"),
+        ENDLESS + "INSERT INTO many SELECT i FROM n LIMIT 50",
+        "ANALYZE",
+    )
+    driver.machine.query(plan)
+    before = driver.execute(change, plan)
+    assert driver.machine.query(plan) == before
+    driver.restart()
+    assert driver.execute(plan) == before
+
+
+def test_queries_see_the_current_schema_and_statistics(drive):
+    driver, plan = drive(), "EXPLAIN QUERY PLAN SELECT * FROM t WHERE a = 1 AND b = 1"
+    driver.execute("CREATE TABLE t (a, b)", ENDLESS + "INSERT INTO t SELECT i, 1 FROM n LIMIT 99")
+    assert driver.machine.query("PRAGMA index_list(t)") == []
+    driver.execute("CREATE INDEX by_a ON t (a)", "CREATE INDEX by_b ON t (b)", "ANALYZE")
+    assert len(driver.machine.query("PRAGMA index_list(t)")) == 2
+    assert "by_a" in driver.machine.query(plan)[0][3]
+    driver.execute("UPDATE t SET a = b, b = a", "ANALYZE")
+    assert "by_b" in driver.machine.query(plan)[0][3]
+
+
+@pytest.mark.parametrize("name", ["New", '"a""b"', "[a b]", "`a``b`", "'a'", "Ä", 'main."(,"'])
+def test_guards_follow_a_table_whatever_its_name(drive, name):
+    driver, bare = drive(), name.removeprefix("main.")
+    driver.execute(f"CREATE TABLE {name} (a)", f"CREATE INDEX i ON {bare} (date(a))")
+    for values in f"({2**63 - 1}, 1)", "(1, 'now')":
+        with pytest.raises(sqlite3.IntegrityError):
+            driver.execute(f"INSERT INTO {name} (rowid, a) VALUES {values}")
+    driver.execute("DROP INDEX I", f"INSERT INTO {name} VALUES ('now')")
+    driver.execute(f"ALTER TABLE {name} RENAME TO t")
+    with pytest.raises(sqlite3.IntegrityError, match="rowid"):
+        driver.execute(f"UPDATE t SET rowid = {2**63 - 1}")
+
+
+def test_results_for_json_have_column_names_and_blobs():
+    database, blob = Database(), {"base64": "AP8="}
+    database.execute("CREATE TABLE t (a)")
+    inserted = database.execute_json("INSERT INTO t VALUES (?) RETURNING a AS b", [blob])
+    assert inserted == {"columns": ["b"], "rows": [[blob]], "rowcount": 1, "lastrowid": 1}
+    assert database.query("SELECT a FROM t") == [(b"\0\xff",)]
+    assert database.query_json("SELECT * FROM t WHERE a != :a", {"a": blob})["columns"] == ["a"]
+    for wrong in {"base64": "?"}, {"hex": "00"}, {**blob, "more": 1}, {"base64": 1}:
+        with pytest.raises(ValueError, match="base64"):
+            database.query_json("SELECT ?", [wrong])

@@ -3,6 +3,7 @@
 import random
 import sqlite3
 from contextlib import closing
+from unittest.mock import Mock
 
 import pytest
 
@@ -92,3 +93,49 @@ def test_temporary_files_are_beside_the_database_only_if_there_is_no_other_place
         chosen = connection.execute("PRAGMA temp_store_directory").fetchall()
         connection.execute("PRAGMA temp_store_directory = ''")
     assert chosen == ([] if has_directory else [(str(driver.directory),)])
+
+
+@pytest.mark.parametrize(
+    "module",
+    [
+        "rtree (id, a, b)",
+        "fts5 (a, b)",
+        "fts5 (a, b, content = '')",
+        "fts5 (a, b, content = other, columnsize = 0)",
+        'fts4 (a, b, content="")',
+    ],
+)
+def test_the_hash_sees_the_content_of_virtual_tables(drive, module):
+    hashes, key = [], "id" if "rtree" in module else "rowid"
+    for value in 1, 1, 2:
+        driver = drive()
+        driver.execute(
+            f'CREATE VIRTUAL TABLE "v t" USING {module}',
+            f'INSERT INTO "v t" ({key}, a, b) VALUES (1, {value}, 3)',
+        )
+        hashes.append(driver.machine.state_hash())
+    assert hashes[0] == hashes[1] != hashes[2]
+
+
+def test_the_hash_of_an_rtree_does_not_depend_on_its_nodes(drive):
+    one, other = drive(), drive()
+    for driver, ids in (one, range(200)), (other, reversed(range(200))):
+        driver.execute("CREATE VIRTUAL TABLE r USING rtree (id, a, b)")
+        driver.machine.executemany("INSERT INTO r VALUES (?1, ?1, ?1)", [[each] for each in ids])
+    assert one.execute("SELECT * FROM r_rowid") != other.execute("SELECT * FROM r_rowid")
+    assert one.machine.state_hash() == other.machine.state_hash()
+
+
+def test_vacuum_is_repeated_after_a_crash_so_that_rowids_stay_equal(drive, monkeypatch):
+    healthy, crashed = drive(), drive()
+    for driver in healthy, crashed:
+        driver.execute("CREATE TABLE t (a)", "INSERT INTO t (rowid) VALUES (7)")
+    calls = [("vacuum", {}), ("execute", {"sql": "INSERT INTO t VALUES (1)"})]
+    healthy.apply(calls)
+    with monkeypatch.context() as patch, pytest.raises(StorageError):
+        patch.setattr("statemachines.sqlite.writer.Writer.vacuum", Mock(side_effect=OSError))
+        crashed.apply(calls)
+    crashed.restart()
+    crashed.apply(calls[1:])
+    assert crashed.machine.position() == healthy.machine.position()
+    assert crashed.machine.state_hash() == healthy.machine.state_hash()
