@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import os
 import sys
@@ -12,7 +13,6 @@ from concurrent.futures import Executor
 from typing import Any, Final, TypeVar
 
 from consensus.runtime import forksafety
-from consensus.runtime.closing import abort_connections
 from consensus.runtime.portal import Portal
 from consensus.runtime.threads import Flag, in_thread, start_thread, under_gevent
 
@@ -99,7 +99,7 @@ class LoopThread(Portal):
         if running := tasks | self._workers:
             await asyncio.wait(running, timeout=JOIN_TIMEOUT_S)
         await self.loop.shutdown_asyncgens()
-        await abort_connections()
+        await _abort_connections()
 
     def _run_in_executor(
         self, executor: Executor | None, function: Callable[..., T], *arguments: Any
@@ -133,3 +133,11 @@ class ProcessLoopThread:
 def _inside_logging() -> bool:
     frames = traceback.walk_stack(sys._getframe())
     return any(frame.f_globals is vars(logging) for frame, _ in frames)
+
+
+async def _abort_connections() -> None:
+    """End all connections of a loop that is about to end, such as those in a TLS shutdown."""
+    for transport in list(getattr(asyncio.get_running_loop(), "_transports", {}).values()):
+        with contextlib.suppress(AttributeError):  # it is closed already
+            transport.abort()
+    await asyncio.sleep(0)
