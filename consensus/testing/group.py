@@ -3,29 +3,51 @@
 from __future__ import annotations
 
 import contextlib
+import shutil
 import string
 import tempfile
 import time
 from collections.abc import Callable, Mapping
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Self
 
+import attrs
+
 from consensus.calls.dispatcher import Dispatcher
 from consensus.calls.proxies import Machine, proxy
+from consensus.client import SyncClient
 from consensus.errors import ConfigError, OutcomeUnknown, ProposalDropped, ReadFailed, Stopped
 from consensus.hosting.replica import TIMEOUT_S, Replica
+from consensus.launcher.ports import ReservedPorts
 from consensus.machines.adapter import adapter_of
 from consensus.node.node import Node
 from consensus.runtime.loopthread import LoopThread
 from consensus.statemachine import StateMachine
+from consensus.testing import disks
 from consensus.testing.clock import ManualClock
 from consensus.testing.network import LocalNetwork, LocalPort
 from consensus.testing.route import MajorityRoute
 
 Factory = Callable[[], StateMachine]
+Machines = tuple[Factory | Mapping[str, Factory], ...]
 
 DEFAULTS: Final = {"election_timeout_ms": 200, "heartbeat_interval_ms": 20, "checking": True}
+
+
+@attrs.define
+class _Member:
+    """What remains of a member when it is stopped."""
+
+    machines: list[tuple[str | None, Factory]]
+    peers: tuple[str, ...]
+    """The members in its arguments."""
+    join: str = ""
+    restore: Path | None = None
+    client_address: str | None = None
+    has_lost_disk: bool = False
+    port: LocalPort | None = None
 
 
 class ReplicaGroup:
@@ -46,10 +68,15 @@ class ReplicaGroup:
         machines: classes or functions that create the machines, or dictionaries of them by name.
         size: the number of members.
         clock: the time of commands; by default a new ``ManualClock``.
+        ports: open ports on loopback, which ``join`` and ``client`` need.
+        power_loss: record what the members sync, which ``lose_power`` needs. Only on Linux.
+        parent: where to create the temporary directory.
         options: further arguments of each ``Replica``.
 
     Attributes:
+        names: the names of all members.
         replicas: the running members by name.
+        callers: what ``Replica.replicate`` has returned for each member, in the machines' order.
     """
 
     def __init__(
@@ -57,14 +84,25 @@ class ReplicaGroup:
         *machines: Factory | Mapping[str, Factory],
         size: int = 3,
         clock: ManualClock | None = None,
+        ports: bool = False,
+        power_loss: bool = False,
+        parent: Path | str | None = None,
         **options: Any,
     ) -> None:
         if not machines or not 1 <= size <= len(string.ascii_lowercase):
             raise ConfigError("a group needs at least one machine, and a size from 1 to 26")
+        if power_loss and not disks.IS_SUPPORTED:
+            raise ConfigError("power_loss=True needs Linux")
         self.names = tuple(string.ascii_lowercase[:size])
         self.clock = clock or ManualClock()
         self.replicas: dict[str, Replica] = {}
-        self._machines = dict.fromkeys(self.names, _named(machines))
+        self.callers: dict[str, list[Any]] = {}
+        self._members = {name: _Member(_named(machines), self.names) for name in self.names}
+        self._ports = ReservedPorts() if ports else None
+        self._power_loss = power_loss
+        self._parent = parent
+        self._disk: disks.SyncedDisk | None = None
+        self._clients: dict[tuple[str, ...], SyncClient] = {}
         self._options: dict[str, Any] = {**DEFAULTS, **options}
         self._timeout_s: float = options.get("timeout_s", TIMEOUT_S)
         self._network = LocalNetwork()
@@ -74,10 +112,18 @@ class ReplicaGroup:
 
     def __enter__(self) -> Self:
         with contextlib.ExitStack() as cleanup:
-            self._directory = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="raftyard-"))
+            temporary = tempfile.TemporaryDirectory(prefix="raftyard-", dir=self._parent)
+            self._directory = Path(cleanup.enter_context(temporary))
+            if self._power_loss:
+                self._disk = cleanup.enter_context(disks.SyncedDisk(self._directory))
+            if self._ports is not None:
+                cleanup.callback(self._ports.release)
             cleanup.callback(self.stop)
             self._route = MajorityRoute(lambda: self._replica("")._get_dispatcher())
             thread = cleanup.enter_context(contextlib.closing(LoopThread("raftyard test")))
+            cleanup.callback(lambda: thread.run(self._network.close()))
+            cleanup.callback(self.close_clients)
+            self._thread = thread
             self._dispatcher = Dispatcher(self._route, thread)
             self.start()
             self._cleanup = cleanup.pop_all()
@@ -103,49 +149,86 @@ class ReplicaGroup:
         self._chosen((member,) if member else ())
         return proxy(_Caller(self, member), machine, name, timeout_s=self._timeout_s)
 
+    def client_address(self, name: str) -> str:
+        """Return the "host:port" on which a member serves clients."""
+        (name,) = self._chosen((name,))
+        member = self._members[name]
+        member.client_address = member.client_address or self._reserved("a client").reserve()
+        return member.client_address
+
+    def client(self, *names: str) -> SyncClient:
+        """Return a client of these members, or of all. It is closed with the group."""
+        endpoints = tuple(map(self.client_address, self._chosen(names)))
+        if endpoints not in self._clients:
+            self._clients[endpoints] = SyncClient(endpoints)
+        return self._clients[endpoints]
+
+    def close_clients(self) -> None:
+        """Close the results of ``client``."""
+        while self._clients:
+            self._clients.popitem()[1].close()
+
     def leader(self) -> str:
         """Wait for the leader of the majority, and return its name."""
-        if not self._majority():
+        if not self.majority():
             raise ReadFailed("there is no leader: too many members are stopped or separated")
         while True:
             replica = self._replica("")
             replica.wait_ready()
-            if (name := replica.status().engine.leader) in self._majority():
+            if (name := replica.status().engine.leader) in self.majority():
                 return str(name)
 
     def advance(self, duration: float | timedelta) -> None:
         """Advance the clock by seconds or a ``timedelta``, and apply the expiries that are due."""
         self.clock.advance(duration)
-        if self._majority():
+        if self.majority():
             self._replica("")._run(_apply_due_commands)
 
-    def start(
-        self, *names: str, machines: tuple[Factory | Mapping[str, Factory], ...] = ()
-    ) -> None:
-        """Start these members, or all stopped ones, and wait for them if they have a majority.
+    def start(self, *names: str, machines: Machines = (), wait: bool = True) -> None:
+        """Start these members, or all stopped ones.
 
         Args:
             machines: other machines than before, to test a new release of a program.
+            wait: wait for the members if they have a majority.
         """
-        addresses = {name: self._network.address(name) for name in self.names}
+        for name in self.names if self._ports is not None else ():
+            self._thread.run(self._network.listen(name))
         for name in reversed(self._chosen(names)):  # the first one campaigns when it starts
-            if name in self.replicas:
-                continue
-            replica = Replica(
-                name,
-                addresses,
-                Path(self._directory, name),
-                clock=self.clock,
-                shared_port=LocalPort(self._network, name),
-                **self._options,
-            )
-            self._machines[name] = _named(machines) or self._machines[name]
-            for machine_name, create in self._machines[name]:
-                replica.replicate(create(), machine_name)
-            replica.start()
-            self.replicas[name] = replica
+            if name not in self.replicas:
+                member = self._members[name]
+                member.machines = _named(machines) or member.machines
+                self._start(name, member)
         self._move_calls()
-        self.settle()
+        if wait:
+            self.settle()
+
+    def _start(self, name: str, member: _Member) -> None:
+        options = dict(self._options)
+        if self._ports is not None:
+            options["client_address"] = self.client_address(name)
+        if member.join:  # like the address of a service, it leads to a member that runs
+            running = [each for each in self._intact() if self.is_live(each)]
+            if member.join not in running:
+                member.join = next(iter(running), member.join)
+            options["join"] = self._network.address(member.join)
+        if member.restore:
+            options["restore"] = member.restore
+        member.port = LocalPort(self._network, name)
+        replica = Replica(
+            name,
+            {peer: self._network.address(peer) for peer in member.peers},
+            self._directory / name,
+            clock=self.clock,
+            shared_port=member.port,
+            **options,
+        )
+        callers = [replica.replicate(create(), each) for each, create in member.machines]
+        try:
+            replica.start()
+        except BaseException:
+            self._network.detach(member.port)
+            raise
+        self.callers[name], self.replicas[name] = callers, replica
 
     def stop(self, *names: str, crash: bool = False) -> None:
         """Stop these members, or all.
@@ -153,16 +236,90 @@ class ReplicaGroup:
         Args:
             crash: write no snapshot, so that the next start applies the log again.
         """
-        self._collect_problems()
-        stopped = [self.replicas.pop(name) for name in self._chosen(names) if name in self.replicas]
-        self._move_calls()
-        for replica in stopped:
-            self._network.detach(replica.name)
-        for replica in stopped:
+        for replica in self._disconnect(names):
             if crash:
                 with contextlib.suppress(Stopped):
                     replica._run(_crash)
             replica.stop()
+
+    def lose_power(self, *names: str) -> None:
+        """Crash these members, or all, and discard what they have not synced."""
+        if (disk := self._disk) is None:
+            raise ConfigError("lose_power needs a group with power_loss=True")
+
+        async def crash(name: str, node: Node) -> disks.Image | None:
+            await _crash(node)
+            return disk.image(name)
+
+        running = self._disconnect(names)
+        images = {each.name: each._run(partial(crash, each.name)) for each in running}
+        for replica in running:
+            replica.stop()
+        for name in self._chosen(names):
+            disk.replace(name, images[name] if name in images else disk.image(name))
+
+    def lose_disk(self, name: str) -> None:
+        """Crash a member and delete its directory. Proxies and clients no longer use it."""
+        self.stop(name, crash=True)
+        self._delete_directory(name)
+        self._members[name].has_lost_disk = True
+        self._members[name].client_address = None
+
+    def join(self, name: str, *, machines: Machines = (), wait: bool = True) -> None:
+        """Start a new member, which adds itself to the group; see ``start`` for the arguments."""
+        self._reserved("join")
+        if name in self._members:
+            raise ConfigError(f"the group has or had a member {name!r}: use a new name")
+        known = self._replica("").name
+        self._members[name] = _Member(self._members[known].machines, (name,), join=known)
+        self.names += (name,)
+        self.start(name, machines=machines, wait=wait)
+
+    def remove(self, name: str) -> None:
+        """Remove a member from the group, and stop it."""
+        others = [each for each in self.majority() if each not in self._chosen((name,))]
+        self._replica(next(iter(others), name)).remove_member(name)
+        self.forget(name)
+
+    def forget(self, name: str) -> None:
+        """Stop a member that was removed in another way, and delete its directory."""
+        self.stop(name, crash=True)
+        self._delete_directory(name)
+        self.names = tuple(each for each in self.names if each != name)
+
+    def restore(self, backup: Path | str, *, size: int = 3, machines: Machines = ()) -> None:
+        """Replace all members with a new group "a", "b", ... that begins with a backup."""
+        named = _named(machines) or self._members[self.names[0]].machines
+        self.close_clients()
+        self.stop(crash=True)
+        for name in self.names:
+            self._delete_directory(name)
+        self.names = tuple(string.ascii_lowercase[:size])
+        self._members = {
+            name: _Member(named, self.names, restore=Path(backup)) for name in self.names
+        }
+        self._network.separate(())
+        self.start()
+
+    def _disconnect(self, names: tuple[str, ...]) -> list[Replica]:
+        self._collect_problems()
+        stopped = [self.replicas.pop(name) for name in self._chosen(names) if name in self.replicas]
+        self._move_calls()
+        for replica in stopped:
+            if (port := self._members[replica.name].port) is not None:
+                self._network.detach(port)
+        return stopped
+
+    def _delete_directory(self, name: str) -> None:
+        if self._disk is None:
+            shutil.rmtree(self._directory / name, ignore_errors=True)
+        else:
+            self._disk.replace(name, None)
+
+    def _reserved(self, user: str) -> ReservedPorts:
+        if self._ports is None:
+            raise ConfigError(f"{user} needs a group with ports=True")
+        return self._ports
 
     def restart(self, *names: str, crash: bool = False) -> None:
         """Stop these members, or all, and start them with new machine objects."""
@@ -174,14 +331,15 @@ class ReplicaGroup:
         self._network.separate(self._chosen((name, *names)))
         self._move_calls()
 
-    def heal(self) -> None:
-        """End the partition, and wait until the members have caught up."""
+    def heal(self, *, wait: bool = True) -> None:
+        """End the partition, and ``wait`` until the members have caught up."""
         self._network.separate(())
-        self.settle()
+        if wait:
+            self.settle()
 
     def settle(self) -> None:
         """Wait until all members of the majority have applied every acknowledged command."""
-        for name in self._majority():
+        for name in self.majority():
             self.replicas[name].wait_ready()
 
     def problems(self) -> list[str]:
@@ -195,9 +353,9 @@ class ReplicaGroup:
             self._dispatcher.portal.call_soon(self._route.group_changed)
 
     def _collect_problems(self) -> None:
-        for replica in self.replicas.values():
+        for name in self._intact():
             with contextlib.suppress(Stopped):
-                status = replica.status()
+                status = self.replicas[name].status()
                 for problem in filter(None, (*status.problems, status.halted)):
                     if not status.removed:
                         self._problems.setdefault(problem, False)
@@ -208,15 +366,28 @@ class ReplicaGroup:
                 raise ConfigError(f"{name!r} is not one of the members {', '.join(self.names)}")
         return names or self.names
 
-    def _majority(self) -> list[str]:
-        running = {
-            name for name, each in self.replicas.copy().items() if each._started().runner.is_live
-        }
+    def _intact(self) -> list[str]:
+        """Return the started members that have not lost their disks."""
+        members = self._members
+        return [
+            name
+            for name in self.names
+            if name in self.replicas and name in members and not members[name].has_lost_disk
+        ]
+
+    def is_live(self, name: str) -> bool:
+        """Return whether a member is started and has not halted."""
+        replica = self.replicas.get(name)
+        return replica is not None and replica._started().runner.is_live
+
+    def majority(self) -> list[str]:
+        """Return the members that run and are connected, if they are a majority."""
+        running = set(filter(self.is_live, self._intact()))
         side = max(running - self._network.separated, running & self._network.separated, key=len)
         return sorted(side) if 2 * len(side) > len(self.names) else []
 
     def _replica(self, member: str) -> Replica:
-        name = member or next(iter(self._majority() or sorted(self.replicas.copy())), "")
+        name = member or next(iter(self.majority() or self._intact()), "")
         if (replica := self.replicas.get(name)) is None:
             raise Stopped(f"{member or 'every member'} is stopped")
         return replica
@@ -232,9 +403,7 @@ class _Caller(NamedTuple):
         return self.group._dispatcher
 
 
-def _named(
-    machines: tuple[Factory | Mapping[str, Factory], ...],
-) -> list[tuple[str | None, Factory]]:
+def _named(machines: Machines) -> list[tuple[str | None, Factory]]:
     named: list[tuple[str | None, Factory]] = []
     for each in machines:
         named += each.items() if isinstance(each, Mapping) else [(None, each)]

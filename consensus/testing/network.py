@@ -1,4 +1,4 @@
-"""Connects members of one process through socket pairs, which a test can cut. It uses no ports."""
+"""Connects members of one process through socket pairs, which a test can cut."""
 
 from __future__ import annotations
 
@@ -8,12 +8,18 @@ import socket
 import threading
 from collections.abc import Callable, Collection
 
+from consensus.launcher.ports import HOST
+from consensus.runtime.addresses import join_address
+
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 Accepted = Callable[[asyncio.StreamReader, asyncio.StreamWriter], None]
 
 
 class LocalNetwork:
-    """The connections between members, which run in different threads."""
+    """The connections between members, which run in different threads.
+
+    It opens no TCP port, unless a member is given one with ``listen``.
+    """
 
     def __init__(self) -> None:
         self.separated: frozenset[str] = frozenset()
@@ -22,11 +28,34 @@ class LocalNetwork:
         self._ports: dict[str, LocalPort] = {}
         self._links: dict[socket.socket, set[str]] = {}
         """A duplicate of one end of each connection, with the members that it connects."""
+        self._listeners: dict[str, socket.socket] = {}
+        self._addresses: dict[str, str] = {}
 
-    @staticmethod
-    def address(name: str) -> str:
+    def address(self, name: str) -> str:
         """Return the address of a member."""
-        return f"{name}.invalid:1"
+        return self._addresses.get(name, f"{name}.invalid:1")
+
+    async def listen(self, name: str) -> None:
+        """Give a member an address on loopback, at which a joining member can ask it."""
+        if name not in self._listeners:
+            listener = self._listeners[name] = socket.create_server((HOST, 0))
+            listener.setblocking(False)
+            self._addresses[name] = join_address(*listener.getsockname())
+            asyncio.get_running_loop().add_reader(listener, self._accept, name)
+
+    async def close(self) -> None:
+        """Close the ports of ``listen``."""
+        while self._listeners:
+            with self._listeners.popitem()[1] as listener:
+                asyncio.get_running_loop().remove_reader(listener)
+
+    def _accept(self, name: str) -> None:
+        with contextlib.suppress(BlockingIOError, ConnectionError), self._lock:
+            connection, _ = self._listeners[name].accept()
+            if (port := self._ports.get(self.address(name))) is None:
+                connection.close()
+            else:
+                port.receive(connection)
 
     def separate(self, names: Collection[str]) -> None:
         """Allow no connections between these members and the others."""
@@ -36,12 +65,15 @@ class LocalNetwork:
 
     def attach(self, port: LocalPort) -> None:
         with self._lock:
-            self._ports[self.address(port.name)] = port
-            self._cut(lambda ends: port.name in ends)
+            if not port.is_detached:
+                self._ports[self.address(port.name)] = port
+                self._cut(lambda ends: port.name in ends)
 
-    def detach(self, name: str) -> None:
+    def detach(self, port: LocalPort) -> None:
         """End the connections of a member, and refuse new ones."""
+        name = port.name
         with self._lock:
+            port.is_detached = True
             self._ports.pop(self.address(name), None)
             self._cut(lambda ends: name in ends)
 
@@ -71,6 +103,7 @@ class LocalPort:
 
     def __init__(self, network: LocalNetwork, name: str) -> None:
         self.name = name
+        self.is_detached = False
         self._network = network
         self._tasks: set[asyncio.Task[None]] = set()
 

@@ -1,0 +1,77 @@
+"""The lifecycle test: random histories of a group, checked against a model.
+
+::
+
+    from consensus.testing.lifecycle import check_lifecycle
+
+    def test_lifecycle():
+        check_lifecycle(Shop)
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import Any
+
+from consensus.testing.lifecycle.arguments import Strategies
+from consensus.testing.lifecycle.history import History, Setup, Step, Violation
+from consensus.testing.lifecycle.search import Lifecycle, Result
+from consensus.testing.lifecycle.subject import Release, Subject
+
+__all__ = [
+    "History",
+    "Lifecycle",
+    "Result",
+    "Setup",
+    "Step",
+    "Subject",
+    "Violation",
+    "check_lifecycle",
+]
+
+
+def check_lifecycle(
+    machine: Release,
+    *,
+    arguments: Mapping[str, Strategies | None] | None = None,
+    earlier: Release | None = None,
+    rolling: bool = True,
+    seeds: Iterable[int] = range(5),
+    steps: int = 50,
+    without: Collection[str] = (),
+    shrink_s: float = 60.0,
+    replay: History | None = None,
+    **options: Any,
+) -> None:
+    """Run a machine through random calls, faults and operations, and check the guarantees.
+
+    Args:
+        machine: its class, or a ``functools.partial`` of the class with its arguments.
+        arguments: by the name of a method, Hypothesis strategies for some of its arguments, one
+            strategy of dictionaries with all of them, or None to omit the method. Other arguments
+            come from their annotations, and include extreme values.
+        earlier: an earlier release of the class, with which most histories begin.
+        rolling: whether both releases can run in one group. If not, all members stop for the
+            upgrade, and there is no rollback.
+        seeds: one history runs for each.
+        steps: the length of a history.
+        without: the names of operations to omit.
+        shrink_s: how long to search for a shorter history after a failure, in seconds.
+        replay: run only this history, as a failure has printed it.
+        options: ``patience_s`` (see ``Lifecycle``), and further arguments of each ``Replica``.
+
+    Raises:
+        AssertionError: a guarantee does not hold. The message has the steps.
+    """
+    __tracebackhide__ = True
+    subject = Subject(machine, arguments=arguments, earlier=earlier, rolling=rolling)
+    lifecycle = Lifecycle(subject, without=without, **options)
+    for seed in seeds if replay is None else [None]:
+        result = lifecycle.replay(replay) if replay else lifecycle.explore(seed or 0, steps)
+        if result.violation is not None:
+            found = "" if replay else f"Seed {seed} has found it. "
+            result = result if replay else lifecycle.shrink(result, shrink_s)
+            raise AssertionError(
+                f"{result.violation}\n\n{found}To run the steps again, pass\n\n"
+                f"replay={result.history}"
+            )

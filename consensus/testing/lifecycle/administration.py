@@ -1,0 +1,166 @@
+"""The operations of an operator: snapshots, backups, changes of members, and releases."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+
+from consensus import errors
+from consensus.testing.lifecycle.invariants import check_invariants
+from consensus.testing.lifecycle.records import Backup
+from consensus.testing.lifecycle.registry import Choices, Work, operation
+from consensus.testing.lifecycle.run import TIMEOUT_S, Member, Run, Skip
+
+MEMBERS_MAX = 5
+
+
+def _may_fail(function: Callable[..., object], *arguments: object) -> Work:
+    """Return work that may be refused or time out."""
+
+    def work() -> None:
+        with contextlib.suppress(errors.ConsensusError):
+            function(*arguments)
+
+    return work
+
+
+def _skip_after_lost_disk(run: Run) -> None:
+    """A second member without data is more than a group has to survive."""
+    if any(each.has_lost_disk for each in run.members.values()):
+        raise Skip
+
+
+@operation(2.5, member=Choices.member)
+def snapshot(run: Run, member: int = 0) -> Work:
+    """Write a snapshot."""
+    return _may_fail(run.replica(run.member(member)).save_snapshot)
+
+
+@operation(1, member=Choices.member)
+def transfer_leadership(run: Run, member: int = 0) -> Work:
+    """Make a member the leader."""
+    replica = run.replica(run.member(member))
+    return _may_fail(replica.transfer_leadership, replica.name)
+
+
+@operation(1.5)
+def join(run: Run) -> Work:
+    """Start a new member with ``join=``."""
+    voters = [each for each in run.members.values() if each.is_voter and not each.is_leaving]
+    if len(run.members) >= MEMBERS_MAX or not any(run.group.is_live(it.name) for it in voters):
+        raise Skip
+    member = run.join()
+    replica = run.group.replicas[member.name]
+
+    def wait() -> None:
+        replica.wait_ready(TIMEOUT_S)
+        member.is_voter = True
+
+    return _may_fail(wait)
+
+
+@operation(1.5, member=Choices.member_or_leader, through=Choices.member)
+def remove(run: Run, member: int | str = 0, through: int = 1) -> Work:
+    """Remove a member."""
+    _skip_after_lost_disk(run)
+    chosen, replica = run.member(member), run.replica(run.member(through))
+    voters = [each for each in run.members.values() if each.is_voter and not each.is_leaving]
+    if chosen.is_leaving or voters == [chosen]:
+        raise Skip
+    chosen.removals += 1
+    run.is_changing = True
+
+    def work() -> None:
+        try:
+            replica.remove_member(chosen.name)
+            chosen.is_removed = True
+        except errors.ChangeRefused:
+            chosen.removals -= 1
+
+    return _may_fail(work)
+
+
+@operation(2, member=Choices.member_or_leader)
+def rebuild(run: Run, member: int | str = 0) -> Work:
+    """Replace the state of a member with the leader's."""
+    _skip_after_lost_disk(run)
+    chosen = run.member(member)
+    replica = run.replica(chosen)
+    chosen.was_rebuilt = run.is_changing = True
+    return _may_fail(replica.rebuild)
+
+
+@operation(1.5, member=Choices.member, via=["replica", "replica", "client"])
+def backup(run: Run, member: int = 0, via: str = "replica") -> Work:
+    """Save a backup."""
+    chosen = run.member(member)
+    source = run.replica(chosen) if via == "replica" else run.group.client(chosen.name)
+    records, began = run.records, run.moment()
+    path = run.directory / f"{id(records)}-{began.order}.backup"
+
+    def work() -> None:
+        records.backups.append(Backup(path, source.backup(path, timeout_s=TIMEOUT_S).index, began))
+
+    return _may_fail(work)
+
+
+@operation(0.8, size=[3, 3, 3, 1])
+def restore(run: Run, size: int = 3) -> None:
+    """Check the group, and replace it with one that begins with its last backup."""
+    if not run.records.backups:
+        raise Skip
+    check_invariants(run)
+    latest = run.records.backups[-1]
+    run.restore(latest.path, latest.last_index, size)
+
+
+def _has_releases(run: Run, *, rolling: bool) -> bool:
+    """Return whether there are earlier releases, which can run beside the latest if ``rolling``."""
+    changed = [subject for subject in run.subjects.values() if subject.earlier]
+    return bool(changed) and all(subject.rolling or not rolling for subject in changed)
+
+
+def _change_release(run: Run, members: list[Member], *, earlier: bool) -> None:
+    run.group.stop(*(member.name for member in members))
+    if run.records.upgraded_after is None:
+        run.records.upgraded_after = run.records.last_index
+    for member in members:
+        member.earlier = earlier
+        run.start(member)
+    run.earlier = any(member.earlier for member in run.members.values())
+
+
+def _caught_up(run: Run, member: Member) -> Member:
+    """A member that has not applied its log yet would apply it with the other release."""
+    if member.name not in run.group.majority():
+        raise Skip
+    try:
+        run.replica(member).wait_ready(TIMEOUT_S)
+    except errors.ConsensusError:
+        raise Skip from None
+    return member
+
+
+@operation(4, member=Choices.member)
+def upgrade_member(run: Run, member: int = 0) -> None:
+    """Restart one member with the latest release, while the others serve."""
+    if not (run.member(member).earlier and _has_releases(run, rolling=True)):
+        raise Skip
+    _change_release(run, [_caught_up(run, run.member(member))], earlier=False)
+
+
+@operation(1.5, member=Choices.member)
+def roll_back(run: Run, member: int = 0) -> None:
+    """Restart one member with the earlier release, unless a call needed the latest."""
+    if run.member(member).earlier or not (run.may_roll_back and _has_releases(run, rolling=True)):
+        raise Skip
+    _change_release(run, [_caught_up(run, run.member(member))], earlier=True)
+
+
+@operation(2)
+def upgrade_group(run: Run) -> None:
+    """Stop the callers and all members, and start the members with the latest release."""
+    if not (run.earlier and _has_releases(run, rolling=False)):
+        raise Skip
+    run.settle()
+    _change_release(run, list(run.members.values()), earlier=False)

@@ -1,0 +1,152 @@
+"""Examples of a method's arguments, from given strategies or from its annotations."""
+
+from __future__ import annotations
+
+import inspect
+import math
+import types
+import typing
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from consensus.errors import ConfigError
+from consensus.runtime.extras import needs_extra
+
+with needs_extra("testing"):
+    import hypothesis
+    from hypothesis import strategies as st
+
+SearchStrategy = st.SearchStrategy
+Arguments = dict[str, Any]
+Strategies = Mapping[str, st.SearchStrategy[Any]] | st.SearchStrategy[Arguments]
+"""A strategy for some of a method's arguments by their names, or one for all of them."""
+
+EXAMPLES: Final = 30
+
+
+def _nested(depth: int) -> list[Any]:
+    value: list[Any] = []
+    for _ in range(depth):
+        value = [value]
+    return value
+
+
+_COMMON: Final[dict[Any, list[Any]]] = {
+    int: [1, 2, 3, 1000],
+    str: ["a", "b", "1"],
+    bytes: [b"a", b"b"],
+    float: [1.0, 0.5],
+}
+"""Few values, so that calls refer to the keys and numbers of other calls."""
+
+EXTREMES: Final[dict[Any, list[Any]]] = {
+    int: [10**5000, -(10**5000), 2**63 - 1, -(2**63), 2**64, -1, 0],
+    str: ["[" * 5000, "[" * 50_000, "", "\0", "\ud800", "9" * 5000],
+    bytes: [b"[" * 5000, b"", b"\xff\0"],
+    float: [math.inf, -math.inf, math.nan, 1e308, -0.0],
+}
+EXTREMES[Any] = [_nested(90), _nested(150), *(each for it in EXTREMES.values() for each in it)]
+
+_JSON: Final = st.recursive(
+    st.none() | st.booleans() | st.integers(-9, 9) | st.sampled_from(_COMMON[str]),
+    lambda inner: (
+        st.lists(inner, max_size=3) | st.dictionaries(st.sampled_from(_COMMON[str]), inner)
+    ),
+    max_leaves=4,
+)
+
+
+class Examples:
+    """The arguments of one method.
+
+    Raises:
+        ConfigError: a required argument has neither an annotation nor a strategy.
+    """
+
+    def __init__(self, function: Callable[..., Any], given: Strategies) -> None:
+        self.extremes: list[tuple[str, Any]] = []
+        """Extreme values of the arguments that have no given strategy, with their names."""
+        self._drawn: tuple[int, list[Arguments]] | None = None
+        if isinstance(given, st.SearchStrategy):
+            self._strategy = given
+            return
+        parameters = dict(list(inspect.signature(function).parameters.items())[1:])
+        if unknown := given.keys() - parameters.keys():
+            raise ConfigError(f"{function.__qualname__} has no argument {min(unknown)!r}")
+        try:
+            hints = typing.get_type_hints(function)
+        except (NameError, TypeError):
+            hints = {}
+        strategies = dict(given)
+        for name, parameter in parameters.items():
+            if name in given or parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
+                continue
+            if name in hints:
+                strategies[name] = _strategy_of(hints[name])
+                self.extremes += [(name, value) for value in _extremes_of(hints[name])]
+            elif parameter.default is parameter.empty:
+                raise ConfigError(
+                    f"the type of {name!r} in {function.__qualname__} is unknown: annotate it, or "
+                    f"pass arguments={{{function.__name__!r}: {{{name!r}: a strategy}}}}"
+                )
+        self._strategy = st.fixed_dictionaries(strategies)
+
+    def drawn(self) -> list[Arguments]:
+        """Return the examples of the last ``draw``."""
+        return self.draw(self._drawn[0] if self._drawn else 0)
+
+    def draw(self, seed: int) -> list[Arguments]:
+        """Return some examples, the simplest first."""
+        if self._drawn is None or self._drawn[0] != seed:
+            examples: list[Arguments] = []
+
+            @hypothesis.seed(seed)
+            @hypothesis.settings(
+                max_examples=EXAMPLES,
+                phases=[hypothesis.Phase.generate],
+                database=None,
+                deadline=None,
+                suppress_health_check=list(hypothesis.HealthCheck),
+            )
+            @hypothesis.given(self._strategy)
+            def collect(arguments: Arguments) -> None:
+                examples.append(arguments)
+
+            collect()
+            self._drawn = seed, examples
+        return self._drawn[1]
+
+
+def of_argument(name: str, strategy: st.SearchStrategy[Any]) -> st.SearchStrategy[Arguments]:
+    """Return the strategy of a call with one argument."""
+    return st.fixed_dictionaries({name: strategy})
+
+
+def _alternatives(hint: Any) -> tuple[Any, ...]:
+    is_union = typing.get_origin(hint) in (typing.Union, types.UnionType)
+    kinds = typing.get_args(hint) if is_union else (hint,)
+    return tuple(Any if kind is object else kind for kind in kinds)
+
+
+def _strategy_of(hint: Any) -> st.SearchStrategy[Any]:
+    return st.one_of([_strategy_of_kind(kind) for kind in _alternatives(hint)])
+
+
+def _strategy_of_kind(kind: Any) -> st.SearchStrategy[Any]:
+    origin, parameters = typing.get_origin(kind) or kind, typing.get_args(kind)
+    if kind is Any:
+        return _JSON
+    if origin is list:
+        return st.lists(_strategy_of(parameters[0] if parameters else Any), max_size=4)
+    if origin is dict:
+        keys, values = map(_strategy_of, parameters or (str, Any))
+        return st.dictionaries(keys, values, max_size=4)
+    if origin not in _COMMON:
+        return st.from_type(kind)
+    common, rare = st.sampled_from(_COMMON[kind]), st.from_type(kind)
+    return st.integers(0, 4).flatmap(lambda choice: rare if choice == 4 else common)
+
+
+def _extremes_of(hint: Any) -> list[Any]:
+    origins = [typing.get_origin(kind) or kind for kind in _alternatives(hint)]
+    return [value for origin in origins for value in EXTREMES.get(origin, ())]

@@ -1,0 +1,115 @@
+"""The operations of hosts and networks: stops, crashes, power loss, lost disks and partitions."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from consensus.testing import disks
+from consensus.testing.lifecycle.registry import Choices, operation
+from consensus.testing.lifecycle.run import Member, Run, Skip
+
+_DOWN: Final = [False, False, True]
+
+
+def _members(choices: Choices) -> int | str:
+    return "all" if choices.random.random() < 0.15 else choices.member_or_leader()
+
+
+def _chosen(run: Run, member: int | str) -> list[Member]:
+    if member == "all":
+        return [each for each in run.members.values() if not each.has_lost_disk]
+    run.replica(chosen := run.member(member))
+    return [chosen]
+
+
+def _restart(run: Run, members: list[Member], fault: str, stay_down: bool) -> None:
+    for member in members:
+        if stay_down and len(members) == 1:
+            run.faults[member.name] = fault
+        else:
+            run.start(member)
+
+
+@operation(2, member=_members, stay_down=_DOWN)
+def stop(run: Run, member: int | str = 0, stay_down: bool = False) -> None:
+    """Stop a member or "all" cleanly, and start them again."""
+    members = _chosen(run, member)
+    run.group.stop(*(each.name for each in members))
+    _restart(run, members, "stop", stay_down)
+
+
+@operation(2, member=_members, stay_down=_DOWN)
+def crash(run: Run, member: int | str = 0, stay_down: bool = False) -> None:
+    """The same without a snapshot."""
+    members = _chosen(run, member)
+    run.group.stop(*(each.name for each in members), crash=True)
+    _restart(run, members, "crash", stay_down)
+
+
+@operation(2, member=_members, stay_down=_DOWN)
+def lose_power(run: Run, member: int | str = 0, stay_down: bool = False) -> None:
+    """The same without the data that were not synced."""
+    if not disks.IS_SUPPORTED:
+        raise Skip
+    members = _chosen(run, member)
+    run.group.lose_power(*(each.name for each in members))
+    _restart(run, members, "lose_power", stay_down)
+
+
+@operation(10)
+def start(run: Run) -> None:
+    """Start a member that is down."""
+    for member in run.members.values():
+        if member.name not in run.group.replicas and not member.has_lost_disk:
+            return run.start(member)
+    raise Skip
+
+
+@operation(2.5, member=Choices.member_or_leader, size=[1, 1, 2])
+def partition(run: Run, member: int | str = 0, size: int = 1) -> None:
+    """Separate some members from the others."""
+    names = list(run.members)
+    if size >= len(names):
+        raise Skip
+    place = names.index(run.member(member).name)
+    run.group.partition(*(names[place:] + names)[:size])
+    run.faults[""] = "partition"
+
+
+@operation(12)
+def heal(run: Run) -> None:
+    """End the partition."""
+    if not run.faults.pop("", None):
+        raise Skip
+    run.group.heal(wait=False)
+
+
+@operation(1, member=lambda choices: choices.random.choice([0, choices.member()]))
+def lose_disk(run: Run, member: int = 0) -> None:
+    """Start a member with an empty directory and its old arguments. ``settle`` removes it.
+
+    The others can only recognize the loss if they have met the member, and they must be a majority
+    with their data. So changes of the members end first.
+    """
+    if sum(not each.is_leaving for each in run.members.values()) < 3:
+        raise Skip
+    if run.is_changing or run.faults or any(each.is_leaving for each in run.members.values()):
+        run.settle()
+    chosen = run.member(member)
+    chosen.has_lost_disk = True
+    run.group.lose_disk(chosen.name)
+    run.start(chosen)
+    run.faults[chosen.name] = "lose_disk"
+
+
+@operation(1.5, seconds=[1, 2, 5])
+def advance_clock(run: Run, seconds: float = 1) -> None:
+    """Advance the time of commands. Expiries become due, and the members compare their states."""
+    run.group.clock.advance(seconds)
+    run.times.append(run.group.clock.now())
+
+
+@operation(0.7)
+def settle(run: Run) -> None:
+    """End all faults, and wait for all members."""
+    run.settle()

@@ -1,0 +1,91 @@
+"""A history is a setup and a list of steps. Its ``repr`` is the code that replays it."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import attrs
+
+from consensus.testing.lifecycle.values import source
+
+GUARANTEES: Final = {
+    1: "an acknowledged command keeps its effect and its result",
+    2: "no call halts the group",
+    3: "a member discards no intact data",
+    4: "accepted operations leave a group that can elect a leader",
+    5: "a member without the group's state answers no calls",
+    6: "a program can read what it has written",
+    8: "streams never go back, and end only for a documented reason",
+    9: "members report differences, and only differences",
+}
+
+
+class Violation(AssertionError):
+    """A guarantee does not hold.
+
+    Args:
+        guarantee: a key of ``GUARANTEES``.
+        kind: a few words that are equal for all occurrences of one defect.
+        details: what was observed.
+    """
+
+    def __init__(self, guarantee: int, kind: str, details: str) -> None:
+        super().__init__(f"{kind}: {details}\nExpected: {GUARANTEES[guarantee]}.")
+        self.guarantee = guarantee
+        self.kind = kind
+
+
+@attrs.frozen(repr=False)
+class Setup:
+    """The group with which a history begins.
+
+    Args:
+        machines: the names of its machines; empty for all.
+        size: the number of members.
+        founders: how many of them found the group. The others join it.
+        snapshot_entries: see ``Replica``; None for the default.
+        earlier: whether it begins with the earlier releases of the machines.
+    """
+
+    machines: tuple[str, ...] = ()
+    size: int = 3
+    founders: int = 3
+    snapshot_entries: int | None = None
+    earlier: bool = False
+
+    def __repr__(self) -> str:
+        values = [(each, getattr(self, each.name)) for each in attrs.fields(Setup)]
+        given = [f"{each.name}={value!r}" for each, value in values if value != each.default]
+        return f"Setup({', '.join(given)})"
+
+
+class Step:
+    """One operation.
+
+    Args:
+        operation: its name.
+        overlap_ms: begin the next step after this time, even if the operation has not ended.
+        arguments: those of the operation. ``member`` is a place in the list of current members.
+    """
+
+    def __init__(self, operation: str, /, overlap_ms: int | None = None, **arguments: Any) -> None:
+        self.operation = operation
+        self.overlap_ms = overlap_ms
+        self.arguments = arguments
+
+    def __repr__(self) -> str:
+        parts = [f"{name}={source(value)}" for name, value in self.arguments.items()]
+        if self.overlap_ms is not None:
+            parts.append(f"overlap_ms={self.overlap_ms}")
+        return f"Step({', '.join([repr(self.operation), *parts])})"
+
+
+@attrs.frozen(repr=False)
+class History:
+    """The steps of one group. After the last one all faults end, and the checks run."""
+
+    setup: Setup
+    steps: list[Step]
+
+    def __repr__(self) -> str:
+        return "\n".join([f"History({self.setup}, [", *(f"    {s}," for s in self.steps), "])"])

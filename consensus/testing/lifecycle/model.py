@@ -1,0 +1,132 @@
+"""The model: a plain object of the machine's class, which receives the commands in log order."""
+
+from __future__ import annotations
+
+import copy
+import functools
+import inspect
+import tempfile
+from collections.abc import Hashable, Mapping
+from concurrent.futures import Future
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+from consensus import context
+from consensus.machines.adapter import adapter_of
+from consensus.machines.calls import decode_call
+from consensus.machines.results import ErrorResult, decode_result
+from consensus.machines.running import running_command
+from consensus.statemachine import StateMachine, StateSnapshot, digest_steps, freeze, run_steps
+from consensus.testing.lifecycle.records import Answer, Call
+from consensus.testing.lifecycle.subject import Subject, create, derive
+from consensus.testing.lifecycle.values import canonical
+from consensus.types import Entry, Position
+
+_EMITTED: dict[int, list[str]] = {}
+
+
+@functools.cache
+def _emitting(kind: Any) -> Any:
+    def apply(self: StateMachine, entry: Entry) -> Any:
+        result = kind.apply(self, entry)
+        _EMITTED[id(self)] = running_command("apply").events
+        return result
+
+    return derive(kind, apply)
+
+
+def state_hashes(machine: StateMachine) -> Mapping[str, bytes]:
+    """Return the hash of each part of a machine's state."""
+    hashes = run_steps(adapter_of(machine).hash_steps())
+    if isinstance(hashes, StateSnapshot):
+        return {"": run_steps(digest_steps(hashes))}
+    return dict(hashes.result() if isinstance(hashes, Future) else hashes)
+
+
+class Model:
+    """The plain object of one machine; one that keeps its state on disk uses ``directory``."""
+
+    def __init__(self, subject: Subject, earlier: bool, directory: Path) -> None:
+        self.subject = subject
+        self.events: list[tuple[int, Answer]] = []
+        """The emitted events, with the indexes of their commands."""
+        self._directory = directory
+        self._position = Position()
+        self.machine = self._create(earlier)
+
+    def close(self) -> None:
+        adapter_of(self.machine).close()
+
+    def upgrade(self) -> None:
+        """Continue with an object of the latest release."""
+        if self.subject.earlier is not None:
+            snapshot = run_steps(freeze(adapter_of(self.machine).snapshot()))
+            chunks = list(snapshot.chunks())
+            snapshot.release()
+            self.close()
+            self.machine = self._create(False)
+            run_steps(adapter_of(self.machine).restore_steps(chunks, self._position))
+
+    def apply(self, entry: Entry) -> Answer:
+        """Apply the next entry, and return what its caller must receive."""
+        self._position = Position(entry.index, entry.term, entry.clock_ms)
+        try:
+            (result,) = adapter_of(self.machine).apply_batch([entry])
+        except Exception as error:
+            return Answer.of_error(error)
+        if self.subject.is_plain:
+            return Answer.of(result)
+        emitted = _EMITTED.pop(id(self.machine), [])
+        for text in emitted if type(result) is not ErrorResult else ():
+            self.events.append((entry.index, Answer.of(self._table.codec.loads(text))))
+        try:
+            is_text = type(result) is ErrorResult or decode_call(entry.command).encode_result
+            return Answer.of(decode_result(result, self._table) if is_text else result)
+        except Exception as error:
+            return Answer.of_error(error)
+
+    def query(self, call: Call, time: datetime) -> Answer:
+        """Return the answer to a query in the current state."""
+        arguments = copy.deepcopy(call.arguments)
+        try:
+            if self.subject.is_plain:
+                return Answer.of(self.machine.query(arguments["data"]))
+            with context.testing(time):
+                return Answer.of(getattr(self.machine, call.method)(**arguments))
+        except Exception as error:
+            return Answer.of_error(error)
+
+    def call_in(self, entry: Entry) -> tuple[str, dict[str, Any]]:
+        """Return the method and the arguments of an entry."""
+        if self.subject.is_plain:
+            return "apply", {"data": entry.command}
+        call = decode_call(entry.command)
+        try:
+            method, arguments = self._table.resolve(call, "command")
+        except TypeError:  # no member could apply it
+            return call.method, call.arguments
+        return method.name, arguments
+
+    def identify(self, method: str, arguments: dict[str, Any]) -> Hashable:
+        """Return a value that is equal for a call and its entry."""
+        function = None if self.subject.is_plain else getattr(self.subject.machine, method, None)
+        defaults = _defaults(function) if function else {}
+        return self.subject.name, method, canonical({**defaults, **arguments})
+
+    @property
+    def _table(self) -> Any:
+        return adapter_of(self.machine).table  # type: ignore[attr-defined]
+
+    def _create(self, earlier: bool) -> Any:
+        subclass = (lambda kind: kind) if self.subject.is_plain else _emitting
+        machine = create(self.subject.release(earlier), subclass)
+        if adapter_of(machine).is_durable:
+            adapter_of(machine).open_storage(Path(tempfile.mkdtemp(dir=self._directory)))
+        return machine
+
+
+@functools.cache
+def _defaults(function: Any) -> dict[str, Any]:
+    parameters = inspect.signature(function).parameters.values()
+    return {each.name: each.default for each in parameters if each.default is not each.empty}

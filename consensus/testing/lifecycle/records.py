@@ -1,0 +1,137 @@
+"""What one group has applied, and what its callers and subscribers have seen."""
+
+from __future__ import annotations
+
+import enum
+import itertools
+import threading
+from collections.abc import Hashable, Sequence
+from datetime import datetime
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import attrs
+
+from consensus.errors import CommandFailed, Refused
+from consensus.testing.lifecycle.history import Violation
+from consensus.testing.lifecycle.values import as_json, canonical, short
+from consensus.types import Entry
+
+
+class Answer(NamedTuple):
+    """The result of a call, or the error that its method has raised."""
+
+    text: str
+    exact: Hashable
+    json: Hashable | None = None
+    """The result after JSON; None for an error, and for a result that JSON cannot encode."""
+
+    @classmethod
+    def of(cls, value: Any) -> Answer:
+        return cls(short(value), canonical(value), as_json(value))
+
+    @classmethod
+    def of_error(cls, error: BaseException) -> Answer:
+        name = error.error if isinstance(error, CommandFailed) else type(error).__name__
+        name = "Refused" if isinstance(error, Refused) else name
+        return cls(f"{name} ({str(error)[:100]!a})", ("raised", name))
+
+    def matches(self, expected: Answer) -> bool:
+        """Compare a received answer with the model's. Callers that use JSON have no ``exact``."""
+        if self.exact is not None:
+            return self.exact == expected.exact
+        return self.json is None or expected.json is None or self.json == expected.json
+
+
+class Outcome(enum.Enum):
+    DROPPED = "dropped"
+    UNKNOWN = "unknown"
+    ACKNOWLEDGED = "acknowledged"
+
+
+class Moment(NamedTuple):
+    """A point in real time: its place among all moments, and the last index applied anywhere."""
+
+    order: int
+    last_index: int
+    time: datetime
+
+
+@attrs.define(eq=False)
+class Call:
+    """A command or query. Attempts with one idempotency key are one call."""
+
+    machine: str
+    method: str
+    arguments: dict[str, Any]
+    is_command: bool
+    began: Moment
+    is_linearizable: bool = True
+    key: str | None = None
+    via: str = ""
+    ended: Moment | None = None
+    """When the first answer arrived."""
+    outcome: Outcome = Outcome.DROPPED
+    answers: list[Answer] = attrs.Factory(list)
+    error: str = ""
+
+    def __str__(self) -> str:
+        arguments = ", ".join(f"{name}={short(each)}" for name, each in self.arguments.items())
+        return f"{self.machine}.{self.method}({arguments}){self.via and f' through {self.via}'}"
+
+
+@attrs.define(eq=False)
+class Subscription:
+    """A watch of the query ``call``, or the machine's events if it has no method."""
+
+    call: Call
+    stream: Any
+    may_end: Any
+    """A function that tells whether all members which serve the stream have gone."""
+    received: list[Answer] = attrs.Factory(list)
+    positions: list[int] = attrs.Factory(list)
+    error: BaseException | None = None
+
+
+class Backup(NamedTuple):
+    path: Path
+    last_index: int
+    began: Moment
+
+
+@attrs.define
+class Records:
+    """The records of one group. A restored group begins with the log of its backup."""
+
+    log: dict[int, tuple[str, Entry]] = attrs.Factory(dict)
+    """The entries that machines have received, with the machine's name, by index."""
+    first_index: int = 0
+    last_index: int = 0
+    upgraded_after: int | None = None
+    """The last index that only earlier releases have applied; None until the upgrade."""
+    calls: list[Call] = attrs.Factory(list)
+    subscriptions: list[Subscription] = attrs.Factory(list)
+    backups: list[Backup] = attrs.Factory(list)
+    violations: list[Violation] = attrs.Factory(list)
+    """Found by other threads."""
+    _orders: itertools.count[int] = attrs.Factory(itertools.count)
+    _lock: threading.Lock = attrs.Factory(threading.Lock)
+
+    def moment(self, time: datetime) -> Moment:
+        with self._lock:
+            return Moment(next(self._orders), self.last_index, time)
+
+    def add_entries(self, machine: str, entries: Sequence[Entry]) -> None:
+        with self._lock:
+            for entry in entries:
+                first = self.log.setdefault(entry.index, (machine, entry))
+                self.last_index = max(self.last_index, entry.index)
+                if first != (machine, entry):
+                    details = f"{short(tuple(first[1]))} and {short(tuple(entry))}"
+                    self.violations.append(Violation(1, "two entries at one index", details))
+
+    def restored(self, index: int) -> Records:
+        """Return the records of a new group that begins with the state at ``index``."""
+        log = {at: each for at, each in self.log.items() if at <= index}
+        upgraded = None if self.upgraded_after is None else min(self.upgraded_after, index)
+        return Records(log, index, index, upgraded)

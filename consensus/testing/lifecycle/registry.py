@@ -1,0 +1,89 @@
+"""The lists of operations and invariants. A new feature adds one function to either."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from random import Random
+from typing import Any, Final, NamedTuple, TypeVar
+
+from consensus.testing.lifecycle.arguments import Arguments
+from consensus.testing.lifecycle.replay import Replay
+from consensus.testing.lifecycle.run import Run
+from consensus.testing.lifecycle.subject import Subject
+
+Work = Callable[[], object]
+Function = TypeVar("Function", bound=Callable[..., Work | None])
+Invariant = Callable[[Run, Replay], None]
+
+EXTREME_SHARE: Final = 0.12
+
+
+class Choices(NamedTuple):
+    """The source of a history's random choices; ``examples_seed`` is that of Hypothesis."""
+
+    random: Random
+    subjects: Sequence[Subject]
+    examples_seed: int
+
+    def member(self) -> int:
+        return self.random.randrange(5)
+
+    def member_or_leader(self) -> int | str:
+        return "leader" if self.random.random() < 0.4 else self.member()
+
+    def call(self, kind: str) -> Arguments:
+        """Return the machine, the method and the arguments of a command or query."""
+        subject = self.random.choice(self.subjects)
+        if not (methods := subject.methods(kind)):
+            return {"machine": subject.name, "method": "", "arguments": {}}
+        examples = subject.examples[method := self.random.choice(methods)]
+        arguments = dict(self.random.choice(examples.draw(self.examples_seed)))
+        if examples.extremes and self.random.random() < EXTREME_SHARE:
+            arguments.update([self.random.choice(examples.extremes)])
+        return {"machine": subject.name, "method": method, "arguments": arguments}
+
+
+class Operation(NamedTuple):
+    """See ``operation``."""
+
+    function: Callable[..., Work | None]
+    weight: float
+    draw: Callable[[Choices], Arguments]
+
+
+OPERATIONS: Final[dict[str, Operation]] = {}
+INVARIANTS: Final[list[Invariant]] = []
+
+
+def operation(
+    weight: float, draw: Callable[[Choices], Arguments] = lambda choices: {}, **values: Any
+) -> Callable[[Function], Function]:
+    """Let histories contain a function as a step.
+
+    The function receives the ``Run`` and the step's arguments. It raises ``Skip`` if it is not
+    possible now. It may return a function with the rest of its work, which runs in a thread while
+    later steps begin. Shrinking prefers the defaults of its arguments.
+
+    Args:
+        weight: its relative frequency.
+        draw: returns random arguments.
+        values: for further arguments, a list of values or a method of ``Choices``.
+    """
+
+    def draw_all(choices: Choices) -> Arguments:
+        drawn = draw(choices)
+        for name, each in values.items():
+            drawn[name] = each(choices) if callable(each) else choices.random.choice(each)
+        return drawn
+
+    def register(function: Function) -> Function:
+        OPERATIONS[function.__name__] = Operation(function, weight, draw_all)
+        return function
+
+    return register
+
+
+def invariant(function: Invariant) -> Invariant:
+    """Check a function when all faults have ended: after the last step, and before a restore."""
+    INVARIANTS.append(function)
+    return function

@@ -1,0 +1,347 @@
+"""The group of a running history, with what the test knows about each member."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import tempfile
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, Self
+
+import attrs
+
+from consensus.errors import ConsensusError, MemberWasRemoved
+from consensus.hosting.replica import Replica
+from consensus.statemachine import StateMachine
+from consensus.testing import disks
+from consensus.testing.group import Machines, ReplicaGroup
+from consensus.testing.lifecycle.callers import CALLERS, Target
+from consensus.testing.lifecycle.history import Setup, Violation
+from consensus.testing.lifecycle.records import Moment, Records
+from consensus.testing.lifecycle.subject import OBSERVERS, Subject, create, observed
+from consensus.types import Consistency, Entry
+
+OPTIONS: Final = {"election_timeout_ms": 250, "heartbeat_interval_ms": 50, "checking": False}
+TIMEOUT_S: Final = 1.0
+"""The timeout of calls and operations during faults. Any outcome is correct then."""
+RETRY_S: Final = 0.02
+
+
+class Skip(Exception):
+    """An operation is not possible in the current state of the group."""
+
+
+@attrs.define
+class Member:
+    """What the test has done with a member."""
+
+    name: str
+    earlier: bool
+    """Whether it runs the earlier releases."""
+    joined_late: bool = False
+    """Whether the group had applied commands before this member's first start."""
+    is_voter: bool = True
+    """False until the test has seen the end of its join."""
+    removals: int = 0
+    """Removals that are running, or whose outcome is unknown."""
+    is_removed: bool = False
+    has_lost_disk: bool = False
+    was_rebuilt: bool = False
+    machines: dict[str, StateMachine] = attrs.Factory(dict)
+
+    @property
+    def is_leaving(self) -> bool:
+        return bool(self.removals or self.is_removed or self.has_lost_disk)
+
+
+@attrs.define
+class _Observer:
+    run: Run
+    name: str
+    machine: StateMachine
+    records: Records
+    has_applied: bool = False
+
+    def applying(self, machine: StateMachine, entries: Sequence[Entry]) -> None:
+        self.has_applied = True
+        self.records.add_entries(self.name, entries)
+
+    def discarding(self, machine: StateMachine) -> None:
+        for member in list(self.run.members.values()):
+            is_own = member.machines.get(self.name) is machine
+            if is_own and self.has_applied and not (member.was_rebuilt or member.is_leaving):
+                details = f"{member.name} has discarded the state of {self.name}"
+                self.records.violations.append(Violation(3, "discarded state", details))
+
+
+class Run:
+    """The state of one history. Only the thread that runs the steps starts and stops members.
+
+    Args:
+        patience_s: how long the group may take for what it must achieve without faults.
+        options: further arguments of each ``Replica``.
+    """
+
+    def __init__(
+        self, subjects: Sequence[Subject], setup: Setup, patience_s: float, options: dict[str, Any]
+    ) -> None:
+        self.subjects = {subject.name: subject for subject in subjects}
+        self.setup = setup
+        self.patience_s = patience_s
+        self.records = Records()
+        self.members: dict[str, Member] = {}
+        self.earlier = setup.earlier
+        """Whether new members get the earlier releases."""
+        self.may_roll_back = setup.earlier
+        self.is_changing = False
+        """Whether a join, removal or rebuild may not have ended."""
+        self.faults: dict[str, str] = {}
+        """The operation that has caused each lasting fault, by member; "" is the network."""
+        self.counts: Counter[str] = Counter()
+        self._options = {**OPTIONS, **options}
+        self._threads: list[threading.Thread] = []
+        self._observers: list[_Observer] = []
+        self._used_names = setup.founders
+
+    def __enter__(self) -> Self:
+        setup, in_memory = self.setup, "TMPDIR" not in os.environ and os.access("/dev/shm", os.W_OK)
+        if setup.snapshot_entries is not None:
+            self._options["snapshot_entries"] = setup.snapshot_entries
+        with contextlib.ExitStack() as cleanup:
+            parent = "/dev/shm" if in_memory else None
+            temporary = tempfile.TemporaryDirectory(prefix="raftyard-", dir=parent)
+            self.directory = Path(cleanup.enter_context(temporary))
+            cleanup.callback(self._end)
+            self.group = ReplicaGroup(
+                *self._machines(None),
+                size=setup.founders,
+                ports=True,
+                power_loss=disks.IS_SUPPORTED,
+                parent=self.directory,
+                timeout_s=TIMEOUT_S,
+                **self._options,
+            )
+            cleanup.enter_context(self.group)
+            cleanup.callback(self._stop)
+            self.times = [self.group.clock.now()]
+            self._adopt_founders()
+            for _ in range(setup.size - setup.founders):
+                self.join()
+                self.settle()
+            self._cleanup = cleanup.pop_all()
+        return self
+
+    def __exit__(self, *exc_info: object) -> None:
+        self._cleanup.close()
+
+    def _stop(self) -> None:
+        self.close_streams()
+        self.group.stop(crash=True)
+        self.group.problems()  # an invariant has checked them
+
+    def _end(self) -> None:
+        for thread in self._threads:
+            thread.join(self.patience_s)
+        for observer in self._observers:
+            del OBSERVERS[id(observer.machine)]
+
+    def close_streams(self) -> None:
+        while self.records.subscriptions:
+            self.records.subscriptions.pop().stream.close()
+
+    # -- members -------------------------------------------------------------------------------
+
+    def _machines(self, member: Member | None) -> Machines:
+        def new_machine(subject: Subject) -> StateMachine:
+            earlier = member.earlier if member else self.earlier
+            machine: StateMachine = create(subject.release(earlier), observed)
+            records = Records() if member and member.has_lost_disk else self.records
+            self._observers.append(_Observer(self, subject.name, machine, records))
+            OBSERVERS[id(machine)] = self._observers[-1]
+            if member:
+                member.machines[subject.name] = machine
+            return machine
+
+        factories = {name: partial(new_machine, each) for name, each in self.subjects.items()}
+        return tuple(factories.values()) if len(factories) == 1 else (factories,)
+
+    def _adopt_founders(self) -> None:
+        """Create the members of a new group, which has started them in reverse order."""
+        self.members = {name: Member(name, self.earlier) for name in self.group.names}
+        observers = reversed(self._observers)
+        for member in self.members.values():
+            for _, observer in zip(self.subjects, observers, strict=False):
+                member.machines[observer.name] = observer.machine
+
+    def member(self, place: int | str) -> Member:
+        """Return the member at a place among those that have their disks, or the "leader"."""
+        members = [each for each in self.members.values() if not each.has_lost_disk]
+        if isinstance(place, int):
+            return members[place % len(members)]
+        for member in members:
+            if self.group.is_live(member.name):
+                status = self.group.replicas[member.name].status().engine
+                if status.leader == member.name and status.has_quorum:
+                    return member
+        raise Skip
+
+    def replica(self, member: Member) -> Replica:
+        """Return the replica of a member; skip the operation if the member does not run."""
+        if not self.group.is_live(member.name):
+            raise Skip
+        return self.group.replicas[member.name]
+
+    def start(self, member: Member) -> None:
+        """Start a member, without waiting for its group."""
+        self.faults.pop(member.name, None)
+        try:
+            self.group.start(member.name, machines=self._machines(member), wait=False)
+        except ConsensusError as error:
+            if not member.is_leaving:
+                raise Violation(6, "failed start", f"{member.name}: {error}") from None
+
+    def join(self) -> Member:
+        """Start a new member."""
+        name = f"m{self._used_names + 1}"
+        self._used_names += 1
+        member = Member(name, self.earlier, bool(self.records.last_index), is_voter=False)
+        self.members[name], self.is_changing = member, True
+        self.group.join(name, machines=self._machines(member), wait=False)
+        return member
+
+    def restore(self, path: Path, index: int, size: int) -> None:
+        """Replace the group with a new one."""
+        self.close_streams()
+        self.group.stop(crash=True)
+        self.records = self.records.restored(index)
+        try:
+            self.group.restore(path, size=size, machines=self._machines(None))
+        except ConsensusError as error:
+            raise Violation(6, "failed restore", str(error)) from None
+        self._adopt_founders()
+
+    def forget_removed(self) -> None:
+        """Stop the members whose removal has succeeded."""
+        for member in [each for each in self.members.values() if each.is_removed]:
+            self.group.forget(member.name)
+            del self.members[member.name]
+            self.faults.pop(member.name, None)
+
+    # -- time ----------------------------------------------------------------------------------
+
+    def moment(self) -> Moment:
+        return self.records.moment(self.group.clock.now())
+
+    def begin(
+        self, name: str, work: Callable[[], object], *, ends: bool = True
+    ) -> threading.Thread:
+        """Do the work of an operation in a thread; ``settle`` waits for it if it ``ends``."""
+        records = self.records
+
+        def run() -> None:
+            try:
+                work()
+            except Violation as violation:
+                records.violations.append(violation)
+            except Exception as error:
+                details = f"{name} raised {type(error).__name__}: {error}"
+                records.violations.append(Violation(2, "unexpected exception", details))
+                records.violations[-1].__cause__ = error
+
+        thread = threading.Thread(target=run, name=name, daemon=True)
+        thread.start()
+        if ends:
+            self._threads.append(thread)
+        return thread
+
+    def in_progress(self) -> set[str]:
+        """Return the operations that have not ended, or whose fault lasts."""
+        self._threads = [thread for thread in self._threads if thread.is_alive()]
+        streams = {"watch" if it.call.method else "subscribe" for it in self.records.subscriptions}
+        return {*(thread.name for thread in self._threads), *self.faults.values(), *streams}
+
+    def until(self, guarantee: int, kind: str, obstacle: Callable[[], object]) -> None:
+        """Wait until ``obstacle`` returns nothing and raises no ``ConsensusError``."""
+        ends_s = time.monotonic() + self.patience_s
+        pause_s = RETRY_S / 4
+        while True:
+            self.check_members()
+            try:
+                if not (reason := obstacle()):
+                    return
+            except ConsensusError as error:
+                reason = f"{type(error).__name__}: {error}"
+            if time.monotonic() > ends_s:
+                raise Violation(guarantee, kind, f"after {self.patience_s:g} s: {reason}")
+            time.sleep(pause_s := min(2 * pause_s, 10 * RETRY_S))
+
+    def check_members(self) -> None:
+        """Raise what other threads have found, or that a member has halted."""
+        if self.records.violations:
+            raise self.records.violations[0]
+        for name, replica in list(self.group.replicas.items()):
+            member = self.members[name]
+            if self.group.is_live(name) or member.is_leaving:
+                continue
+            halted = replica.status().halted
+            is_plain = any(subject.is_plain for subject in self.subjects.values())
+            if not (is_plain and member.was_rebuilt and "rebuil" in halted):
+                raise Violation(2, "halted member", f"{name}: {halted}")
+            self.group.stop(name)  # such a machine is rebuilt when its program restarts
+            self.start(member)
+
+    def settle(self) -> None:
+        """End all faults, and wait until the operations have ended and all members are ready."""
+        self.faults.pop("", None)
+        self.group.heal(wait=False)
+        self.forget_removed()
+        for member in self.members.values():
+            if member.name not in self.group.replicas and not member.has_lost_disk:
+                self.start(member)
+        for thread in self._threads:
+            self.until(4, "operation does not end", partial(_running, thread))
+        for member in list(self.members.values()):
+            if member.has_lost_disk:
+                self.until(5, "member serves without data", partial(self._serving, member))
+        for member in list(self.members.values()):
+            if member.is_leaving and not member.is_removed:
+                self.until(4, "group does not recover", partial(self._remove, member))
+            self.forget_removed()
+        for member in self.members.values():
+            self.until(4, "group does not recover", partial(self._wait_ready, member))
+            member.is_voter = True
+        self.is_changing = False
+
+    def _wait_ready(self, member: Member) -> None:
+        self.group.replicas[member.name].wait_ready(TIMEOUT_S)
+
+    def _remove(self, member: Member) -> None:
+        staying = [each for each in self.members.values() if each.is_voter and not each.is_leaving]
+        with contextlib.suppress(MemberWasRemoved):
+            self.group.replicas[staying[0].name].remove_member(member.name)
+        member.is_removed = True
+
+    def _serving(self, member: Member) -> str:
+        """Return what a member that has lost its disk still does."""
+        if not self.group.is_live(member.name):
+            return ""
+        replica = self.group.replicas[member.name]
+        if replica.health(0.05).ready:
+            return f"{member.name} has lost its disk and is ready"
+        subject = next(iter(self.subjects.values()))
+        for method in subject.methods("query")[:1]:
+            target = Target(self.group, member.name, subject, 0, 0.05, Consistency.SERIALIZABLE)
+            with contextlib.suppress(Exception):
+                CALLERS["replica"](target)(method, subject.examples[method].drawn()[0])
+                return f"{member.name} has lost its disk and answers a serializable query"
+        return ""
+
+
+def _running(thread: threading.Thread) -> str:
+    thread.join(0.2)
+    return thread.name if thread.is_alive() else ""

@@ -1,0 +1,226 @@
+"""Generates histories from seeds, runs them, and shrinks those that fail."""
+
+from __future__ import annotations
+
+import inspect
+import itertools
+import time
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from random import Random
+from typing import Any, Final
+
+import attrs
+
+from consensus.errors import ConfigError
+from consensus.testing.lifecycle import administration, calls, divergence, faults
+from consensus.testing.lifecycle.history import History, Setup, Step, Violation
+from consensus.testing.lifecycle.invariants import check_invariants
+from consensus.testing.lifecycle.registry import OPERATIONS, Choices
+from consensus.testing.lifecycle.run import TIMEOUT_S, Run, Skip
+from consensus.testing.lifecycle.subject import Subject
+
+OPERATION_MODULES: Final = (calls, faults, administration, divergence)
+"""Importing them fills ``OPERATIONS``."""
+
+PATIENCE_S: Final = 60.0
+SHRINKING_PATIENCE_S: Final = 4.0
+SEEDS_PER_EXAMPLES: Final = 1000
+"""So many consecutive seeds share their examples of arguments, which are slow to generate."""
+MACHINES_MAX: Final = 3
+BLOCKED_S: Final = 0.01
+"""How long a step waits for its operation while no majority can answer."""
+WAIT_S: Final = TIMEOUT_S / 2
+_LAST: Final = "diverge"
+
+
+@attrs.frozen
+class Result:
+    """The steps that have run, what has occurred how often, and the first violation."""
+
+    history: History
+    counts: Counter[str]
+    violation: Violation | None
+
+
+class Lifecycle:
+    """A lifecycle test. Each history uses up to three of the machines.
+
+    Args:
+        without: operations that histories must not contain.
+        patience_s: how long a group without faults may take to recover.
+        options: further arguments of each ``Replica``.
+    """
+
+    def __init__(
+        self,
+        *subjects: Subject,
+        without: Collection[str] = (),
+        patience_s: float = PATIENCE_S,
+        **options: Any,
+    ) -> None:
+        if unknown := set(without) - OPERATIONS.keys():
+            raise ConfigError(f"without: {min(unknown)!r} is not one of {', '.join(OPERATIONS)}")
+        self.subjects = {subject.name: subject for subject in subjects}
+        self._without = {*without} - {"command"}
+        self._patience_s = patience_s
+        self._options = options
+
+    def explore(self, seed: int, steps: int) -> Result:
+        """Run the history of a seed, until that many steps were possible."""
+        random = Random(seed)
+        count = min(len(self.subjects), random.randint(1, MACHINES_MAX))
+        subjects = random.sample(list(self.subjects.values()), count)
+        size, founders = random.choice([(3, 3)] * 5 + [(3, 1)] * 3 + [(1, 1), (4, 4)])
+        setup = Setup(
+            tuple(subject.name for subject in subjects) if len(self.subjects) > 1 else (),
+            size,
+            founders,
+            snapshot_entries=random.choice([None, None, 3, 10]),
+            earlier=any(subject.earlier for subject in subjects) and random.random() < 0.8,
+        )
+        choices = Choices(random, subjects, seed // SEEDS_PER_EXAMPLES)
+        diverges = random.random() < 0.1 and _LAST not in self._without
+        last = [Step(_LAST, **OPERATIONS[_LAST].draw(choices))] if diverges else []
+        return self._run(setup, self._generate(choices), self._patience_s, steps, last)
+
+    def replay(self, history: History, patience_s: float | None = None) -> Result:
+        """Run the steps of a history. Threads and timeouts may interleave in another way."""
+        return self._run(history.setup, history.steps, patience_s or self._patience_s)
+
+    def _generate(self, choices: Choices) -> Iterator[Step]:
+        random = choices.random
+        # Each history favours some operations and omits others, so that rare ones meet.
+        weights = {
+            name: each.weight * (1 if each.weight >= 10 else random.choice([0, 0.5, 1, 1, 2]))
+            for name, each in OPERATIONS.items()
+            if name not in self._without
+        }
+        overlap_share = random.choice([0.1, 0.4, 0.8])
+        while True:
+            (name,) = random.choices(list(weights), list(weights.values()))
+            operation = OPERATIONS[name]
+            overlap_ms = random.choice([0, 0, 2, 10]) if random.random() < overlap_share else None
+            parameters = inspect.signature(operation.function).parameters
+            drawn = operation.draw(choices)
+            given = {key: each for key, each in drawn.items() if each != parameters[key].default}
+            yield Step(name, overlap_ms, **given)
+
+    def _run(
+        self,
+        setup: Setup,
+        steps: Iterable[Step],
+        patience_s: float,
+        count: int | None = None,
+        last: Sequence[Step] = (),
+    ) -> Result:
+        subjects = [self.subjects[name] for name in setup.machines or self.subjects]
+        run, done, violation = Run(subjects, setup, patience_s, self._options), list[Step](), None
+        try:
+            with run:
+                wanted = itertools.takewhile(lambda _: count is None or len(done) < count, steps)
+                for step in itertools.chain(wanted, last):
+                    done.append(step)
+                    if not _perform(run, step):
+                        done.pop()
+                    if step.operation == _LAST:
+                        break
+                else:
+                    check_invariants(run)
+        except Violation as error:
+            violation = error
+        run.counts.update(f"machine {subject.name}" for subject in subjects)
+        run.counts.update([f"setup snapshot_entries={setup.snapshot_entries}"])
+        run.counts.update([f"setup size={setup.size} founders={setup.founders}"])
+        run.counts.update(
+            f"outcome {it.outcome.value}" for it in run.records.calls if it.is_command
+        )
+        return Result(History(setup, done), run.counts, violation)
+
+    def shrink(self, failure: Result, time_limit_s: float) -> Result:
+        """Return a simpler history with the same kind of violation, or ``failure`` itself."""
+        ends_s = time.monotonic() + time_limit_s
+        patience_s = min(self._patience_s, SHRINKING_PATIENCE_S)
+        best = failure
+
+        def improves(history: History) -> bool:
+            nonlocal best
+            if time.monotonic() >= ends_s:
+                return False
+            result = self.replay(history, patience_s)
+            if result.violation and best.violation and result.violation.kind == best.violation.kind:
+                best = result
+            return best is result
+
+        previous = None
+        while previous is not best:
+            previous, size = best, max(1, len(best.history.steps) // 2)
+            while size:
+                end = len(best.history.steps)
+                while end > 0:
+                    setup, steps = best.history.setup, best.history.steps
+                    start = max(0, end - size)
+                    improves(History(setup, steps[:start] + steps[end:]))
+                    end = min(start, len(best.history.steps))
+                size = min(size // 2, max(1, len(best.history.steps) // 2))
+            for place in itertools.count():
+                simpler = _simplifications(best.history)
+                while place < len(simpler) and improves(simpler[place]):
+                    simpler = _simplifications(best.history)
+                if place >= len(simpler):
+                    break
+        return best
+
+
+def _perform(run: Run, step: Step) -> bool:
+    """Begin a step and wait for it; return False if it is not possible now."""
+    run.forget_removed()
+    run.check_members()
+    in_progress = run.in_progress()
+    try:
+        work = OPERATIONS[step.operation].function(run, **step.arguments)
+    except Skip:
+        return False
+    run.counts.update([f"operation {step.operation}"])
+    run.counts.update(f"pair {step.operation} during {other}" for other in in_progress)
+    if work is None:
+        step.overlap_ms = None
+        return True
+    thread = run.begin(step.operation, work)
+    if step.overlap_ms is not None:
+        thread.join(step.overlap_ms / 1000)
+    else:
+        place = step.arguments.get("member", 0)
+        majority = run.group.majority()
+        is_served = run.member(place).name in majority if isinstance(place, int) else majority
+        thread.join(WAIT_S if is_served else BLOCKED_S)
+    return True
+
+
+def _simplifications(history: History) -> list[History]:
+    """Return the histories in which one setting or argument has its default."""
+    setup, steps = history.setup, history.steps
+    used = {step.arguments.get("machine") for step in steps}
+    machines = tuple(name for name in setup.machines if name in used) or setup.machines[:1]
+    setups = [
+        attrs.evolve(setup, machines=machines),
+        attrs.evolve(setup, size=3, founders=3),
+        attrs.evolve(setup, snapshot_entries=None),
+        attrs.evolve(setup, earlier=False),
+    ]
+    found = [History(each, steps) for each in setups if each != setup]
+    for place, step in enumerate(steps):
+        parameters = inspect.signature(OPERATIONS[step.operation].function).parameters
+        given = step.arguments
+        required = {k: v for k, v in given.items() if parameters[k].default is parameters[k].empty}
+        optional = [name for name in given if name not in required]
+        simpler = []
+        if len(optional) + (step.overlap_ms is not None) > 1:
+            simpler.append(Step(step.operation, **required))
+        if step.overlap_ms is not None:
+            simpler.append(Step(step.operation, **given))
+        for name in optional:
+            rest = {key: each for key, each in given.items() if key != name}
+            simpler.append(Step(step.operation, step.overlap_ms, **rest))
+        found += [History(setup, [*steps[:place], it, *steps[place + 1 :]]) for it in simpler]
+    return found

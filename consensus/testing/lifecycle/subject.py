@@ -1,0 +1,145 @@
+"""A machine under test, and the subclass that reports the entries which a member gives to it."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import re
+import types
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final, Protocol
+
+from consensus.errors import ConfigError
+from consensus.methods import MethodMachine
+from consensus.statemachine import StateMachine
+from consensus.testing.lifecycle.arguments import Examples, SearchStrategy, Strategies, of_argument
+from consensus.types import Entry
+
+MEMBERS_COMMANDS: Final = re.compile(r"tick|migrate_to_\d+")
+"""Commands that members propose themselves."""
+
+Release = type[StateMachine] | functools.partial[Any]
+
+
+class Observer(Protocol):
+    """Is told what a member does with a machine."""
+
+    def applying(self, machine: StateMachine, entries: Sequence[Entry]) -> None: ...
+
+    def discarding(self, machine: StateMachine) -> None: ...
+
+
+OBSERVERS: Final[dict[int, Observer]] = {}
+"""By the ``id`` of a machine. An attribute would be a part of the machine's state."""
+
+
+class Subject:
+    """One machine of a lifecycle test; see ``check_lifecycle`` for the arguments."""
+
+    def __init__(
+        self,
+        machine: Release,
+        *,
+        arguments: Mapping[str, Strategies | None] | None = None,
+        earlier: Release | None = None,
+        rolling: bool = True,
+    ) -> None:
+        self.latest = machine
+        self.earlier = earlier
+        self.rolling = rolling
+        self.machine = kind = class_of(machine)
+        self.name: str = next(iter(kind._raftyard_options.former_names), kind.__name__)
+        self.is_plain = not issubclass(kind, MethodMachine)
+        given = dict(arguments or {})
+        if self.is_plain:
+            self.kinds = {"apply": "command", "query": "query"}
+        else:
+            names = [name for name, _ in inspect.getmembers(kind, inspect.isfunction)]
+            self.kinds = {name: found for name in names if (found := _kind_of(kind, name))}
+        if unknown := given.keys() - self.kinds.keys():
+            raise ConfigError(f"arguments: {kind.__name__} has no method {min(unknown)!r} to call")
+        if self.is_plain and not isinstance(given.get("apply"), SearchStrategy):
+            raise ConfigError(
+                f"{kind.__name__} is not a MethodMachine: pass arguments={{'apply': a strategy of "
+                "commands, 'query': a strategy of requests}"
+            )
+        self.examples: dict[str, Examples] = {}
+        for name in self.kinds:
+            strategies = given.get(name, None if self.is_plain else {})
+            if strategies is None or (name not in given and MEMBERS_COMMANDS.fullmatch(name)):
+                continue
+            if self.is_plain and isinstance(strategies, SearchStrategy):
+                strategies = of_argument("data", strategies)
+            self.examples[name] = Examples(getattr(kind, name), strategies)
+        if not self.methods("command"):
+            raise ConfigError(f"{kind.__name__} has no command to call")
+
+    def methods(self, kind: str) -> list[str]:
+        """Return the commands or the queries that the test calls."""
+        return [name for name in self.examples if self.kinds[name] == kind]
+
+    def release(self, earlier: bool) -> Release:
+        return self.earlier if earlier and self.earlier else self.latest
+
+    def is_in_earlier(self, method: str, arguments: Mapping[str, Any]) -> bool:
+        """Return whether the earlier release accepts a call."""
+        if self.earlier is None or self.is_plain:
+            return True
+        kind = class_of(self.earlier)
+        try:
+            inspect.signature(getattr(kind, method)).bind(None, **arguments)
+        except (AttributeError, TypeError):
+            return False
+        return _kind_of(kind, method) is not None
+
+
+def class_of(release: Release) -> Any:
+    """Return the class of a release."""
+    kind = release.func if isinstance(release, functools.partial) else release
+    if not (isinstance(kind, type) and issubclass(kind, StateMachine)):
+        raise TypeError(f"pass the class of a machine or a functools.partial of it, not {kind!r}")
+    return kind
+
+
+def create(release: Release, subclass: Callable[[Any], Any]) -> Any:
+    """Return a new machine of the class that ``subclass`` derives from that of the release."""
+    kind = subclass(class_of(release))
+    if isinstance(release, functools.partial):
+        return kind(*release.args, **release.keywords)
+    return kind()
+
+
+def derive(kind: Any, *methods: Callable[..., Any]) -> Any:
+    """Return a subclass with the same names, and with these methods unless they are commands."""
+    namespace = {
+        "__module__": kind.__module__,
+        "__qualname__": kind.__qualname__,
+        "__slots__": (),
+        "_raftyard_options": kind._raftyard_options,
+        **{each.__name__: each for each in methods if not _kind_of(kind, each.__name__)},
+    }
+    return types.new_class(kind.__name__, (kind,), {}, lambda body: body.update(namespace))
+
+
+@functools.cache
+def observed(kind: Any) -> Any:
+    """Return a subclass whose instances report to their ``OBSERVERS``."""
+
+    def apply_steps(self: StateMachine, entries: Sequence[Entry]) -> Any:
+        if observer := OBSERVERS.get(id(self)):
+            observer.applying(self, entries)
+        return kind.apply_steps(self, entries)
+
+    def discard(self: StateMachine) -> None:
+        if observer := OBSERVERS.get(id(self)):
+            observer.discarding(self)
+        kind.discard(self)
+
+    return derive(kind, apply_steps, discard)
+
+
+def _kind_of(machine: Any, name: str) -> str | None:
+    if not issubclass(machine, MethodMachine):
+        return None
+    kind: str | None = vars(MethodMachine)["kind"].__func__(machine, name)  # a method may hide it
+    return kind

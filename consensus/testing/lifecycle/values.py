@@ -1,0 +1,72 @@
+"""Compares and prints arguments and results, without the codec that is being tested."""
+
+from __future__ import annotations
+
+import copyreg
+import enum
+import json
+import math
+from collections import deque
+from collections.abc import Hashable, Iterator, Mapping, MappingView
+from typing import Any, Final
+
+TEXT_MAX: Final = 200
+_LONG: Final = 30
+
+
+def canonical(value: Any) -> Hashable:
+    """Return a value that is equal for copies of ``value``, also of NaN and of plain objects."""
+    kind = type(value).__name__
+    if isinstance(value, enum.Enum | float | complex):
+        return kind, repr(value)
+    if value is None or isinstance(value, int | str | bytes):
+        return kind, value
+    if isinstance(value, Mapping):
+        return kind, frozenset([(canonical(key), canonical(each)) for key, each in value.items()])
+    if isinstance(value, set | frozenset):
+        return kind, frozenset(map(canonical, value))
+    if isinstance(value, MappingView | Iterator):
+        return canonical(list(value))  # type: ignore[arg-type]
+    if isinstance(value, list | tuple | deque):
+        return kind, tuple(map(canonical, value))
+    slots: list[str] = copyreg._slotnames(type(value))  # type: ignore[attr-defined]
+    is_builtin = not (slots or hasattr(value, "__dict__"))
+    if is_builtin or type(value).__module__.partition(".")[0] in ("uuid", "pathlib", "fractions"):
+        return kind, repr(value)
+    fields = {name: getattr(value, name, None) for name in slots}
+    return kind, canonical({**fields, **getattr(value, "__dict__", {})})
+
+
+def as_json(value: Any) -> Hashable | None:
+    """Return the canonical form of a value after strict JSON; None if JSON cannot encode it."""
+    try:
+        return canonical(json.loads(json.dumps(value, allow_nan=False)))
+    except (TypeError, ValueError, RecursionError):
+        return None
+
+
+def source(value: Any) -> str:
+    """Return a Python expression for a value, which is short for the extreme arguments."""
+    if type(value) is int and abs(value) > 10**_LONG:
+        power = round(math.log10(abs(value)))
+        return f"{'-' * (value < 0)}10**{power}" if abs(value) == 10**power else hex(value)
+    if type(value) is float and not math.isfinite(value):
+        return f"float('{value}')"
+    if type(value) in (str, bytes) and len(value) > _LONG and len(set(value)) == 1:
+        return f"{value[:1]!a} * {len(value)}"
+    if type(value) is dict:
+        return "{" + ", ".join(f"{source(k)}: {source(each)}" for k, each in value.items()) + "}"
+    if type(value) is list:
+        return "[" + ", ".join(map(source, value)) + "]"
+    if type(value) is tuple:
+        return "(" + ", ".join(map(source, value)) + "," * (len(value) == 1) + ")"
+    try:
+        return ascii(value)
+    except ValueError:  # it contains an integer with too many digits
+        return f"{type(value).__name__}(...)"
+
+
+def short(value: Any) -> str:
+    """Return the beginning of ``source``, for messages."""
+    text = source(value)
+    return text if len(text) <= TEXT_MAX else f"{text[:TEXT_MAX]}..."

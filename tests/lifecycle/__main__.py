@@ -1,0 +1,150 @@
+"""Runs many histories in several processes, and reports what has occurred in them."""
+
+from __future__ import annotations
+
+import argparse
+import faulthandler
+import functools
+import gc
+import hashlib
+import logging
+import multiprocessing
+import os
+import sys
+import time
+import traceback
+from collections import Counter
+from collections.abc import Iterator
+from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
+from typing import NamedTuple
+
+from consensus.testing.lifecycle import Lifecycle
+from consensus.testing.lifecycle.registry import OPERATIONS
+from consensus.testing.lifecycle.search import PATIENCE_S, SEEDS_PER_EXAMPLES
+from tests.lifecycle.machines import subjects
+
+HANG_S = 900
+
+
+class Report(NamedTuple):
+    seed: int
+    steps: int
+    counts: Counter[str]
+    cpu_s: float
+    kind: str = ""
+    failure: str = ""
+
+
+@functools.cache
+def lifecycle(machines: str, without: str, patience_s: float) -> Lifecycle:
+    chosen = [each for each in subjects() if not machines or each.name in machines.split(",")]
+    return Lifecycle(*chosen, without=without.split(",") if without else (), patience_s=patience_s)
+
+
+def run_seed(seed: int, options: argparse.Namespace) -> Report:
+    """Run one history, and shrink it if it fails."""
+    faulthandler.dump_traceback_later(HANG_S + options.shrink, exit=True)
+    test = lifecycle(options.machines, options.without, options.patience)
+    began_s = time.process_time()
+    try:
+        result = test.explore(seed, options.steps)
+        report = Report(
+            seed, len(result.history.steps), result.counts, time.process_time() - began_s
+        )
+        if result.violation is None:
+            return report
+        first = result.violation
+        result = test.shrink(result, options.shrink)
+        cause = "".join(traceback.format_exception(first.__cause__)) if first.__cause__ else ""
+        return report._replace(
+            kind=first.kind, failure=f"{cause}{result.violation}\n{result.history}"
+        )
+    except Exception as error:
+        return Report(seed, 0, Counter(), 0, type(error).__name__, traceback.format_exc())
+    finally:
+        faulthandler.cancel_dump_traceback_later()
+
+
+def seed_range(text: str) -> range:
+    first, _, last = text.partition("..")
+    return range(int(first), int(last or first) + 1)
+
+
+def seeds_of(options: argparse.Namespace) -> Iterator[int]:
+    """Yield the given seeds, then those of the commit."""
+    yield from options.seeds
+    if options.from_commit:
+        digest = hashlib.sha256(options.from_commit.encode()).digest()
+        first = int.from_bytes(digest[:3]) * SEEDS_PER_EXAMPLES
+        yield from range(first, first + SEEDS_PER_EXAMPLES)
+
+
+def run_all(options: argparse.Namespace) -> Iterator[Report]:
+    """Yield the report of each history. No history begins after the time limit."""
+    ends_s = time.monotonic() + options.time_limit
+    # The processes inherit the examples of the first seeds.
+    for subject in lifecycle(options.machines, options.without, options.patience).subjects.values():
+        for examples in subject.examples.values():
+            examples.draw(next(seeds_of(options)) // SEEDS_PER_EXAMPLES)
+    gc.freeze()
+    running: set[Future[Report]] = set()
+    with ProcessPoolExecutor(options.jobs, multiprocessing.get_context("fork")) as pool:
+        for seed in seeds_of(options):
+            if len(running) >= options.jobs:
+                done, running = wait(running, return_when=FIRST_COMPLETED)
+                yield from (future.result() for future in done)
+            if time.monotonic() >= ends_s:
+                break
+            running.add(pool.submit(run_seed, seed, options))
+        yield from (future.result() for future in running)
+
+
+def print_counts(counts: Counter[str]) -> None:
+    for kind in ("machine", "setup", "caller", "outcome"):
+        found = sorted(
+            (key.partition(" ")[2], n) for key, n in counts.items() if key.startswith(kind)
+        )
+        print(f"{kind}s:", ", ".join(f"{name} {n}" for name, n in found))
+    lasting = [it for it in OPERATIONS if any(key.endswith(f" during {it}") for key in counts)]
+    print("\nHow often each operation began, and how often during each other operation:\n")
+    print("| operation | all |", " | ".join(lasting), "|")
+    print("|---" * (len(lasting) + 2) + "|")
+    for name in OPERATIONS:
+        pairs = [str(counts[f"pair {name} during {other}"]) for other in lasting]
+        print(f"| {name} | {counts[f'operation {name}']} |", " | ".join(pairs), "|")
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.lifecycle", description=__doc__)
+    add = parser.add_argument
+    add("--seeds", type=seed_range, default=range(0), metavar="A..B", help="both included")
+    add("--from-commit", metavar="SHA", help="then run up to 1,000 seeds derived from this text")
+    add("--steps", type=int, default=50)
+    add("--jobs", type=int, default=4 * (os.cpu_count() or 1), help="histories at once")
+    add("--time-limit", type=float, default=float("inf"), metavar="S", help="for new histories")
+    add("--shrink", type=float, default=60, metavar="S", help="time for shrinking each failure")
+    add("--patience", type=float, default=PATIENCE_S, metavar="S", help="time for a recovery")
+    add("--machines", default="", metavar="A,B", help="use only these machines")
+    add("--without", default="", metavar="A,B", help="omit these operations")
+    options = parser.parse_args()
+    if not (options.seeds or options.from_commit):
+        parser.error("give --seeds or --from-commit")
+    logging.disable(logging.CRITICAL)
+    began_s, reports = time.monotonic(), []
+    for report in run_all(options):
+        reports.append(report)
+        if report.failure:
+            print(f"--- seed {report.seed}\n{report.failure}\n", flush=True)
+    print_counts(sum((report.counts for report in reports), Counter()))
+    failures = Counter(report.kind for report in reports if report.failure)
+    cpu_s = sum(report.cpu_s for report in reports) / max(1, len(reports))
+    print(
+        f"\n{len(reports)} histories with {sum(report.steps for report in reports)} steps in "
+        f"{time.monotonic() - began_s:.0f} s, {cpu_s:.2f} CPU seconds each: "
+        f"{failures.total()} failed {dict(failures) or ''}"
+    )
+    return 1 if failures or not reports else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
