@@ -86,11 +86,11 @@ async def dials_over(running: list[Party]) -> None:
             party.transport.remove_peer(peer)
     for _ in range(TURNS):
         await asyncio.sleep(0)
-    servers = [server for party in running for server in party.transport._servers]
+    acceptors = [acceptor for party in running for acceptor in party.transport._acceptors]
     await wait_until(
-        lambda: not any(getattr(server, "_active_count", 0) for server in servers),
+        lambda: not any(acceptor._starting for acceptor in acceptors),
         PATIENCE_S,
-        "no connection, and no handshake, is left",
+        "no handshake is left",
     )
 
 
