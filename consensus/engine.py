@@ -221,6 +221,9 @@ class Engine(abc.ABC):
         """
         return None
 
+    def expect_rebuild(self, member: NodeId) -> None:
+        """Tell this leader that a member will ``distrust`` its state, and so is not available."""
+
     @property
     def has_state(self) -> bool:
         """Whether the machine has a state of the group, however old.

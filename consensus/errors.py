@@ -84,6 +84,10 @@ class SnapshotFailed(ConsensusError):
     """The state machine could not be written as a snapshot. The member continues without one."""
 
 
+class StateUnavailable(SnapshotFailed):
+    """No snapshot can be made at the moment: the member's state is incomplete. Retry later."""
+
+
 class SnapshotRefused(ConsensusError):
     """A member refused a snapshot that was sent to it. The message says why."""
 

@@ -88,6 +88,7 @@ def member_settings(
     for flag, is_set in (
         ("--initial-cluster-state existing", is_added),
         ("--force-new-cluster", flags["force-new-cluster"]),
+        ("--no-bootstrap", flags.get("no-bootstrap")),
     ):
         if is_set and flags["engine"] != "native":
             raise ConfigError(f"{flag} needs --engine native")
@@ -125,6 +126,7 @@ def _engine_options(flags: Flags, certificates: Certificates) -> dict[str, Any]:
     return {
         **options,
         "force_new_cluster": flags["force-new-cluster"],
+        "bootstrap": not flags.get("no-bootstrap"),
         "tls_server": certificates.peers_in,
         "tls_client": certificates.peers_out,
     }

@@ -17,8 +17,6 @@ POLL_S: Final = 0.02
 ATTEMPT_S: Final = 2.0
 CATCH_UP_S: Final = 0.2
 """Seconds in which a healthy voter receives the committed entries."""
-REBUILD_GRANT_S: Final = 30.0
-"""Seconds in which a member that may be rebuilt has certainly closed its connections."""
 
 
 class LeaderService:
@@ -27,8 +25,6 @@ class LeaderService:
     def __init__(self, node: Callable[[], Node]) -> None:
         self._node = node
         self._transfer: asyncio.Task[None] | None = None
-        self._grant = ("", 0, 0.0)
-        """The member that may be rebuilt, with the term and the end of that permission."""
 
     async def answer(self, request: bytes) -> bytes:
         """Return why a request is refused; empty if it is accepted."""
@@ -57,13 +53,13 @@ class LeaderService:
     async def _allow_rebuild(self, name: str) -> str:
         node = self._node()
         others = await _current_voters(node) - {name}
-        term = node.engine.status().term
-        granted, granted_term, ends_s = self._grant
-        if granted != name and granted_term == term and time.monotonic() < ends_s:
-            return f"{granted} is being rebuilt"
         if 2 * len(others) <= len(_voters(node)):
-            return f"the other voters that are up to date ({', '.join(sorted(others))}) are too few"
-        self._grant = name, term, time.monotonic() + REBUILD_GRANT_S
+            missing = ", ".join(sorted(_voters(node) - others - {name}))
+            return (
+                f"the other voters that are up to date ({', '.join(sorted(others))}) are too few: "
+                f"{missing} is being rebuilt, behind or not connected"
+            )
+        node.engine.expect_rebuild(name)
         return ""
 
 

@@ -12,7 +12,7 @@ from consensus.hosting.record import HostRecord
 from consensus.hosting.settings import MemberSettings
 from consensus.runtime.logs import get_logger
 from consensus.storage.directory import IDENTITY
-from consensus.storage.durable import sync_directory
+from consensus.storage.durable import make_directory
 
 log = get_logger(__name__)
 
@@ -38,8 +38,7 @@ def record_first_start(directory: Path) -> None:
     """Record the argument in a new directory, so that it does not act if this start fails."""
     if not (directory / IDENTITY).exists():
         with storage_errors(f"data directory {directory} cannot be used"):
-            directory.mkdir(parents=True, exist_ok=True)
-            sync_directory(directory.parent)
+            make_directory(directory)
         HostRecord(forced=True).write(directory)
 
 

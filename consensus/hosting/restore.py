@@ -13,7 +13,7 @@ from consensus.engines.native.startup.bootstrap import (
     BootstrapState,
     write_data_directory,
 )
-from consensus.errors import StorageError
+from consensus.errors import ConfigError, StorageError
 from consensus.group.durable import MACHINES_DIRECTORY
 from consensus.hosting.backup import BackupInfo, BackupReader, open_backup, storage_errors
 from consensus.hosting.record import HostRecord
@@ -23,7 +23,13 @@ from consensus.raft.configuration import Configuration
 from consensus.raft.messages import SnapshotMeta
 from consensus.runtime.logs import get_logger
 from consensus.storage.directory import IDENTITY, RESTORED_ORIGIN, RESTORING, stored_group
-from consensus.storage.durable import lock_file, replace_text, sync_directory, unlock_file
+from consensus.storage.durable import (
+    lock_file,
+    make_directory,
+    replace_text,
+    sync_directory,
+    unlock_file,
+)
 from consensus.storage.snapshots import StoredMeta
 
 log = get_logger(__name__)
@@ -41,6 +47,11 @@ def restore_once(settings: MemberSettings) -> None:
         log.warning(
             "restore is ignored: the directory was restored before, and keeps its data",
             directory=str(settings.directory),
+        )
+    elif not stored and not settings.options.get("bootstrap", True):
+        raise ConfigError(
+            f"{settings.directory} has no data, and a restore founds a new group, which "
+            "bootstrap=False (--no-bootstrap) forbids. Leave that setting out for this one start"
         )
     else:
         info = _restore(settings.restore, settings)
@@ -78,7 +89,7 @@ def _restore(path: Path, settings: MemberSettings) -> BackupInfo:
     with open_backup(path) as backup, storage_errors(f"cannot restore into {directory}"):
         cluster = settings.options.get("cluster") or backup.info.cluster or "raftyard"
         check_founders(cluster, settings.members, {})
-        directory.mkdir(0o700, parents=True, exist_ok=True)
+        make_directory(directory)
         lock = lock_file(directory / "lock", subject=str(directory), advice="stop it first")
         try:
             # Inside the directory, which may be a mount point that cannot be renamed.

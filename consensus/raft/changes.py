@@ -3,6 +3,9 @@
 A change is a list of steps from the configuration in force, so that concurrent changes by several
 callers do not undo each other. Like etcd with ``strict-reconfig-check``, the leader refuses a
 change after which the group would depend on members that never started or cannot be reached.
+
+One rule keeps overlapping operations apart: each counts only the ``available_members``. A member
+that joins, is being rebuilt or repaired, or is down is not among them.
 """
 
 from __future__ import annotations
@@ -27,6 +30,10 @@ MEMBERS_MAX: Final = 128
 
 READY_PERCENT: Final = 90
 """The part of the leader's log that a learner needs before its promotion, as in etcd."""
+
+
+REBUILD_ELECTION_TIMEOUTS: Final = 30
+"""Time in which a member that may be rebuilt has certainly restarted."""
 
 
 class _Draft:
@@ -123,6 +130,8 @@ def next_configuration(state: RaftState, changes: Sequence[MemberChange]) -> Con
 def _check_ready(state: RaftState, node: NodeId) -> None:
     """Refuse to promote a learner that would delay commits until it has caught up."""
     progress = state.progress.get(node)
+    if progress is not None and progress.is_recovering(state.now_ticks):
+        raise errors.LearnerNotReady(f"{node!r} is being rebuilt; it can be promoted afterwards")
     reached = progress.match_index if progress is not None else 0
     if reached * 100 < state.log.last_index * READY_PERCENT:
         raise errors.LearnerNotReady(
@@ -160,7 +169,7 @@ def _check_safe(state: RaftState, now: Configuration, draft: _Draft) -> None:
             "remove it before adding a member"
         )
     if (joins or leaves & available) and not grows_from_one:
-        check_majority(state, draft.voters)
+        _check_majority(state, draft.voters)
 
 
 def available_members(state: RaftState) -> set[NodeId]:
@@ -171,12 +180,19 @@ def available_members(state: RaftState) -> set[NodeId]:
         for node, progress in state.progress.items()
         if progress.active_tick is not None
         and progress.active_tick >= since_tick
-        and not progress.recovering
+        and not progress.is_recovering(state.now_ticks)
     }
     return available if state.recovering else available | {state.node_id}
 
 
-def check_majority(state: RaftState, voters: set[NodeId]) -> None:
+def expect_rebuild(state: RaftState, peer: NodeId) -> None:
+    """Count a member as unavailable from now on, because it is about to discard its state."""
+    if peer in state.progress:
+        ticks = REBUILD_ELECTION_TIMEOUTS * state.config.election_timeout_ticks
+        state.progress[peer].rebuild_until = state.now_ticks + ticks
+
+
+def _check_majority(state: RaftState, voters: set[NodeId]) -> None:
     """Raise ``GroupUnhealthy`` unless a majority of these voters is available."""
     missing = voters - available_members(state)
     if 2 * len(missing) >= len(voters):

@@ -51,7 +51,7 @@ def _transfer_to_healthy_voter(state: RaftState) -> None:
         for peer, progress in sorted(state.progress.items())
         if state.configuration.is_voter(peer)
         and progress.match_index >= needed
-        and not progress.recovering
+        and not progress.is_recovering(state.now_ticks)
         and state.now_ticks - (progress.active_tick or 0) < timeout
     ]
     if healthy and state.transfer_target is None:

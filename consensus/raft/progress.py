@@ -45,6 +45,7 @@ class Progress:
         self.heartbeat_round = 0  # the last heartbeat that it answered
         self.active_tick: int | None = None  # when it last answered; None: never
         self.recovering = False  # as it said in that answer; see RaftState.recovering
+        self.rebuild_until = 0  # the tick until which its restart for a rebuild is expected
         self.needs_state = False  # its log is empty, so it is sent a snapshot and not entry 1
         # For check quorum: a new member counts as active for one election timeout.
         self.recent_active = True
@@ -61,6 +62,10 @@ class Progress:
         if self.state is ProgressState.SNAPSHOT:
             return True
         return len(self._inflight) >= self._messages_max or self._inflight_bytes >= self._bytes_max
+
+    def is_recovering(self, now_ticks: int) -> bool:
+        """Whether the member lacks its vote or its state, or is about to."""
+        return self.recovering or now_ticks < self.rebuild_until
 
     def become_probe(self) -> None:
         """Search the match index, from the last index known to match."""
@@ -122,6 +127,8 @@ class Progress:
 
     def reconnected(self) -> None:
         """Send again what was in flight: the old connection may have lost it."""
+        if self.rebuild_until:  # it has restarted, and its next answer tells how far it is
+            self.rebuild_until, self.recovering = 0, True
         if self.state is ProgressState.REPLICATE:
             self.become_probe()
         self.probe_sent = False

@@ -16,7 +16,13 @@ from typing import Any, Final, NamedTuple
 
 from consensus.errors import StorageError
 from consensus.runtime import forksafety
-from consensus.storage.durable import lock_file, replace_text, unlock_file
+from consensus.storage.durable import (
+    lock_file,
+    make_directory,
+    replace_text,
+    sync_parent,
+    unlock_file,
+)
 
 IDENTITY: Final = "identity.json"
 RESTORING: Final = "restoring"
@@ -27,6 +33,7 @@ _REBUILD_REASON: Final = "distrust"
 _ORIGIN: Final = "origin"
 _HAS_LOG: Final = "has_log"
 _DIRECTORY_IDS: Final = "marks"
+_LOST: Final = "lost"
 _RELEASES: Final = "releases"
 
 
@@ -71,7 +78,7 @@ class DataDirectory:
         self._lock = -1
         self._writing = threading.RLock()
         try:
-            path.mkdir(parents=True, exist_ok=True)
+            make_directory(path)
             self._lock = lock_file(
                 path / "lock",
                 subject=f"data directory {path}",
@@ -137,6 +144,15 @@ class DataDirectory:
             self._set(_DIRECTORY_IDS, {**self.directory_ids, member: directory_id})
 
     @property
+    def replaces_lost(self) -> str:
+        """The peer which knows that this member had another directory before; empty if none."""
+        return str(self._identity.get(_LOST, ""))
+
+    def set_replaces_lost(self, peer: str) -> None:
+        if peer != self.replaces_lost:
+            self._set(_LOST, peer)
+
+    @property
     def releases(self) -> Mapping[str, str]:
         """The Raftyard release of each peer at its latest connection."""
         releases: Mapping[str, str] = self._identity.get(_RELEASES, {})
@@ -159,6 +175,7 @@ class DataDirectory:
                 raise StorageError(f"a restore into {self.path} was interrupted: repeat it")
             if any(self.path.glob(data)):
                 raise StorageError(f"{path} is missing beside a log. {self._remedy()}")
+            sync_parent(self.path)  # the program may have created the directory itself
             return self._write({**expected, _HAS_LOG: False})
         try:
             found: Any = json.loads(path.read_text())

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import fcntl
 import os
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
 from consensus.errors import StorageError
 from consensus.runtime import forksafety
 
 UNSUPPORTED: Final = frozenset({errno.EINVAL, errno.ENOTSUP})
 """Errors of a file system that does not support an operation."""
+
+_locked: Final[dict[int, os.stat_result]] = {}
+"""The files that this process has locked, by descriptor. Process ids repeat across containers."""
 
 
 def sync_data(descriptor: int) -> None:
@@ -59,6 +63,26 @@ def sync_directory(path: Path) -> None:
         os.close(descriptor)
 
 
+def make_directory(path: Path) -> None:
+    """Create a private directory and its missing parents durably, unless it exists."""
+    missing = [each for each in (path, *path.parents) if not each.exists()]
+    path.mkdir(0o700, parents=True, exist_ok=True)
+    for each in missing:
+        sync_parent(each)
+
+
+def sync_parent(path: Path) -> None:
+    """Make the name of a directory durable, unless its parent may not be read."""
+    with contextlib.suppress(PermissionError):
+        sync_directory(path.absolute().parent)
+
+
+def create_private(path: Path) -> BinaryIO:
+    """Open an empty file for writing; only its owner can read a new one."""
+    path.touch(0o600)
+    return path.open("wb")
+
+
 def replace_text(path: Path, text: str) -> None:
     """Write a small file durably: after a crash it has either its old or its new contents."""
     temporary = path.with_name(f"{path.name}.tmp")
@@ -80,7 +104,7 @@ def lock_file(path: Path, *, subject: str, advice: str, mode: int = 0o600) -> in
         mode: permissions of a new file.
 
     Raises:
-        StorageError: another process has the lock.
+        StorageError: the lock is taken.
         OSError: the file cannot be used.
     """
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, mode)
@@ -90,14 +114,25 @@ def lock_file(path: Path, *, subject: str, advice: str, mode: int = 0o600) -> in
         os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
     except BlockingIOError:
         owner = os.pread(descriptor, 32, 0).decode("ascii", "replace").strip() or "unknown"
+        file = os.fstat(descriptor)
         os.close(descriptor)
+        if owner == str(os.getpid()) and any(
+            os.path.samestat(file, held) for held in list(_locked.values())
+        ):
+            raise StorageError(
+                f"{subject} is in use by process {owner}, which is this one. An earlier member "
+                "still runs in it, for example from a notebook cell that was run twice: call "
+                "stop() on that member, or use another directory"
+            ) from None
         raise StorageError(f"{subject} is in use by process {owner}; {advice}") from None
     except BaseException:
         os.close(descriptor)
         raise
+    _locked[descriptor] = os.fstat(descriptor)
     return forksafety.close_in_children(descriptor)
 
 
 def unlock_file(descriptor: int) -> None:
+    _locked.pop(descriptor, None)
     forksafety.forget(descriptor)
     os.close(descriptor)

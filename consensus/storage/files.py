@@ -19,7 +19,13 @@ from typing import Final
 from consensus.runtime import forksafety
 from consensus.runtime.stats import Durations
 from consensus.runtime.threads import start_thread
-from consensus.storage.durable import preallocate, sync_data, sync_directory, sync_file
+from consensus.storage.durable import (
+    make_directory,
+    preallocate,
+    sync_data,
+    sync_directory,
+    sync_file,
+)
 
 LARGE_FILE_BYTES: Final = 16 * 1024 * 1024
 
@@ -178,7 +184,7 @@ class RealFileSystem(FileSystem):
         self.directory = directory
         self._syncs = syncs
         self._process = os.getpid()
-        directory.mkdir(parents=True, exist_ok=True, mode=0o700)
+        make_directory(directory)
 
     def open(self, name: str) -> File:
         forksafety.check_process(self._process)

@@ -16,11 +16,16 @@ from pathlib import Path
 from typing import Final
 
 from consensus.errors import StorageError
-from consensus.storage.durable import lock_file, replace_text, sync_directory, unlock_file
+from consensus.storage.durable import (
+    lock_file,
+    make_directory,
+    replace_text,
+    sync_directory,
+    unlock_file,
+)
 from kvstore.cluster.identity import Identity
 
 FORMAT_VERSION: Final = 1
-DIRECTORY_MODE: Final = 0o700
 RESTORE_PART: Final = "restore.part"
 
 
@@ -81,7 +86,7 @@ class DataDirectory:
             )
         try:
             refuse_etcd_directory(path, identity.name)
-            self._member.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
+            make_directory(self._member)
             self._lock = lock_file(
                 self._member / "lock",
                 subject=f"data directory {path}",
@@ -91,8 +96,8 @@ class DataDirectory:
                 self._check_owner(identity)
                 if engine is not None:
                     self._check_engine(engine)
-                    self.db.mkdir(mode=DIRECTORY_MODE, exist_ok=True)
-                    self.engine.mkdir(mode=DIRECTORY_MODE, exist_ok=True)
+                    make_directory(self.db)
+                    make_directory(self.engine)
             except BaseException:
                 unlock_file(self._lock)
                 raise

@@ -71,6 +71,7 @@ class EngineConfig:
         addresses: where to reach the known members before the log names any.
         founders: the names of the founding members; empty if data of other founders are accepted.
         origin: identifies the group that new data belong to; empty if the group is not new.
+        may_found: whether an empty directory may begin a new group.
         tick_s: the length of a tick, in seconds.
     """
 
@@ -81,6 +82,7 @@ class EngineConfig:
     dial: Mapping[str, str]
     founders: str
     origin: str
+    may_found: bool
     tick_s: float
     oldest_feature_level: int
     command_bytes_max: int

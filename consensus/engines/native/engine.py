@@ -19,6 +19,7 @@ from consensus.engines.native.options import EngineOptions, engine_config
 from consensus.engines.native.policy import MemberPolicy
 from consensus.engines.native.startup.repair import repair_instructions
 from consensus.errors import ProposalDropped, SnapshotFailed, Stopped, Unsupported
+from consensus.raft.changes import available_members, expect_rebuild
 from consensus.runtime import forksafety
 from consensus.runtime.releases import is_at_least
 from consensus.runtime.stats import EngineStats
@@ -207,10 +208,13 @@ class NativeEngine(Engine):
         core = member.driver.core
         if not core.is_leader:
             return {}
-        connected = filter(member.transport.connected, core.peers)
-        connected = filter(lambda peer: not core.progress[peer].recovering, connected)
+        available = available_members(core)
+        connected = filter(member.transport.connected, available)
         indexes = {peer: core.progress[peer].match_index for peer in connected}
-        return {**indexes, self.node_id: core.commit_index}
+        return indexes | ({self.node_id: core.commit_index} if self.node_id in available else {})
+
+    def expect_rebuild(self, member: NodeId) -> None:
+        expect_rebuild(self._running().driver.core, member)
 
     async def change_membership(self, changes: Sequence[MemberChange], timeout_s: float) -> None:
         await self._running().changes.change(changes, timeout_s)

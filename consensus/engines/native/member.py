@@ -24,12 +24,17 @@ from consensus.engines.native.config import EngineConfig, Services, Storage
 from consensus.engines.native.driver import Driver
 from consensus.engines.native.long_transfers import LongTransfers
 from consensus.engines.native.membership.changes import MemberChanges
-from consensus.engines.native.membership.directory_ids import ChangingDirectoryIds, DirectoryIds
+from consensus.engines.native.membership.directory_ids import (
+    ChangingDirectoryIds,
+    DirectoryIds,
+    lost_data_reason,
+)
 from consensus.engines.native.membership.peers import Peers
 from consensus.engines.native.policy import MemberPolicy
 from consensus.engines.native.proposals.batcher import DELAY_S
 from consensus.engines.native.reads import LeaderRequests, Reads
 from consensus.engines.native.snapshots.streams import SnapshotStreams
+from consensus.engines.native.startup.identity import check_directory
 from consensus.engines.native.startup.repair import repair_instructions
 from consensus.errors import ConsensusError, DataDamaged, Removed, Stopped, StorageError
 from consensus.raft.configuration import InvalidConfiguration
@@ -92,7 +97,7 @@ class RunningMember:
         self._final_status: EngineStatus | None = None
         self.status_changed = asyncio.Event()
 
-        origin = _check_origin(config, data)
+        origin = check_directory(config, data)
         self.transport = TcpTransport(attrs.evolve(config.transport, origin=origin), self)
         directory_ids = self._open_directory_ids(data)
         self._rebuild_reason = data.rebuild_reason
@@ -124,7 +129,20 @@ class RunningMember:
                 self.store,
                 lambda peer: self.driver.core.reset_progress(peer),
             )
-        return DirectoryIds(data, self._config.node_id, self.store)
+        lost = partial(self._loop.call_soon, self._data_lost)
+        return DirectoryIds(data, self._config.node_id, self.store, lost)
+
+    def _data_lost(self, peer: NodeId) -> None:
+        """Stop for good: this member may be serving as a second group under the same name.
+
+        A group that has several members ignores a stranger, which an abandoned group has left.
+        """
+        if self.driver.closed:
+            return
+        members = self.driver.core.configuration.members
+        if peer in members or len(self._data.directory_ids) == 1:
+            self.store(partial(self._data.set_replaces_lost, peer))
+            self._halt(lost_data_reason(self._config.node_id, peer, self._config.directory))
 
     def _open_driver(self, data: DataDirectory) -> Driver:
         config = self._config
@@ -437,8 +455,14 @@ class RunningMember:
         reason = (
             f"member {self._config.node_id} was removed from its group for good; "
             f"{self._config.directory} is obsolete. To return this machine to the group, "
-            "add it as a new member and start it with an empty directory"
+            "add it as a new member with a new name, and start it with an empty directory"
         )
+        if not self.driver.core.log.last_index:
+            reason = (
+                f"a member with the name {self._config.node_id} was removed from its group for "
+                "good, and names are never used again. Start this member with another name and "
+                "an empty directory"
+            )
         self.driver.pending.drop_if_removed()
         self._host.removed(reason)
         self.changes.fail(Removed(reason))
@@ -461,18 +485,3 @@ class RunningMember:
             self.peers.stop()
             self.driver.close()
             self.status_changed.set()
-
-
-def _check_origin(config: EngineConfig, data: DataDirectory) -> str:
-    """Return the id of the data's group; empty if it is unknown."""
-    if data.origin is None:
-        # Data of release 0.1.0 may belong to any group.
-        data.set_origin("" if data.incarnation else config.origin)
-    elif data.origin and config.founders and data.origin != config.founders:
-        raise StorageError(
-            f"data directory {config.directory} is from a group founded by {data.origin}, "
-            f"but the configured founders are {config.founders}: a new group needs empty "
-            "directories. If the old group has grown, list only its founders, or let this "
-            "member join the group (--initial-cluster-state existing)"
-        )
-    return data.origin or ""

@@ -44,6 +44,8 @@ class MemberOptions(TypedDict, total=False):
         learners_max: number of learners that the group may have; the leader's setting applies.
         force_new_cluster: continue as the only member with all entries of this member's log,
             committed or not. For the last member of a group that lost its majority for good.
+        bootstrap: whether a member with an empty directory may found a group. With False it
+            refuses to start unless it joins one, so that a lost disk cannot become a second group.
         feature_level: the features that this member's program supports (see ``Node.propose``).
         oldest_feature_level: the feature level of the oldest release in the group; assumed of
             members that have not connected yet.
@@ -71,6 +73,7 @@ class MemberOptions(TypedDict, total=False):
     strict_reconfig_check: bool
     learners_max: int
     force_new_cluster: bool
+    bootstrap: bool
     feature_level: int
     oldest_feature_level: int
     tls_server: ssl.SSLContext | None
@@ -105,6 +108,7 @@ DEFAULTS: Final = EngineOptions(
     strict_reconfig_check=True,
     learners_max=1,
     force_new_cluster=False,
+    bootstrap=True,
     feature_level=FEATURE_LEVEL,
     oldest_feature_level=0,
     tls_server=None,
@@ -184,6 +188,7 @@ def engine_config(
         dial=dict(options["dial"] or {}),
         founders=founders,
         origin="" if join else origin or founders,
+        may_found=options["bootstrap"],
         tick_s=tick_ms / 1000,
         oldest_feature_level=options["oldest_feature_level"],
         command_bytes_max=options["command_bytes_max"],

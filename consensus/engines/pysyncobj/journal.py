@@ -232,6 +232,7 @@ class SegmentJournal(Journal):  # type: ignore[misc]
     def _add_segment(self, first_index: int) -> None:
         self._close_file()
         path = self._directory / f"log-{first_index:020d}.seg"
+        path.touch(0o600)
         path.write_bytes(SEGMENT_MAGIC)
         segment = Segment(path, first_index, len(SEGMENT_MAGIC))
         self._segments.append(segment)

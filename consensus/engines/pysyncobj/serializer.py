@@ -34,6 +34,7 @@ from consensus.engines.pysyncobj.snapshot_file import (
 from consensus.errors import OutcomeUnknown, SnapshotFailed, StorageError
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import StateSnapshot
+from consensus.storage.durable import create_private
 
 log = get_logger(__name__)
 
@@ -225,7 +226,7 @@ class Serializer:
         path = self._path.with_suffix(".incoming")
         if is_first:
             self._close_incoming()
-            self._incoming = IncomingSnapshot(path.open("wb"), StreamChecksum())
+            self._incoming = IncomingSnapshot(create_private(path), StreamChecksum())
         incoming = self._incoming
         if incoming is None:
             return False

@@ -25,7 +25,7 @@ from consensus.engines.pysyncobj.config import GROUP_ID
 from consensus.engines.pysyncobj.journal import REMEDY, LogEntry, SegmentJournal
 from consensus.errors import StorageError
 from consensus.runtime.checksums import extend_crc32c
-from consensus.storage.durable import sync_directory
+from consensus.storage.durable import create_private, sync_directory
 from consensus.types import NodeId, Position
 
 SNAPSHOT_NAME: Final = "snapshot.dump"
@@ -60,7 +60,7 @@ class SnapshotWriter:
 
     def __init__(self, path: Path, header: SnapshotHeader) -> None:
         self._path = path
-        self._file = path.open("wb")
+        self._file = create_private(path)
         self._checksum = 0
         self._unsynced = 0
         fields = {**attrs.asdict(header.position), "members": header.members}

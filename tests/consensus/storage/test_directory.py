@@ -47,7 +47,7 @@ def test_a_second_process_is_refused_with_the_id_of_the_first(tmp_path: Path) ->
 
 def test_a_closed_directory_can_be_locked_again(tmp_path: Path) -> None:
     first = held(tmp_path)
-    with pytest.raises(StorageError, match=f"in use by process {os.getpid()}"):
+    with pytest.raises(StorageError, match=f"in use by process {os.getpid()}, which is this one"):
         held(tmp_path)
     first.close()
     first.close()
@@ -117,3 +117,17 @@ def test_a_crash_while_the_identity_is_written_leaves_the_old_one(tmp_path: Path
     directory = held(tmp_path)
     assert directory.incarnation == 10
     directory.close()
+
+
+def test_a_new_directory_is_private_and_its_name_is_synced(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    synced: list[Path] = []
+    monkeypatch.setattr("consensus.storage.durable.sync_directory", synced.append)
+    held(tmp_path / "new" / "ann").close()
+    assert {tmp_path, tmp_path / "new"} <= set(synced)
+    assert (tmp_path / "new" / "ann").stat().st_mode & 0o077 == 0
+    synced.clear()
+    (tmp_path / "given").mkdir()
+    held(tmp_path / "given").close()
+    assert tmp_path in synced

@@ -3,7 +3,7 @@
 A member that starts with an empty directory has forgotten its votes and what it acknowledged. It
 could vote again, and elect a leader that lacks committed entries. So each directory gets a random
 id at its first use. Members store each other's ids when they first connect, and refuse a connection
-if the ids differ later.
+if the ids differ later. The member whose id has changed stops, and does not start again.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from consensus.storage.directory import DataDirectory
@@ -24,11 +25,17 @@ class DirectoryIds:
     """The directory ids that a member knows, its own included; ``data`` stores them.
 
     ``store`` queues a job that is done before this member next votes or acknowledges an entry.
+    ``lost`` is called with a peer that knows this member with another directory.
     """
 
     def __init__(
-        self, data: DataDirectory, node_id: NodeId, store: Callable[[Job], object]
+        self,
+        data: DataDirectory,
+        node_id: NodeId,
+        store: Callable[[Job], object],
+        lost: Callable[[NodeId], object] = lambda peer: None,
     ) -> None:
+        self._lost = lost
         self._data = data
         self._node_id = node_id
         self._store = store
@@ -50,6 +57,8 @@ class DirectoryIds:
         """
         for member, said in ((sender, sender_id), (self._node_id, own_id)):
             if said and self.of(member) not in ("", said):
+                if member == self._node_id:
+                    self._lost(sender)
                 return (
                     f"{member} restarted with a different data directory and has lost its votes "
                     "and acknowledged entries. Start it with its original data; if they are "
@@ -60,6 +69,18 @@ class DirectoryIds:
             self._ids[sender] = sender_id
             self._store(partial(self._data.set_directory_id, sender, sender_id))
         return ""
+
+
+def lost_data_reason(node_id: NodeId, peer: NodeId, directory: Path) -> str:
+    """Return why a member stops that ``peer`` knows with another directory."""
+    return (
+        f"{node_id} restarted with a different data directory than the one that {peer} knows, so "
+        f"it has lost the data of its group, and {directory} is not used. Start it with its "
+        "original data; if they are lost, remove it from the group while a majority is running, "
+        "and add it again as a new member with a new name and an empty directory. If instead "
+        f"{peer} is left over from an abandoned group, stop {peer}, and start this member once "
+        "with force_new_cluster (--force-new-cluster)"
+    )
 
 
 class ChangingDirectoryIds(DirectoryIds):

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import attrs
 
 from consensus.raft.core import Core
-from consensus.raft.messages import RequestState
+from consensus.raft.messages import AnyMessage, HeartbeatResponse, RequestState
 from consensus.storage.snapshots import StoredMeta
 from consensus.types import NodeId
 
@@ -22,7 +22,7 @@ class StateRequest:
     """
 
     _core: Core
-    _send: Callable[[RequestState], None]
+    _send: Callable[[AnyMessage], None]
     index: int = attrs.field(default=0, init=False)
     received: StoredMeta | None = attrs.field(default=None, init=False)
     _asked: tuple[NodeId, int] = attrs.field(default=("", 0), init=False)
@@ -36,7 +36,11 @@ class StateRequest:
             self.received = None
 
     def close(self) -> None:
-        self._core.wants_state = False
+        """End the request. The leader learns of it before any later read of this member."""
+        core = self._core
+        if core.wants_state and core.leader is not None and not core.is_leader:
+            self._send(HeartbeatResponse(core.node_id, core.leader, core.term, 0, core.repairing))
+        core.wants_state = False
         self.index, self.received, self._asked = 0, None, ("", 0)
 
     def is_wanted(self, meta: StoredMeta) -> bool:

@@ -18,7 +18,13 @@ from consensus.engines.native.snapshots.incoming import (
     SnapshotReceiver,
 )
 from consensus.engines.native.snapshots.outgoing import OutgoingSnapshots
-from consensus.errors import ConsensusError, ReadFailed, SnapshotRefused, StorageError
+from consensus.errors import (
+    ConsensusError,
+    ReadFailed,
+    SnapshotRefused,
+    StateUnavailable,
+    StorageError,
+)
 from consensus.raft.configuration import Configuration, InvalidConfiguration
 from consensus.raft.core import Core
 from consensus.raft.messages import SnapshotMeta
@@ -86,8 +92,8 @@ class SnapshotStreams:
             return False
         try:
             snapshot = outgoing.open(peer)
-        except ReadFailed as error:
-            log.info("no snapshot can be sent yet", peer=peer, reason=str(error))
+        except (ReadFailed, StateUnavailable) as error:
+            log.debug("no snapshot can be sent yet", peer=peer, reason=str(error))
             return False
         except Exception as error:
             self._snapshot_failed(peer, error)

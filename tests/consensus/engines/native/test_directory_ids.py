@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import shutil
 from collections.abc import Iterator
@@ -9,13 +10,18 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from structlog.testing import capture_logs
+import pytest
 
+from consensus.engines.native import NativeEngine
 from consensus.engines.native.membership.directory_ids import DirectoryIds
+from consensus.errors import StorageError
+from consensus.node.node import Node
 from consensus.storage.directory import DataDirectory
 from consensus.storage.jobs import run_now
-from consensus.types import RemoveMember
+from consensus.testing.machines import RecordingMachine
+from consensus.types import AddMember, RemoveMember
 from tests.consensus.engines.native.groups import NAMES, PATIENCE_S, Group, group
+from tests.interop import free_ports
 from tests.waiting import wait_until
 
 LOST = "bob restarted with a different data directory"
@@ -54,19 +60,9 @@ async def test_member_that_lost_its_data_cannot_vote(tmp_path: Path) -> None:
         await running.stop("ann")
         await running.stop("bob")
         shutil.rmtree(tmp_path / "bob")
-        with capture_logs() as logs:
-            await running.start("bob")
-            await running.start("cas")
-
-            def told() -> set[tuple[str, str]]:
-                return {(e["event"], e["peer"]) for e in logs if LOST in str(e.get("reason"))}
-
-            both = {
-                (event, peer)
-                for event in ("a peer was refused", "a peer refuses this member")
-                for peer in ("bob", "cas")
-            }
-            await wait_until(lambda: told() == both, PATIENCE_S, "both say it, whoever dials")
+        await running.start("bob")
+        await running.start("cas")
+        assert LOST in await asyncio.wait_for(running.nodes["bob"].wait_halted(), PATIENCE_S)
         await running.start("ann")
         ann, bob, cas = (running.nodes[name] for name in NAMES)
         await wait_until(
@@ -76,7 +72,33 @@ async def test_member_that_lost_its_data_cannot_vote(tmp_path: Path) -> None:
         assert (bob.status().engine.leader, bob.status().applied_index) == (None, 0)
 
         await ann.change_membership([RemoveMember("bob")], timeout_s=PATIENCE_S)
-        assert "removed from its group" in await bob.wait_halted()
+
+
+@pytest.mark.slow
+async def test_founder_that_lost_its_data_stops_for_good(tmp_path: Path) -> None:
+    """Alone in its arguments, it founds a second group until the real one connects."""
+    first, second = (f"127.0.0.1:{port}" for port in free_ports(2))
+
+    def founder(**options: Any) -> Node:
+        engine = NativeEngine("bob", {"bob": first}, tmp_path / "bob", **options)
+        return Node(RecordingMachine(), engine)
+
+    joining = NativeEngine("cas", {"bob": first, "cas": second}, tmp_path / "cas", join=True)
+    async with Node(RecordingMachine(), joining) as cas:
+        async with founder() as bob:
+            await bob.change_membership([AddMember("cas", second)], PATIENCE_S)
+            await cas.propose(b"kept", PATIENCE_S)
+        async with founder(bootstrap=False) as bob:
+            assert await bob.query(None, timeout_s=PATIENCE_S) == [b"kept"]
+        shutil.rmtree(tmp_path / "bob")
+        with pytest.raises(StorageError, match="forbids this member to found a group"):
+            await founder(bootstrap=False).start()
+        async with founder() as bob:
+            assert LOST in await asyncio.wait_for(bob.wait_halted(), PATIENCE_S)
+    with pytest.raises(StorageError, match=LOST):
+        await founder().start()
+    async with founder(force_new_cluster=True) as bob:
+        assert await bob.query(None, timeout_s=PATIENCE_S) == []
 
 
 async def test_new_group_with_the_old_names(tmp_path: Path) -> None:

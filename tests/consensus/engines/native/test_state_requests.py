@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from consensus.engines.native import NativeEngine
-from consensus.errors import SnapshotFailed, Unsupported
+from consensus.errors import SnapshotFailed, StateUnavailable, Unsupported
 from consensus.node.node import Node
 from consensus.statemachine import StateSnapshot
 from consensus.testing.machines import RecordingMachine
@@ -25,11 +25,18 @@ class Faulty(RecordingMachine):
 
     differs = False
     can_snapshot = True
+    delays = 2
 
     def apply(self, entry: Entry) -> int:
         return super().apply(entry._replace(command=b"?") if self.differs else entry)
 
+    def state_hash(self) -> bytes:
+        return b"\n".join(self.commands)
+
     def snapshot(self) -> StateSnapshot:
+        if self.delays:
+            self.delays -= 1
+            raise StateUnavailable("in a moment")
         if not self.can_snapshot:
             raise SnapshotFailed("not now")
         return super().snapshot()
