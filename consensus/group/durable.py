@@ -8,7 +8,7 @@ from concurrent.futures import Future, wait
 from pathlib import Path
 from typing import Any, Final
 
-from consensus.errors import DataDamaged, SnapshotFailed
+from consensus.errors import DataDamaged, StateUnavailable
 from consensus.group.checkpoints import (
     Checkpoint,
     read_checkpoint,
@@ -127,7 +127,7 @@ class DurableGroupMachine(GroupMachine):
 
     def snapshot(self) -> StateSnapshot:
         if not self.is_consistent():
-            raise SnapshotFailed("the member has not applied its log again yet")
+            raise StateUnavailable("the member has not applied its log again yet")
         return super().snapshot()
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
