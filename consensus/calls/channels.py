@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import abc
-import contextlib
 import functools
 import json
 import operator
@@ -17,7 +16,7 @@ from consensus.calls.options import CallOptions
 from consensus.calls.polls import Poll
 from consensus.calls.streams import Stream
 from consensus.errors import InvalidCommand, Unsupported
-from consensus.machines.calls import Call, decode_call
+from consensus.machines.calls import Call
 from consensus.machines.codec import SCALARS
 from consensus.machines.method_machine import MethodMachine
 from consensus.machines.results import ErrorResult, decode_result
@@ -139,7 +138,7 @@ class MachineChannel(Channel):
             raise InvalidCommand(f"{self.machine.__name__}.{method.name}: {error}") from None
 
     def watch(self, method: Method, arguments: Arguments, options: CallOptions) -> Stream[Any]:
-        call, table = method.oldest_names(arguments), self.machine._methods
+        call, table = method.oldest_names(arguments), self.machine._raftyard_methods
         call.encode_result = True
         poll = Poll("query", request=call.encode(table.codec))
         decode = functools.partial(decode_result, table=table)
@@ -169,36 +168,13 @@ class MachineChannel(Channel):
                 pass
         call = method.oldest_names(self.bind(method, args, named))
         call.encode_result = as_text
-        return call.encode(self.machine._methods.codec), False
+        return call.encode(self.machine._raftyard_methods.codec), False
 
     def decode(self, result: Any, options: CallOptions) -> Any:
         """Return the value of a result, or raise the exception for which it stands."""
         if self._own_member and options.idempotency_key is None and type(result) is not ErrorResult:
             return result
-        return decode_result(result, self.machine._methods)
-
-
-class JsonChannel(MachineChannel):
-    """The channel of a ``Handle``: what JSON can encode travels as JSON, tuples as lists."""
-
-    def encode(
-        self, method: Method, args: Values, named: Arguments, options: CallOptions
-    ) -> tuple[bytes, bool]:
-        request = self.machine._methods.encode(method.name, method.name_arguments(args, named))
-        if self.dispatcher().route.is_remote:
-            call = decode_call(request)
-            if call.tagged_text:
-                return super().encode(method, args, named, options)
-            call.encode_result = call.encode_exception = True
-            request = call.encode(None)
-        return request, False
-
-    def decode(self, result: Any, options: CallOptions) -> Any:
-        value = super().decode(result, options)
-        if self.dispatcher().route.is_remote:
-            with contextlib.suppress(TypeError, ValueError):
-                return json.loads(json.dumps(value))
-        return value
+        return decode_result(result, self.machine._raftyard_methods)
 
 
 def template_of(call: Call) -> Template | None:

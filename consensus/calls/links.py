@@ -104,12 +104,7 @@ class NodeLink(Link):
         return machine.machines if isinstance(machine, MachineSet) else ()
 
     async def deduplication_clock_ms(self, timeout_s: float) -> int | None:
-        group = self.node.group
-        if group is None:
-            return None
-        if not group.known:
-            await group.wait_known(timeout_s)
-        return self.node.clock_ms() if group.upgraded else None
+        return self.node.clock_ms() if self.node.group.deduplicates else None
 
     async def propose_batch(
         self, commands: list[bytes], timeout_s: float, *, checked: bool, deduplicated: bool

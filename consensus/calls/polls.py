@@ -16,7 +16,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 import attrs
 
-from consensus.errors import EventsCompacted, Halted, ReadFailed, Stopped, Unsupported
+from consensus.errors import EventsCompacted, Halted, ReadFailed, Stopped
 from consensus.machines.machine_set import prefix_of
 from consensus.node.node import Node
 from consensus.types import Consistency
@@ -96,7 +96,7 @@ class Polls:
             before = -1
         while True:
             if poll.waits:
-                await _wait_changed(node, poll.machine, before)
+                await node.group.wait_changed(poll.machine, before)
                 await self._wait_for_turn(poll.machine, request)
             before, began_s = node.status().applied_index, time.thread_time()
             result = await node.query(request, Consistency.SERIALIZABLE)
@@ -129,17 +129,8 @@ class Polls:
         queue.next_query_s = max(queue.next_query_s, now_s) + busy * cost_s / WATCH_TIME_SHARE
 
 
-async def _wait_changed(node: Node, machine: str, index: int) -> int:
-    if node.group is not None:
-        return await node.group.wait_changed(machine, index)
-    await node.wait_applied(index + 1)
-    return node.status().applied_index
-
-
 async def _next_events(node: Node, poll: Poll, timeout_s: float) -> PollResult:
     """The cursor is the position of the last event, or None for the present."""
-    if node.group is None:
-        raise Unsupported("only the commands of a MethodMachine emit events")
     after = node.group.event_position() if poll.cursor is None else poll.cursor
     if after > node.group.event_position() and (poll.waits or poll.linearizable):
         await node.read_index(timeout_s)  # another member may have been further

@@ -92,7 +92,7 @@ class _MethodAttribute:
 
 @functools.lru_cache(maxsize=256)
 def _proxy_class(machine: type[MethodMachine]) -> type[_Proxy]:
-    methods = {each.name: _MethodAttribute(each) for each in machine._methods}
+    methods = {each.name: _MethodAttribute(each) for each in machine._raftyard_methods}
     return type(machine.__name__, (_Proxy,), methods)
 
 

@@ -67,7 +67,7 @@ def events(
         raise TypeError(f"kind must be a class, not {kind!r}; pass a position as after=") from None
 
     def decode(item: tuple[int, str]) -> Any:
-        value = channel.machine._methods.codec.loads(item[1])
+        value = channel.machine._raftyard_methods.codec.loads(item[1])
         return Event(item[0], value) if isinstance(value, kind) else SKIP
 
     stream = Stream(

@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from consensus.calls.links import NodeLink
-from consensus.errors import CommandFailed, FeatureUnavailable, InvalidCommand, Refused
+from consensus.errors import CommandFailed, InvalidCommand, Refused
 from consensus.group import headers
 from consensus.hosting.routing import Request, Route
 from consensus.machines.results import ErrorResult, raise_error
@@ -29,8 +29,6 @@ class CallRoutes:
     async def _propose(self, request: Request) -> dict[str, Any]:
         command, timeout_s = await _call_of(request), wire.decode_timeout_s(request)
         if (key := self._key_of(request)) is not None:
-            if await self._link.deduplication_clock_ms(LEADER_TIMEOUT_S) is None:
-                raise FeatureUnavailable("an idempotency key needs a leader")
             command = headers.keyed(key, command)
         node = self._link.node
         applied = await node.propose(command, timeout_s, leader_timeout_s=LEADER_TIMEOUT_S)
@@ -43,13 +41,17 @@ class CallRoutes:
     async def _query(self, request: Request) -> dict[str, Any]:
         query, consistency = await _call_of(request), wire.decode_consistency(request)
         result = await self._link.query(query, consistency, wire.decode_timeout_s(request))
-        if getattr(result, "is_invalid_call", False) is True and not _is_python_client(request):
+        if (
+            type(result) is ErrorResult
+            and result.is_invalid_call
+            and not _is_python_client(request)
+        ):
             raise InvalidCommand(result["refused"])
         return {"outcome": wire.ANSWERED, "result": _encode(result, request)}
 
     def _key_of(self, request: Request) -> str | None:
         """Return the idempotency key in the body, or else that in the header."""
-        has_keys = self._link.node.group is not None
+        has_keys = self._link.node.group.deduplicates
         in_header = request.headers.get("idempotency-key", "")
         if len(in_header) > 1 and in_header[0] == in_header[-1] == '"':
             in_header = in_header[1:-1]

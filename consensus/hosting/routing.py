@@ -152,9 +152,6 @@ class HttpRouter:
             request.warnings.append(warning)
 
 
-Router = HttpRouter
-
-
 def is_from_other_site(headers: dict[str, str]) -> bool:
     """Return whether a browser has sent a request for a page that may belong to another site.
 

@@ -80,8 +80,7 @@ class ClientConnection(FrameProtocol, Link):
         return names
 
     async def deduplication_clock_ms(self, timeout_s: float) -> int | None:
-        is_current = self._member["known"] and time.monotonic() < self._clock[1] + CHECK_S
-        if self._clock[0] is None and not is_current:
+        if self._clock[0] is None and not self._member["known"]:
             timeout_s = min(timeout_s, CHECK_S)
             try:
                 self._member = await self._request(["describe", timeout_s], b"", timeout_s)

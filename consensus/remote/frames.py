@@ -1,7 +1,7 @@
 """The protocol of Python clients: many concurrent requests on one connection to the client port.
 
 The client sends ``UPGRADE_REQUEST``. A member from 0.2 on answers ``UPGRADE_RESPONSE``; after any
-other answer the client uses the routes of ``consensus.remote.wire``. Then both send frames: two
+other answer the client uses the routes of ``docs/HTTP.md``. Then both send frames: two
 little-endian 32-bit lengths, a JSON list, and bytes.
 
 | request | bytes | answer |
@@ -13,7 +13,8 @@ little-endian 32-bit lengths, a JSON list, and bytes.
 | ``[id, "cancel", 0]`` | | none; it ends the request ``id`` |
 
 A response is ``[id, clock_ms, answer, error]``. ``clock_ms`` is null unless the group deduplicates
-commands. Results and errors are those of ``wire``.
+commands. A member of 0.2 learns that from its leader; until then ``known`` is false. Results and
+errors are those of ``wire``.
 """
 
 from __future__ import annotations

@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     import httpx
 
 CONNECT_TIMEOUT_S: Final = 1.0
-TIMEOUT_S_MAX: Final = wire.TIMEOUT_S_MAX
 
 
 def new_pool(tls: ssl.SSLContext) -> httpx.AsyncClient:
@@ -43,7 +42,7 @@ class HttpLink(CallerLink):
         self.created_s = time.monotonic()
 
     async def propose(self, command: bytes, timeout_s: float = PROPOSE_TIMEOUT_S) -> Applied:
-        response = await self.post("/propose", wire.encode_command(command), timeout_s, write=True)
+        response = await self._post("/propose", wire.encode_command(command), timeout_s)
         return Applied(response["term"], response["index"], wire.decode_result(response["result"]))
 
     async def query(
@@ -53,8 +52,7 @@ class HttpLink(CallerLink):
         timeout_s: float = READ_TIMEOUT_S,
     ) -> Any:
         body = {**wire.encode_command(request), "consistency": consistency.value}
-        response = await self.post("/query", body, timeout_s, write=False)
-        return wire.decode_result(response["result"])
+        return wire.decode_result((await self._post("/query", body, timeout_s))["result"])
 
     async def poll(self, poll: Poll, timeout_s: float) -> PollResult:
         raise ReadFailed(
@@ -62,12 +60,10 @@ class HttpLink(CallerLink):
             "or an HTTP proxy is in between"
         )
 
-    async def post(
-        self, path: str, body: dict[str, Any], timeout_s: float, *, write: bool
-    ) -> dict[str, Any]:
-        """Return a successful response; ``write`` tells whether the request has an effect."""
+    async def _post(self, path: str, body: dict[str, Any], timeout_s: float) -> dict[str, Any]:
         import httpx
 
+        write = path == "/propose"
         try:
             http_response = await self._pool.post(
                 self._endpoint + path,

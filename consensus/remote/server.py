@@ -56,7 +56,7 @@ class CallServer:
     def clock_ms(self) -> int | None:
         """Return the time of the group if it deduplicates commands."""
         node = self.link.node
-        return node.clock_ms() if node.group is not None and node.group.upgraded else None
+        return node.clock_ms() if node.group.deduplicates else None
 
     async def answer(self, operation: str, timeout_s: float, fields: list[Any], data: bytes) -> Any:
         """Return the answer to a request as a JSON value."""
@@ -69,7 +69,7 @@ class CallServer:
         if operation == "poll":
             return await self.link.poll(Poll._make([*fields, data]), timeout_s)
         if operation == "describe":
-            return await self._describe(timeout_s)
+            return self._describe()
         raise wire.BadRequest(f"this member does not know the operation {operation!r}")
 
     async def _propose(self, lengths: list[int], data: bytes, timeout_s: float) -> list[Any]:
@@ -86,16 +86,13 @@ class CallServer:
             for each in outcomes
         ]
 
-    async def _describe(self, timeout_s: float) -> dict[str, Any]:
-        if timeout_s:
-            await self.link.deduplication_clock_ms(timeout_s)
+    def _describe(self) -> dict[str, Any]:
         node = self.link.node
         try:
             has_leader = node.status().engine.leader is not None and not node.is_halted()
         except ConsensusError:  # it is starting
             has_leader = False
-        known = node.group is None or node.group.known
-        return {"machines": list(self.link.machines()), "has_leader": has_leader, "known": known}
+        return {"machines": list(self.link.machines()), "has_leader": has_leader, "known": True}
 
 
 class _ServerConnection(FrameProtocol):
