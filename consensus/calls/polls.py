@@ -88,12 +88,16 @@ class Polls:
         return await _changed_status(node, poll)
 
     async def _changed_result(self, node: Node, poll: Poll, timeout_s: float) -> PollResult:
-        """The cursor has the indexes before and after the last query, and the result's digest."""
+        """The cursor has a lower and an upper bound of the last result's index, and its digest."""
         request = prefix_of(poll.machine) + poll.request if poll.machine else poll.request
         before, after, seen = poll.cursor or (0, 0, "")
-        # Another member may have been further. If the whole group is not, it has lost commands.
-        if node.status().applied_index < after and await node.read_index(timeout_s) < after:
-            before = -1
+        # The last result may come from a member that was ahead of this one, or from a part of a
+        # batch. If the whole group is behind that result, the group was restored from a backup.
+        if node.status().applied_index < after:
+            if node.visible_index() >= after:
+                await node.wait_applied(after)
+            elif await node.read_index(timeout_s) < after:
+                before = -1
         while True:
             if poll.waits:
                 await node.group.wait_changed(poll.machine, before)
@@ -106,7 +110,7 @@ class Polls:
             if poll.waits:
                 self._charge(self._queues[poll.machine, cost_class], cost_s)
             if digest != seen:
-                return [result], [before, node.status().applied_index, digest]
+                return [result], [before, node.visible_index(), digest]
 
     async def _wait_for_turn(self, machine: str, request: bytes) -> None:
         queue = self._queues[machine, self._cost_classes.get(hash(request), 0)]

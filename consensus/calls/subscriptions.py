@@ -14,6 +14,7 @@ from consensus.calls.options import CallOptions
 from consensus.calls.polls import Poll
 from consensus.calls.proxies import channel_of
 from consensus.calls.streams import SKIP, Stream
+from consensus.machines.codec import InvalidValue
 from consensus.machines.method_machine import MethodMachine
 from consensus.node.node import READ_TIMEOUT_S
 
@@ -49,7 +50,8 @@ def events(
 
     Args:
         proxy: of the machine.
-        kind: skip events that are not instances of this class.
+        kind: skip events that are not instances of this class, also those of a class that this
+            program does not know.
         after: the position of the last event that was handled, or 0 for the oldest that the group
             keeps. By default the stream begins now; in a coroutine, when it is entered with
             ``async with`` or first read.
@@ -67,7 +69,13 @@ def events(
         raise TypeError(f"kind must be a class, not {kind!r}; pass a position as after=") from None
 
     def decode(item: tuple[int, str]) -> Any:
-        value = channel.machine._raftyard_methods.codec.loads(item[1])
+        codec = channel.machine._raftyard_methods.codec
+        try:
+            value = codec.loads(item[1])
+        except InvalidValue:  # such as an event of a newer release of the machine
+            if issubclass(codec.class_of(item[1]) or object, kind):
+                raise
+            return SKIP
         return Event(item[0], value) if isinstance(value, kind) else SKIP
 
     stream = Stream(

@@ -76,6 +76,9 @@ def test_invalid_calls_get_400(http):
     huge, deep = "1" * 5000, "[" * 5000 + "]" * 5000
     for body in "[]", *(f'{{"method":"echo","args":{{"value":{each}}}}}' for each in (huge, deep)):
         assert http.post("/propose", content=body).status_code == 400
+    for call in {"method": "sum"}, {"method": "balance"}, {"method": "Other.balance"}, BOOK:
+        response = http.post("/query", json=call)
+        assert (response.status_code, response.json()["error"]) == (400, "InvalidCommand"), call
 
 
 def test_a_client_raises_an_error_with_a_public_name(member):
