@@ -9,7 +9,6 @@ from collections.abc import Sequence
 
 from consensus.errors import ConfigError
 from consensus.hosting.application import ClientApplication
-from consensus.hosting.call_routes import CallRoutes
 from consensus.hosting.exposure import warn_if_unprotected
 from consensus.hosting.monitoring import MonitoringApplication
 from consensus.hosting.runner import Runner
@@ -57,9 +56,7 @@ class ClientPort(_HttpPort):
     def __init__(
         self, runner: Runner, addresses: Sequence[str], tls: ssl.SSLContext | None = None
     ) -> None:
-        application = ClientApplication(runner)
-        application.routes |= CallRoutes(runner.link).routes
-        super().__init__(application, addresses, tls, "clients")
+        super().__init__(ClientApplication(runner), addresses, tls, "clients")
         self._calls = CallServer(runner.link)
 
     async def start(self) -> None:

@@ -12,7 +12,7 @@ import contextvars
 from collections import defaultdict, deque
 from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import CancelledError
-from typing import Any, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 
 from consensus.errors import ConsensusError, Halted, OutcomeUnknown, Stopped
 from consensus.runtime import forksafety
@@ -20,6 +20,11 @@ from consensus.runtime.threads import Waiter, new_waiter, thread_id
 
 T = TypeVar("T")
 Loop = asyncio.AbstractEventLoop
+
+_WOULD_BLOCK: Final = (
+    "this blocking call would stop the event loop that must answer it. In a coroutine, use `await "
+    "proxy.method.aio(...)`, `async for` or `async with`; commands and queries cannot call a proxy"
+)
 
 
 class Job:
@@ -79,7 +84,7 @@ class Portal:
     def wait(self, job: Job) -> None:
         """Start a job and block until it is finished."""
         if asyncio._get_running_loop() is self.loop:
-            job.refuse(_would_block())
+            job.refuse(RuntimeError(_WOULD_BLOCK))
             return
         job.waiter = waiter = new_waiter()
         try:
@@ -259,17 +264,3 @@ def _resolve(futures: list[asyncio.Future[None]]) -> None:
     for future in futures:
         if not future.done():
             future.set_result(None)
-
-
-def check_may_block(loop: Loop) -> None:
-    """Raise ``RuntimeError`` if this thread runs ``loop``, and would wait for itself."""
-    if asyncio._get_running_loop() is loop:
-        raise _would_block()
-
-
-def _would_block() -> RuntimeError:
-    return RuntimeError(
-        "this blocking call would stop the event loop that must answer it. In a coroutine, "
-        "use `await proxy.method.aio(...)`, `async for` or `async with`; commands and queries "
-        "cannot call a proxy"
-    )
