@@ -20,11 +20,17 @@ import click
 from benchmarks.counts import counts
 from benchmarks.figures import cpu_seconds
 from benchmarks.interrupts import end_on_signals
-from benchmarks.sqlite.processes import RAFTYARD, three_members
+from benchmarks.sqlite.processes import RAFTYARD, MemberProcess, three_members
 from benchmarks.sqlite.spread import spread
 from benchmarks.tables import Sheet
 
-LOADS: Final = {"inserts": "inserts", "reads": "reads by key", "local_reads": "serializable reads"}
+LOADS: Final = {
+    "inserts": "inserts",
+    "transactions": "transactions of five statements",
+    "reads": "reads by key",
+    "local_reads": "serializable reads",
+}
+LONG_INSERTS: Final = (1_000, 10_000)
 PACKAGES: Final = "libdqlite-dev libraft-dev libsqlite3-dev golang-github-canonical-go-dqlite-dev"
 
 
@@ -44,15 +50,19 @@ def build_dqlite(directory: str) -> str:
     return program
 
 
+def prepare(members: Sequence[MemberProcess]) -> None:
+    for member in members:
+        member.start()
+        member.ask("ready")
+    members[0].ask("prepare")
+
+
 def measure(
     program: Sequence[str], callers: Sequence[int], seconds: float
 ) -> Iterator[tuple[str, float, float]]:
     """Yield the name of each load, its rate, and the CPU time of all members per call."""
     with three_members(program) as members:
-        for member in members:
-            member.start()
-            member.ask("ready")
-        members[0].ask("prepare")
+        prepare(members)
         pids = [member.pid for member in members]
         for load, title in LOADS.items():
             for count in callers:
@@ -60,6 +70,23 @@ def measure(
                 before_s = cpu_seconds(pids)
                 calls, took_s = members[0].ask(load, count, seconds)
                 yield f"{title}, {count}", calls / took_s, (cpu_seconds(pids) - before_s) / calls
+
+
+def show_long_transactions(rounds: int, *, markdown: bool) -> None:
+    """Show that the time of a transaction is linear in its statements."""
+    with three_members(RAFTYARD) as members:
+        prepare(members)
+        times = [
+            [members[0].ask("long_transaction", inserts) for inserts in LONG_INSERTS]
+            for _ in range(rounds)
+        ]
+    short, long = zip(*times, strict=True)
+    ratios = [second / first for first, second in times]
+    headings = ("load", *(f"{inserts:,} inserts, s" for inserts in LONG_INSERTS), "ratio")
+    row = "one transaction", spread(short, ".2f"), spread(long, ".2f"), spread(ratios, ".1f")
+    Sheet(headings, (row,), 1, ()).show(
+        "While four writers wait and another machine applies commands", markdown=markdown
+    )
 
 
 @click.command(
@@ -90,6 +117,7 @@ def main(callers: Sequence[int], seconds: float, rounds: int, markdown: bool) ->
     Sheet(headings, tuple(rows), 1, ()).show(
         f"Median (lowest to highest) of {rounds} rounds of {seconds:g} s", markdown=markdown
     )
+    show_long_transactions(rounds, markdown=markdown)
 
 
 if __name__ == "__main__":

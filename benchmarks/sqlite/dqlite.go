@@ -67,7 +67,8 @@ func main() {
 	member := must(app.New(os.Args[1], app.WithAddress(os.Args[2]), app.WithCluster(os.Args[3:]),
 		app.WithRolesAdjustmentFrequency(time.Second)))
 	check(member.Ready(ctx))
-	var insert, read *sql.Stmt
+	var writers *sql.DB
+	var insert, update, read, readToWrite *sql.Stmt
 	var rows int64
 	value := strings.Repeat("x", 100)
 	for {
@@ -83,15 +84,35 @@ func main() {
 		case "prepare":
 			waitForVoters(member)
 			// dqlite runs one write at a time; further connections get "database is locked".
-			writers, readers := must(member.Open(ctx, "bench")), must(member.Open(ctx, "bench"))
+			writers = must(member.Open(ctx, "bench"))
+			readers := must(member.Open(ctx, "bench"))
 			writers.SetMaxOpenConns(1)
 			readers.SetMaxIdleConns(1000)
 			must(writers.Exec("CREATE TABLE items (id INTEGER PRIMARY KEY, value TEXT)"))
 			insert = must(writers.Prepare("INSERT INTO items (value) VALUES (?)"))
+			update = must(writers.Prepare("UPDATE items SET value = ? WHERE id = ?"))
+			readToWrite = must(writers.Prepare("SELECT value FROM items WHERE id = ?"))
 			read = must(readers.Prepare("SELECT value FROM items WHERE id = ?"))
 			fmt.Println("null")
 		case "inserts":
 			rows += measure(callers, seconds, func() { must(insert.Exec(value)) })
+		case "transactions":
+			rows += measure(callers, seconds, func() {
+				transaction := must(writers.Begin())
+				keys := []int64{1 + rand.Int63n(rows), 1 + rand.Int63n(rows)}
+				for _, key := range keys {
+					var found string
+					check(transaction.Stmt(readToWrite).QueryRow(key).Scan(&found))
+					if found != value {
+						log.Fatal("a read returned a wrong value")
+					}
+				}
+				for _, key := range keys {
+					must(transaction.Stmt(update).Exec(value, key))
+				}
+				must(transaction.Stmt(insert).Exec(value))
+				check(transaction.Commit())
+			})
 		case "reads", "local_reads":
 			measure(callers, seconds, func() {
 				var found string

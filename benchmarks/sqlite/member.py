@@ -12,16 +12,21 @@ import sys
 import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from consensus import Consistency, Replica, with_options
-from statemachines.sqlite import Database
+from statemachines import Counter
+from statemachines.sqlite import Database, dbapi
+
+T = TypeVar("T")
 
 TIMEOUT_S: Final = 1800
+WAITING_WRITERS: Final = 4
 LOG_COMMANDS: Final = 25_000
 """More than the log keeps."""
 VALUE: Final = "x" * 100
 INSERT: Final = "INSERT INTO items (value) VALUES (?)"
+UPDATE: Final = "UPDATE items SET value = ? WHERE id = ?"
 READ: Final = "SELECT value FROM items WHERE id = ?"
 FILL: Final = """WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 20000)
     INSERT INTO items (value) SELECT (i * 7919 % 100003) || ? FROM n"""
@@ -31,6 +36,7 @@ class Member:
     def __init__(self, directory: str, address: str, join: str | bool = False) -> None:
         self.replica = Replica(address, (), directory, join=join, timeout_s=TIMEOUT_S)
         self._database = self.replica.replicate(Database())
+        self._counter = self.replica.replicate(Counter())
         self._rows = 0
         self._is_writing = False
 
@@ -43,10 +49,65 @@ class Member:
     def inserts(self, callers: int, seconds: float) -> tuple[int, float]:
         execute = self._database.execute.aio
         count, seconds = asyncio.run(_measure(callers, seconds, lambda: execute(INSERT, [VALUE])))
+        self._add_rows(count)
+        return count, seconds
+
+    def transactions(self, callers: int, seconds: float) -> tuple[int, float]:
+        """Measure transactions of two reads, two updates and an insert."""
+        idle = [self._connect(dbapi.connect_async) for _ in range(callers)]
+
+        async def transact() -> None:
+            async with idle.pop() as connection:
+                keys = [1 + int(random.random() * self._rows) for _ in range(2)]
+                for key in keys:
+                    if await (await connection.execute(READ, [key])).fetchall() != [(VALUE,)]:
+                        raise RuntimeError("a read returned a wrong value")
+                for key in keys:
+                    await connection.execute(UPDATE, [VALUE, key])
+                await connection.execute(INSERT, [VALUE])
+            idle.append(connection)
+
+        count, seconds = asyncio.run(_measure(callers, seconds, transact))
+        self._add_rows(count)
+        return count, seconds
+
+    def long_transaction(self, inserts: int) -> float:
+        """Return the seconds for one transaction, while writers wait and a counter is used."""
+        connection, is_open = self._connect(dbapi.connect), True
+
+        def wait_and_write() -> None:
+            with self._connect(dbapi.connect) as waiting:
+                waiting.execute(INSERT, [VALUE])
+
+        def count() -> None:
+            while is_open:
+                self._counter.add(1)
+                time.sleep(0.01)
+
+        with ThreadPoolExecutor(WAITING_WRITERS + 1) as pool:
+            began_s = time.monotonic()
+            try:
+                with connection:
+                    connection.execute("BEGIN IMMEDIATE")
+                    others = [pool.submit(wait_and_write) for _ in range(WAITING_WRITERS)]
+                    others.append(pool.submit(count))
+                    for _ in range(inserts):
+                        connection.execute(INSERT, [VALUE])
+                took_s = time.monotonic() - began_s
+            finally:
+                is_open = False
+            for other in others:
+                other.result()
+        self._add_rows(inserts + WAITING_WRITERS)
+        return took_s
+
+    def _connect(self, connect: Callable[..., T]) -> T:
+        return connect(self._database, isolation_level="IMMEDIATE", timeout=TIMEOUT_S)
+
+    def _add_rows(self, count: int) -> None:
         self._rows += count
         if self.last_row() != self._rows:
             raise RuntimeError("the table does not have one row for each insert")
-        return count, seconds
 
     def reads(self, callers: int, seconds: float, **options: Any) -> tuple[int, float]:
         query = with_options(self._database, **options).query.aio

@@ -42,6 +42,7 @@ Statement = Sequence[Any]
 """SQL, parameters, whether it is for ``executemany``, and whether it has failed before."""
 
 TICKET_LENGTH_MAX: Final = 64
+_NAMED_BLOCKERS_MAX: Final = 16
 
 
 # -- Commands ----------------------------------------------------------------------------------
@@ -67,6 +68,7 @@ def renew(scope: CommandScope, ticket: str, lease_ms: int) -> Answer:
     answer: Answer = {"status": turn(scope.leases, ticket)}
     if blockers := leases.blockers(scope.leases, ticket):
         answer["wait_ms"] = max(lease.expires_ms for lease in blockers) - now_ms
+        answer["behind"] = [lease.ticket for lease in blockers[-_NAMED_BLOCKERS_MAX:]]
     return answer
 
 

@@ -5,9 +5,11 @@ The protocol is a generator that yields requests. It receives each answer, or an
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import time
 from collections.abc import Generator
+from concurrent import futures
 from typing import Any, NamedTuple, TypeVar
 
 from consensus import with_options
@@ -33,10 +35,15 @@ class Call(NamedTuple):
 
 
 class Wait(NamedTuple):
-    """Waits until a ticket no longer waits for the lease; the answer is its status."""
+    """Waits until a ticket no longer waits for the lease; the answer is its status.
+
+    Args:
+        after: the ticket cannot have the lease before this future is done.
+    """
 
     ticket: str
     timeout_s: float
+    after: futures.Future[None] | None
 
 
 Steps = Generator[Call | Wait, Any, T]
@@ -101,6 +108,8 @@ class Calls:
 
     def _wait(self, wait: Wait) -> str:
         status, ends_s = "waiting", time.monotonic() + wait.timeout_s
+        if wait.after and not futures.wait([wait.after], wait.timeout_s).done:
+            return status
         with self._watch(wait) as stream, contextlib.suppress(TimeoutError):
             while status == "waiting":
                 status = stream.get(max(0.0, ends_s - time.monotonic()))
@@ -108,6 +117,10 @@ class Calls:
 
     async def _wait_async(self, wait: Wait) -> str:
         status, ends_s = "waiting", time.monotonic() + wait.timeout_s
+        if wait.after:
+            done, _ = await asyncio.wait([asyncio.wrap_future(wait.after)], timeout=wait.timeout_s)
+            if not done:
+                return status
         with self._watch(wait) as stream, contextlib.suppress(TimeoutError):
             while status == "waiting":
                 status = await stream.get_async(max(0.0, ends_s - time.monotonic()))

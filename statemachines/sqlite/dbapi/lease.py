@@ -3,14 +3,21 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import secrets
 import sqlite3
 import time
-from typing import Any
+from concurrent.futures import Future
+from typing import Any, Final
 
 from statemachines.sqlite.dbapi.calls import Call, Steps, Wait
 from statemachines.sqlite.dbapi.errors import LockTimeout
 from statemachines.sqlite.dbapi.options import CALL_TIMEOUT_S_MIN, Options
+
+_WAITING: Final[dict[str, Future[None]]] = {}
+"""The waiting tickets of this process. Only the first in the queue watches it, because a member
+repeats the query of every watch after each commit."""
+os.register_at_fork(after_in_child=_WAITING.clear)
 
 
 class Lease:
@@ -34,29 +41,39 @@ class Lease:
         """Wait for the lease, or raise ``LockTimeout`` at the monotonic time ``ends_s``."""
         yield from self.release()
         try:
-            answer: dict[str, Any] = {"status": "lost"}
             while True:
-                if answer["status"] == "lost" or self.ticket is None:
-                    self.ticket, self._renewed_s = secrets.token_hex(12), time.monotonic()
-                    answer = yield Call("lock", (self.ticket, self._lease_ms, shared))
-                if answer["status"] == "granted":
-                    return
-                if answer["status"] == "busy":
-                    raise LockTimeout("database is locked: too many transactions wait to write")
-                now_s = time.monotonic()
-                wait_s = min(
-                    ends_s - now_s,
-                    self._renewed_s + self._renewal_s - now_s,
-                    answer.get("wait_ms", 0) / 1000 + 0.005,
-                )
-                if wait_s > 0 and (yield Wait(self.ticket, wait_s)) == "granted":
-                    return
-                answer = yield from self._renew()
-                if answer["status"] != "granted":
-                    self.check_time(ends_s)
+                self.ticket = ticket = secrets.token_hex(12)
+                _WAITING[ticket] = has_waited = Future()
+                try:
+                    if (yield from self._wait(ticket, ends_s, shared)):
+                        return
+                finally:
+                    _WAITING.pop(ticket, None)
+                    has_waited.set_result(None)
         except sqlite3.Error:
             yield from self.release()
             raise
+
+    def _wait(self, ticket: str, ends_s: float, shared: bool) -> Steps[bool]:
+        """Join the queue and wait; return False if the ticket has expired meanwhile."""
+        self._renewed_s = time.monotonic()
+        answer = yield Call("lock", (ticket, self._lease_ms, shared))
+        if answer["status"] == "busy":
+            raise LockTimeout("database is locked: too many transactions wait to write")
+        while answer["status"] == "waiting":
+            now_s = time.monotonic()
+            wait_s = min(
+                ends_s - now_s,
+                self._renewed_s + self._renewal_s - now_s,
+                answer["wait_ms"] / 1000 + 0.005,
+            )
+            after = next(filter(None, map(_WAITING.get, reversed(answer["behind"]))), None)
+            if wait_s > 0 and (yield Wait(ticket, wait_s, after)) == "granted":
+                return True
+            answer = yield from self._renew()
+            if answer["status"] != "granted":
+                self.check_time(ends_s)
+        return bool(answer["status"] == "granted")
 
     def check_time(self, ends_s: float) -> None:
         if time.monotonic() >= ends_s:

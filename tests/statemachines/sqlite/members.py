@@ -22,11 +22,13 @@ class Driver:
     def restart(self):
         self.machine.open_storage(self.directory)
 
-    def apply(self, calls):
+    def apply(self, calls, step_ms=0):
         """Apply calls as one batch; return the result or exception of each."""
         table, outcomes = self.machine._methods, []
         entries = [
-            Entry(1, index, CLOCK_MS, Call(*call, checked=True).encode(table.codec))
+            Entry(
+                1, index, CLOCK_MS + index * step_ms, Call(*call, checked=True).encode(table.codec)
+            )
             for index, call in enumerate(calls, self.machine.position().index + 1)
         ]
         for result in self.machine.apply_batch(entries):

@@ -1,0 +1,113 @@
+"""The driver as a client of three members."""
+
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from consensus import SyncClient, proxy
+from statemachines.sqlite import Database, dbapi
+from tests.interop import free_ports
+from tests.statemachines.sqlite.members import TIMEOUT_S
+from tests.waiting import wait_until_sync
+
+pytestmark = pytest.mark.slow
+
+SECRET = "a secret of sufficient length for a test"
+
+
+@pytest.fixture
+def group(members, tmp_path):
+    """Return the members, with ``url`` for clients and ``restart`` for one member."""
+    addresses = {name: f"127.0.0.1:{port}" for name, port in zip("abc", free_ports(3), strict=True)}
+    (tmp_path / "secret").write_text(f"{SECRET}\n")
+    members.endpoints = list(addresses.values())
+    members.url = (
+        f"raftyard://{','.join(members.endpoints)}/Database"
+        f"?secret_file={tmp_path}/secret&timeout={TIMEOUT_S}"
+    )
+    members.restart = lambda name: members.start(
+        name, Database(), client_address=addresses[name], secret=SECRET
+    )
+    members.databases = [members.restart(name) for name in "abc"]
+    members.databases[0].batch(
+        ["CREATE TABLE log (value)", "CREATE TABLE t (n)", "INSERT INTO t VALUES (0)"]
+    )
+    return members
+
+
+def test_open_transactions_continue_while_every_member_restarts(group):
+    writer, reader = dbapi.connect(group.url, lease_s=600), dbapi.connect(group.url)
+    seen = []
+    for name in "abc":
+        assert reader.execute("SELECT count(*) FROM log").fetchall() == [(0,)]
+        seen += writer.execute("INSERT INTO log VALUES (random()) RETURNING value")
+        database = group.restart(name)
+        assert writer.execute("SELECT * FROM log").fetchall() == seen
+    writer.commit()
+    assert database.query("SELECT * FROM log") == seen
+    with pytest.raises(dbapi.SerializationFailure):
+        reader.execute("DELETE FROM log")
+
+
+def test_each_commit_is_applied_once_while_members_restart(group):
+    committed, is_running = [], True
+
+    def work(level):
+        connection = dbapi.connect(group.url, isolation_level=level)
+        while is_running:
+            try:
+                with connection:
+                    (value,) = connection.execute("SELECT n FROM t").fetchone()
+                    connection.execute("UPDATE t SET n = ?", [value + 1])
+                    connection.execute("INSERT INTO log VALUES (?)", [value])
+                committed.append(value)
+            except dbapi.SerializationFailure:
+                pass
+
+    with ThreadPoolExecutor() as pool:
+        workers = [pool.submit(work, level) for level in ("IMMEDIATE", "DEFERRED") * 2]
+        try:
+            for name in "abca":
+                goal = len(committed) + 15
+                wait_until_sync(lambda goal=goal: len(committed) >= goal, TIMEOUT_S)
+                database = group.restart(name)
+        finally:
+            is_running = False
+        for worker in workers:
+            worker.result()
+    assert sorted(committed) == list(range(len(committed)))
+    assert database.query("SELECT value FROM log") == [(each,) for each in sorted(committed)]
+
+
+def test_a_killed_client_blocks_writers_only_for_its_lease(group):
+    program = (
+        "import sys; from statemachines.sqlite import dbapi\n"
+        "connection = dbapi.connect(sys.argv[1], lease_s=0.3)\n"
+        "connection.execute('UPDATE t SET n = 100'); print(flush=True); input()"
+    )
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen([sys.executable, "-c", program, group.url], **pipes) as client:
+        assert client.stdout.readline() == b"\n"
+        client.kill()
+    with SyncClient(group.endpoints, secret=SECRET) as client:
+        with dbapi.connect(client, timeout=TIMEOUT_S) as connection:
+            connection.execute("UPDATE t SET n = n + 1")
+        assert proxy(client, Database).query("SELECT n FROM t") == [(1,)]
+
+
+def test_a_transaction_outlasts_the_loss_of_the_majority(group, monkeypatch):
+    writer = dbapi.connect(group.databases[0], lease_s=600)
+    writer.execute("UPDATE t SET n = 1")
+    for module in "options", "lease":
+        monkeypatch.setattr(f"statemachines.sqlite.dbapi.{module}.CALL_TIMEOUT_S_MIN", 0.2)
+    impatient = dbapi.connect(group.url, timeout=0)
+    for name in "bc":
+        group.replicas[name].stop()
+    with pytest.raises(dbapi.Unavailable):
+        impatient.execute("SELECT * FROM t")
+    impatient.rollback()
+    group.restart("b")
+    writer.commit()
+    assert dbapi.connect(group.url).execute("SELECT * FROM t").fetchall() == [(1,)]
