@@ -191,14 +191,14 @@ class Engine(abc.ABC):
         """Yield the status now and after each change of term, role, leader or members."""
 
     def supports_tagged_values(self) -> bool:
-        """Return False if a member is known to run a release that reads plain JSON only."""
+        """Return True: all releases that can form a group with this one read tagged values."""
         return True
 
     def peer_releases(self) -> Mapping[NodeId, str] | None:
         """Return the Raftyard release of each peer at its latest connection to this member.
 
-        The release is empty if it is older than 0.2.0. Peers that have not connected since this
-        member started are absent. Engines that cannot know the releases return None.
+        Peers that have not connected since this member started are absent. Engines that cannot
+        know the releases return None.
         """
         return None
 

@@ -21,8 +21,7 @@ WIRE_VERSION: Final = 2
 """Both ends of a connection must have the same. Releases with the same version may differ in their
 feature level."""
 FRAME_BYTES_MAX: Final = 1024 * 1024 * 1024
-"""Longest frame that is accepted. Members of release 0.1.0 accept 256 MiB, and longer ones are sent
-only for an entry that such a member logged."""
+"""Longest frame that is accepted. Logs of release 0.1.0 may hold entries of more than 256 MiB."""
 _PREFIX: Final = struct.Struct("<II")
 PREFIX_BYTES: Final = _PREFIX.size
 _ENTRY: Final = struct.Struct("<QBI")

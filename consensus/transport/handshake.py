@@ -9,6 +9,7 @@ from typing import Final, Protocol
 
 import attrs
 
+from consensus import __version__
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import WIRE_VERSION, BadFrame, pack
 from consensus.transport.dialling import connect, unreachable_reason
@@ -113,7 +114,16 @@ def answer_hello(
             ]
         )
     refusal = registry.check_directory_id(hello.sender, hello.mark, hello.receiver_mark)
-    return wire.Welcome(refusal=refusal, receipts=hello.receipts)
+    return wire.Welcome(refusal=refusal, receipts=True)
+
+
+def too_old(peer: NodeId) -> str:
+    """Return why no message is exchanged with a member of release 0.1.0."""
+    return (
+        f"{peer} runs Raftyard 0.1.0, which cannot form a group with {__version__}. Either upgrade "
+        "all members to 0.2.0 first, one by one, or stop all members and then start them with "
+        f"{__version__}"
+    )
 
 
 def _refusal(config: TransportConfig, envelope: wire.Envelope) -> str:
@@ -133,6 +143,8 @@ def _refusal(config: TransportConfig, envelope: wire.Envelope) -> str:
             "group, delete the data directory of the one that was added, then start it with "
             "--initial-cluster-state existing (in Python: join=True)"
         )
+    if not hello.release and hello.purpose != wire.Hello.DESCRIBE:
+        return too_old(hello.sender)
     if hello.group:
         return f"group {hello.group}; this member is of group 0"
     if hello.receiver != config.node_id and hello.purpose != wire.Hello.DESCRIBE:

@@ -32,6 +32,7 @@ from consensus.transport.handshake import (
     PeerRefused,
     PeerRegistry,
     TransportConfig,
+    too_old,
 )
 from consensus.transport.network import Endpoint
 from consensus.transport.streams import read_envelope
@@ -61,7 +62,6 @@ class Dialled(NamedTuple):
 
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
-    has_receipts: bool
 
 
 class PeerConnection:
@@ -159,15 +159,15 @@ class PeerConnection:
                 self._registry.removal_reported(self._peer, welcome.refusal)
             if welcome.refusal:
                 raise PeerRefused(f"{self._peer} refused: {welcome.refusal}")
+            if not welcome.receipts:
+                raise PeerRefused(too_old(self._peer))
         except BaseException:
             writer.close()
             raise
         if config.shared_port is None:
-            # Releases before 0.2.0 send no receipts, so only TCP can detect their silence.
-            only_tcp = purpose == wire.Hello.MESSAGES and not welcome.receipts
-            silences = 2 if only_tcp else liveness.CLOSE_AFTER_SILENCES
-            liveness.set_tcp_timeout(writer.transport, silences * self._silence_s)
-        return Dialled(reader, writer, welcome.receipts)
+            timeout_s = liveness.CLOSE_AFTER_SILENCES * self._silence_s
+            liveness.set_tcp_timeout(writer.transport, timeout_s)
+        return Dialled(reader, writer)
 
     async def _run(self) -> None:
         while True:
@@ -223,7 +223,7 @@ class PeerConnection:
                     return None
                 self.send(wire.Envelope(ping=time.monotonic()))
                 self.flush()
-                receipts.unanswered_pings += connection.has_receipts
+                receipts.unanswered_pings += 1
                 if receipts.is_silent and dialling is None:
                     dialling = asyncio.create_task(self._connect())
         finally:

@@ -78,8 +78,7 @@ class TcpTransport:
         self._acceptors: list[Acceptor] = []
         self._incoming: set[asyncio.Task[None]] = set()
         self._senders: dict[asyncio.Task[None], NodeId] = {}
-        self.reads_tagged_values: dict[NodeId, bool] = {}  # of members that have connected
-        self.releases: dict[NodeId, str] = {}  # likewise; empty before 0.2.0
+        self.releases: dict[NodeId, str] = {}  # of members that have connected
         self._readers: dict[NodeId, list[FrameReader]] = {}
         self._ending: set[asyncio.Task[None]] = set()
         self._is_stopped = False
@@ -187,7 +186,7 @@ class TcpTransport:
         known = self._peers.get(peer)
         if known is None:
             raise OSError(f"{peer} is not a peer")
-        reader, writer, _ = await known.dial(wire.Hello.SNAPSHOT)
+        reader, writer = await known.dial(wire.Hello.SNAPSHOT)
         try:
             await send_snapshot(reader, writer, term, header, chunks, is_urgent)
         finally:
@@ -226,8 +225,7 @@ class TcpTransport:
             welcome = answer_hello(self._config, self._receiver.peers, envelope)
         if not welcome.refusal and hello.purpose == wire.Hello.MESSAGES:
             # The peer sends nothing before the welcome, so the stream has no unread bytes.
-            receipts = writer.transport if hello.receipts else None
-            messages = FrameReader(hello.sender, self._received, PeerTraffic(), receipts)
+            messages = FrameReader(hello.sender, self._received, PeerTraffic(), writer.transport)
             writer.transport.set_protocol(messages)
             writer.write(pack(wire.Envelope(welcome=welcome)))
             await self._receive_messages(hello, messages)
@@ -269,7 +267,6 @@ class TcpTransport:
         self._senders[task] = hello.sender
         readers = self._readers.setdefault(hello.sender, [])
         readers.append(messages)
-        self.reads_tagged_values[hello.sender] = hello.tagged_values
         self.releases[hello.sender] = hello.release
         try:
             self._receiver.peers.peer_introduced(hello.sender, hello.address, hello.feature_level)

@@ -345,15 +345,13 @@ class ChangeMembers(_message.Message):
     def __init__(self, number: _Optional[int] = ..., steps: _Optional[_Iterable[_Union[MemberStep, _Mapping]]] = ...) -> None: ...
 
 class ChangeMembersResponse(_message.Message):
-    __slots__ = ("number", "index", "error", "text", "kind")
+    __slots__ = ("number", "index", "text", "kind")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
-    ERROR_FIELD_NUMBER: _ClassVar[int]
     TEXT_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     number: int
     index: int
-    error: str
     text: str
     kind: ErrorKind
-    def __init__(self, number: _Optional[int] = ..., index: _Optional[int] = ..., error: _Optional[str] = ..., text: _Optional[str] = ..., kind: _Optional[_Union[ErrorKind, str]] = ...) -> None: ...
+    def __init__(self, number: _Optional[int] = ..., index: _Optional[int] = ..., text: _Optional[str] = ..., kind: _Optional[_Union[ErrorKind, str]] = ...) -> None: ...

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shlex
@@ -14,10 +15,11 @@ from typing import Any
 import grpc
 import pytest
 
+from consensus import __version__
 from tests.docs.manual import SECTIONS, Shell, blocks
 from tests.interop import require_etcd, require_program
 from tests.kvstore.etcdsnapshot.servers import Connection
-from tests.upgrade.releases import first_release
+from tests.upgrade.releases import previous_release
 from tests.waiting import wait_until_sync
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -152,13 +154,19 @@ def test_upgrade_and_restart(shell: Shell, tmp_path: Path) -> None:
     for name, module in (("kvstore", "server"), ("kvctl", "kvctl")):
         command = f'exec {sys.executable} -m kvstore.cli.{module} "$@"'
         (tmp_path / "old" / name).write_text(
-            f"#!/bin/sh\nexport PYTHONPATH={first_release().tree}\n{command}\n"
+            f"#!/bin/sh\nexport PYTHONPATH={previous_release().tree}\n{command}\n"
         )
     shell.run("chmod +x old/*; PATH=$PWD/old:$PATH")
     before = start_cluster(shell, secure=False)
-    old_version = call(shell, "Maintenance/Status").version
+    assert "Raftyard Version: 0.2.0" in shell.run("kvstore --version")
     shell.follow("Upgrade")
-    assert all(call(shell, "Maintenance/Status", n).version != old_version for n in range(3))
+
+    def known_releases() -> list[str]:
+        files = tmp_path.rglob("member/engine/identity.json")
+        found = [json.loads(file.read_text()).get("releases", {}) for file in files]
+        return [release for each in found for release in each.values()]
+
+    wait_until_sync(lambda: known_releases() == [__version__] * 6, 60, "all run this release")
     shell.run(blocks("Back up and restore")[0])  # the old kvctl can read what it saves
 
     processes = set(shell.run("cat *.pid").split())

@@ -1,4 +1,4 @@
-"""``python -m tests.upgrade``: rolling upgrades from an earlier release, drawn from a seed.
+"""``python -m tests.upgrade``: rolling upgrades from the previous release, drawn from a seed.
 
 The short ones are among the ordinary tests (``tests/upgrade/test_rolling.py``).
 """
@@ -15,7 +15,7 @@ from random import Random
 
 import click
 
-from tests.upgrade.releases import COMMITS, NoHistory, extract
+from tests.upgrade.releases import PREVIOUS_COMMIT, NoHistory, extract
 from tests.upgrade.rolling import draw_steps, kvstore_native, kvstore_pysyncobj, served_machine
 
 STORIES = {"native": kvstore_native, "pysyncobj": kvstore_pysyncobj, "machine": served_machine}
@@ -27,7 +27,9 @@ STORIES = {"native": kvstore_native, "pysyncobj": kvstore_pysyncobj, "machine": 
 @click.option(
     "--only", type=click.Choice(list(STORIES)), multiple=True, help="These kinds; else all."
 )
-@click.option("--release", default=COMMITS[-1], show_default=True, help="Commit to upgrade from.")
+@click.option(
+    "--release", default=PREVIOUS_COMMIT, show_default=True, help="Commit to upgrade from."
+)
 def main(rounds: int, seed: int, only: tuple[str, ...], release: str) -> None:
     """Upgrade clusters member by member under load, back to the old release, and again.
 

@@ -3,13 +3,19 @@
 import pytest
 
 from tests.upgrade.make_samples import STORED
-from tests.upgrade.releases import COMMITS, released
+from tests.upgrade.releases import COMMITS, PREVIOUS_COMMIT, released
 
 
 @pytest.fixture(params=COMMITS)
 def old(request):
     """The programs of the release."""
     return released(request.param)
+
+
+@pytest.fixture
+def previous():
+    """The programs of the release from which a rolling upgrade is possible."""
+    return released(PREVIOUS_COMMIT)
 
 
 @pytest.fixture(params=COMMITS)

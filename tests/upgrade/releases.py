@@ -23,10 +23,12 @@ KEPT: Final = ROOT / ".setup" / "releases"
 
 PACKAGES: Final = ("consensus", "statemachines", "kvstore", "chaos")
 FIRST_COMMIT: Final = "c247021"
-"""The first released version. Clusters and data of it can be upgraded."""
+"""The first released version."""
 SECOND_COMMIT: Final = "5603f06"
 COMMITS: Final = (FIRST_COMMIT, SECOND_COMMIT)
-"""All earlier releases. Both report the version 0.1.0."""
+"""The releases that report the version 0.1.0. Their data and clients work; their members do not."""
+PREVIOUS_COMMIT: Final = "864be27"
+"""Release 0.2.0, whose members can form a group with those of the present one."""
 
 
 @attrs.frozen(slots=True)
@@ -94,6 +96,6 @@ def first_release() -> Release:
     return released(FIRST_COMMIT)
 
 
-def second_release() -> Release:
+def previous_release() -> Release:
     """See ``released``."""
-    return released(SECOND_COMMIT)
+    return released(PREVIOUS_COMMIT)

@@ -1,4 +1,4 @@
-"""Members of an earlier release and of the present one serve together while they are upgraded.
+"""Members of the previous release and of the present one serve together while they are upgraded.
 
 ``python -m tests.upgrade`` makes longer upgrades.
 """
@@ -29,15 +29,15 @@ pytestmark = [
 ]
 
 
-async def test_kvstore_on_the_native_engine(tmp_path: Path, old: Release) -> None:
-    assert await kvstore_native(tmp_path, old) > 0
+async def test_kvstore_on_the_native_engine(tmp_path: Path, previous: Release) -> None:
+    assert await kvstore_native(tmp_path, previous) > 0
 
 
-async def test_kvstore_on_pysyncobj_and_a_custom_machine(tmp_path: Path, old: Release) -> None:
+async def test_kvstore_on_pysyncobj_and_a_custom_machine(tmp_path: Path, previous: Release) -> None:
     """Both clusters at once: each mostly waits for processes that start."""
     async with asyncio.TaskGroup() as both:
-        kvstore = both.create_task(kvstore_pysyncobj(tmp_path / "kvstore", old, MIXED))
-        machine = both.create_task(served_machine(tmp_path / "machine", old, MIXED))
+        kvstore = both.create_task(kvstore_pysyncobj(tmp_path / "kvstore", previous, MIXED))
+        machine = both.create_task(served_machine(tmp_path / "machine", previous, MIXED))
     assert kvstore.result() > 0
     assert machine.result() > 0
 

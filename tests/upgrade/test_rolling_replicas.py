@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from consensus.launcher.ports import free_addresses
-from tests.upgrade.releases import PRESENT, second_release
+from tests.upgrade.releases import PRESENT, previous_release
 from tests.waiting import wait_until_sync
 
 PROGRAM = Path(__file__).with_name("replica_program.py")
@@ -18,8 +18,8 @@ PROGRAM = Path(__file__).with_name("replica_program.py")
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-def test_no_call_is_lost_and_new_formats_wait_for_the_last_member(tmp_path):
-    addresses, members, acknowledged, old = free_addresses(3), {}, set(), second_release()
+def test_no_call_is_lost(tmp_path):
+    addresses, members, acknowledged, old = free_addresses(3), {}, set(), previous_release()
 
     def start(number, release):
         if number in members:
@@ -46,16 +46,11 @@ def test_no_call_is_lost_and_new_formats_wait_for_the_last_member(tmp_path):
         for member, before in [(each, count_calls(each)) for each in members.values()]:
             wait_until_sync(lambda m=member, n=before: count_calls(m) > n + 30, 60)
 
-    def upgraded():
-        return [json.loads(each.read_text())["upgraded"] for each in tmp_path.glob("*/group.json")]
-
     with contextlib.ExitStack() as stack:
         for number in range(3):
             start(number, old)
         # One member goes back, and an old one catches up from an upgraded leader.
         for step in (0, PRESENT), (0, old), (1, PRESENT), (2, PRESENT), (0, old), (0, PRESENT):
             all_serve()
-            assert not any(upgraded())
             start(*step)
-        wait_until_sync(lambda: upgraded() == [True] * 3, 60)
         all_serve()

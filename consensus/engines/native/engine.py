@@ -160,12 +160,6 @@ class NativeEngine(Engine):
         members = self._member.peers.members
         return bool(members) and all(is_at_least(known.get(m.id, ""), release) for m in members)
 
-    def supports_tagged_values(self) -> bool:
-        if self._member is None:
-            return True
-        known = self._member.transport.reads_tagged_values
-        return all(known.get(member.id, True) for member in self._member.peers.members)
-
     def peer_releases(self) -> Mapping[NodeId, str]:
         return {} if self._member is None else dict(self._member.transport.releases)
 

@@ -52,7 +52,7 @@ class DirectoryIds:
 
         Args:
             sender: the peer.
-            sender_id: its directory id; empty if its release has none, which is not checked.
+            sender_id: its directory id.
             own_id: the id that it has stored for this member; empty if it has none.
         """
         for member, said in ((sender, sender_id), (self._node_id, own_id)):

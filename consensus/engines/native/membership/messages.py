@@ -6,7 +6,6 @@ from collections.abc import Iterable
 from typing import Final
 
 from consensus import errors
-from consensus.engines.native.membership import wire_v2
 from consensus.errors import ChangeRefused, ChangeUnderWay, ConsensusError, NotLeader
 from consensus.transport import wire_pb2 as wire
 from consensus.types import AddMember, MemberChange, PromoteMember, RemoveMember, UpdateMember
@@ -73,18 +72,13 @@ def set_error(response: wire.ChangeMembersResponse, error: ConsensusError) -> No
     elif isinstance(error, ChangeRefused | ChangeUnderWay):
         kind = _KINDS.get(type(error), kind)
     response.kind = kind
-    response.error = wire_v2.ERROR_NAMES[kind]
     response.text = str(error)
 
 
 def error_of(response: wire.ChangeMembersResponse) -> ConsensusError | None:
     """Return the error in a leader's response; None if the change was appended."""
-    if response.HasField("kind"):
-        kind = response.kind
-    elif response.error:
-        kind = wire_v2.error_kind(response.error)
-    else:
+    if not response.HasField("kind"):
         return None
-    if kind == wire.NOT_LEADER:
+    if response.kind == wire.NOT_LEADER:
         return NotLeader(None, response.text)
-    return ERRORS.get(kind, ChangeRefused)(response.text)
+    return ERRORS.get(response.kind, ChangeRefused)(response.text)

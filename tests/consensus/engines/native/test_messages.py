@@ -1,4 +1,4 @@
-"""Errors in responses to changes of members, also between releases."""
+"""Errors in responses to changes of members."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import pytest
 
 from consensus import errors
 from consensus.engines.native.membership.messages import ERRORS, error_of, set_error
-from consensus.engines.native.membership.wire_v2 import ERROR_NAMES
 from consensus.transport import wire_pb2 as wire
 
 KNOWN = (errors.NotLeader, *ERRORS.values())
@@ -22,23 +21,12 @@ def response(error: errors.ConsensusError) -> wire.ChangeMembersResponse:
 @pytest.mark.parametrize("kind", KNOWN)
 def test_errors_keep_their_type_and_text(kind: type[errors.ConsensusError]) -> None:
     error = errors.NotLeader("a") if kind is errors.NotLeader else kind("text")
-    for with_kind in (True, False):
-        received = response(error)
-        if not with_kind:
-            received.ClearField("kind")  # as sent by release 0.1.0
-        found = error_of(received)
-        assert (type(found), str(found)) == (kind, str(error))
-
-
-def test_names_for_release_0_1_0() -> None:
-    """That release looks for an exception class with this name."""
-    assert response(errors.LearnerNotReady("text")).error == "LearnerNotReady"
-    assert sorted(ERROR_NAMES.values()) == sorted(kind.__name__ for kind in KNOWN)
+    found = error_of(response(error))
+    assert (type(found), str(found)) == (kind, str(error))
 
 
 def test_unknown_errors_are_refusals() -> None:
     assert response(errors.StorageError("text")).kind == wire.CHANGE_REFUSED
-    assert type(error_of(wire.ChangeMembersResponse(error="NewError"))) is errors.ChangeRefused
     later = wire.ChangeMembersResponse.FromString(b"\x28\x63")  # kind 99
     assert type(error_of(later)) is errors.ChangeRefused
 
