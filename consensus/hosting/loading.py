@@ -14,6 +14,7 @@ from consensus.errors import ConfigError
 from consensus.hosting.settings import EngineFactory
 from consensus.machines.adapter import adapter_of
 from consensus.statemachine import StateMachine
+from consensus.storage.durable import make_directory
 
 
 def load_machine(name: str, directory: Path) -> StateMachine:
@@ -34,7 +35,7 @@ def load_machine(name: str, directory: Path) -> StateMachine:
         raise ConfigError(f"{name} is neither a state machine nor a function that makes one")
     try:
         if "directory" in inspect.signature(found).parameters:
-            directory.mkdir(parents=True, exist_ok=True)
+            make_directory(directory)
             machine = found(directory=directory)
         else:
             machine = found()
