@@ -17,6 +17,7 @@ from consensus import (
     Halted,
     NotLeader,
     OutcomeUnknown,
+    ReadFailed,
     Refused,
     Replica,
     Stopped,
@@ -133,7 +134,8 @@ def test_calls_without_a_majority_end(create):
         waiting = [pool.submit(counter.add), pool.submit(counter.read)]
         with pytest.raises(NotLeader):
             with_options(counter, timeout_s=0.2).add()
-        assert with_options(counter, consistency=Consistency.SERIALIZABLE).read() == 0
+        with pytest.raises(ReadFailed, match="has not received the state"):
+            with_options(counter, consistency=Consistency.SERIALIZABLE, timeout_s=0.2).read()
     assert all(isinstance(call.exception(), ConsensusError) for call in waiting)
     with pytest.raises(Stopped):
         counter.add()
