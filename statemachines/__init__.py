@@ -34,6 +34,10 @@ from statemachines.timed import TimedMachine, tick_while_leading
 if TYPE_CHECKING:
     from statemachines.sqlite import Database, SqliteMachine
 
+RAFTYARD_STABLE_COMMANDS = True
+"""Commands of this package keep their meaning in all releases, so members do not compare their
+code."""
+
 __all__ = [
     "Counter",
     "Database",

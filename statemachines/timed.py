@@ -76,11 +76,7 @@ class TimedAdapter(RowsAdapter):
 
     @property
     def takes_only_calls(self) -> bool:
-        return self.hook("apply").__func__ is TimedMachine.apply
-
-    def due_commands(self, now_ms: int) -> list[bytes]:
-        due_ms = self.machine.deadlines.next_ms()
-        return [self.table.encode("tick", {})] if due_ms is not None and due_ms <= now_ms else []
+        return getattr(self.own.apply, "__func__", None) is TimedMachine.apply
 
 
 class TimedMachine(RowsMachine, adapter=TimedAdapter):
@@ -102,6 +98,11 @@ class TimedMachine(RowsMachine, adapter=TimedAdapter):
         for key in self.deadlines.pop_due(entry.clock_ms):
             self.lapse(key, entry.clock_ms)
         return super().apply(entry)
+
+    def _raftyard_due_commands(self, now_ms: int) -> list[bytes]:
+        due_ms = self.deadlines.next_ms()
+        is_due = due_ms is not None and due_ms <= now_ms
+        return [self._raftyard_methods.encode("tick", {})] if is_due else []
 
     @command
     def tick(self) -> dict[str, Any]:

@@ -108,7 +108,7 @@ def get_state(machine: Any) -> dict[str, Any]:
     for name in changed_class_attributes(machine):
         state[_CLASS_PREFIX + name] = getattr(type(machine), name)
     for name in places.copied:
-        codec, own = type(machine)._methods.codec, vars(machine)
+        codec, own = type(machine)._raftyard_methods.codec, vars(machine)
         if name in own and name not in state and may_be_shared(own, name, codec):
             with contextlib.suppress(TypeError):  # a constant need not be storable
                 codec.dumps(own[name])

@@ -244,7 +244,7 @@ def finish(steps):
             return done.value
 
 
-CODEC = Changing._methods.codec
+CODEC = Changing._raftyard_methods.codec
 
 
 def written(state, codec=CODEC):

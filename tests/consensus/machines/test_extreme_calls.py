@@ -35,7 +35,7 @@ EXTREMES = [
 @pytest.mark.parametrize("kind", MACHINES)
 def test_no_extreme_argument_halts_a_ready_made_machine(kind):
     machine, results = kind(), []
-    for method in kind._methods:
+    for method in kind._raftyard_methods:
         ordinary = {
             name: "a" if str in method.types.get(name, ()) else 1 for name in method.by_name
         }
@@ -46,7 +46,7 @@ def test_no_extreme_argument_halts_a_ready_made_machine(kind):
                     machine.query(call.encode(ValueCodec()))
                     continue
                 try:
-                    logged = kind._methods.prepare(call.encode(ValueCodec()))
+                    logged = kind._raftyard_methods.prepare(call.encode(ValueCodec()))
                 except InvalidCommand:
                     continue
                 results.append(machine.apply(Entry(1, len(results) + 1, 0, logged)))
@@ -58,7 +58,9 @@ def test_no_extreme_argument_halts_a_ready_made_machine(kind):
 
 @pytest.mark.parametrize("kind", MACHINES)
 def test_a_huge_integer_that_was_logged_as_checked_is_refused(kind):
-    method = next(each for each in kind._methods if each.by_name and each.mark.kind == "command")
+    method = next(
+        each for each in kind._raftyard_methods if each.by_name and each.mark.kind == "command"
+    )
     arguments = dict.fromkeys(method.by_name, 10**5000)
     logged = Call(method.name, arguments, checked=True).encode(None)
     assert refused(kind().apply(Entry(1, 1, 0, logged)))
@@ -80,7 +82,7 @@ def test_only_brackets_outside_strings_count_as_nesting(text, excess):
 @pytest.mark.parametrize("value", [["a"] * 30_000, [("a",)] * 5_000])
 def test_the_arguments_of_a_large_call_are_logged_as_they_were_received(value):
     received = Call("echo", {"value": value}).encode(ValueCodec()).replace(b'"a"', b'"a" ')
-    logged = Echo._methods.prepare(received)
+    logged = Echo._raftyard_methods.prepare(received)
     assert logged.startswith(received.rpartition(b',"method"')[0])
     assert decode_call(logged).checked
     assert Echo().apply(Entry(1, 1, 0, logged)) == value
@@ -89,4 +91,4 @@ def test_the_arguments_of_a_large_call_are_logged_as_they_were_received(value):
 def test_a_large_call_with_two_sets_of_arguments_is_checked_with_those_that_are_logged():
     first = json.dumps({"value": "a" * 100_000})
     received = f'{{"args":{first},"method":"echo","args":{{"value":2}}}}'.encode()
-    assert Echo().apply(Entry(1, 1, 0, Echo._methods.prepare(received))) == 2
+    assert Echo().apply(Entry(1, 1, 0, Echo._raftyard_methods.prepare(received))) == 2

@@ -65,7 +65,7 @@ class Ticket:
 
 
 FormerOrder = Order
-CODEC = Box._methods.codec
+CODEC = Box._raftyard_methods.codec
 
 KEYS = st.one_of(
     st.none(),
