@@ -23,7 +23,7 @@ from typing import Any, Final
 import attrs
 
 from consensus import Entry, InvalidCommand, Position, Refused, StateMachine, StateSnapshot
-from consensus.machines.adapter import Adapter, adapter_of
+from consensus.machines.adapter import adapter_of
 from consensus.machines.results import is_failure, refusal_result, without_message
 from consensus.statemachine import Hashes, MachineIdentity, NodeContext, Step, Steps
 from statemachines.checks import TTL_MS_MAX, check_integer
@@ -122,24 +122,7 @@ class _SessionSnapshot(StateSnapshot):
         self._inner.release()
 
 
-class _SessionAdapter(Adapter):
-    def identity(self) -> MachineIdentity:
-        inner, name = adapter_of(self.machine.inner).identity(), type(self.machine).__name__
-        former = tuple(f"{name}({each})" for each in inner.former_names)
-        return MachineIdentity(f"{name}({inner.name})", former, inner.commands)
-
-    @property
-    def default_name(self) -> str:
-        return adapter_of(self.machine.inner).default_name
-
-    def attach(self, context: NodeContext) -> None:
-        adapter_of(self.machine.inner).attach(attrs.evolve(context, stores_results=True))
-
-    def due_commands(self, now_ms: int) -> list[bytes]:
-        return [encode_plain(each) for each in adapter_of(self.machine.inner).due_commands(now_ms)]
-
-
-class SessionMachine(StateMachine, adapter=_SessionAdapter):
+class SessionMachine(StateMachine):
     """A machine in memory with client sessions.
 
     It remains for groups whose log already has sessions. New programs need no sessions: the
@@ -255,6 +238,17 @@ class SessionMachine(StateMachine, adapter=_SessionAdapter):
     def close(self) -> None:
         """Close the wrapped machine."""
         adapter_of(self.inner).close()
+
+    def _raftyard_identity(self) -> MachineIdentity:
+        inner, name = adapter_of(self.inner).identity(), type(self).__name__
+        former = tuple(f"{name}({each})" for each in inner.former_names)
+        return MachineIdentity(f"{name}({inner.name})", former, inner.commands)
+
+    def _raftyard_attach(self, context: NodeContext) -> None:
+        adapter_of(self.inner).attach(attrs.evolve(context, stores_results=True))
+
+    def _raftyard_due_commands(self, now_ms: int) -> list[bytes]:
+        return [encode_plain(each) for each in adapter_of(self.inner).due_commands(now_ms)]
 
     def _load(self, rows: list[Any]) -> None:
         self._size = 0
