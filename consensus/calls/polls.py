@@ -16,7 +16,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 import attrs
 
-from consensus.errors import EventsCompacted, Halted, ReadFailed, Stopped
+from consensus.errors import EventsCompacted, Halted, Stopped
 from consensus.machines.machine_set import prefix_of
 from consensus.node.node import Node
 from consensus.types import Consistency
@@ -79,11 +79,10 @@ class Polls:
         """Return what follows the cursor; ``timeout_s`` limits only the first poll."""
         if poll.linearizable and not poll.waits:
             await node.read_index(timeout_s)
-        if poll.kind != "status" and not (node.engine.has_state or node.is_halted()):
-            raise ReadFailed("this member has not received the state of its group yet")
         if poll.kind == "query":
             return await self._changed_result(node, poll, timeout_s)
         if poll.kind == "events":
+            node.check_state()
             return await _next_events(node, poll, timeout_s)
         return await _changed_status(node, poll)
 

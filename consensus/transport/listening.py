@@ -64,7 +64,10 @@ def listen_error(address: str, error: Exception) -> ConfigError:
             f"NAT or a load balancer, {remedy}"
         )
     elif number == errno.EADDRINUSE:
-        reason = f"{os.strerror(number)}; is another member running with this address?"
+        reason = (
+            f"{os.strerror(number)}; is another member running with this address, in this process "
+            "or in another one?"
+        )
     elif number == errno.EACCES:
         reason = f"{os.strerror(number)}; ports below 1024 need privileges"
     else:

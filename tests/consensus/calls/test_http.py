@@ -1,5 +1,6 @@
 """The answers of the HTTP API, and its refusal of web pages."""
 
+import asyncio
 import json
 import math
 import socket
@@ -8,7 +9,10 @@ import httpx
 import pytest
 
 from consensus import InvalidCommand, SyncClient
+from consensus.group import headers as call_headers
+from consensus.hosting import routing
 from consensus.launcher.ports import free_addresses
+from consensus.remote import wire
 from consensus.remote.frames import UPGRADE_REQUEST
 from consensus.runtime.addresses import split_address
 from tests.consensus.calls.ledger import Ledger
@@ -104,3 +108,24 @@ def test_a_misspelled_field_is_reported(http):
         "the field 'idempotencyKey' was ignored; did you mean 'idempotency_key'?"
     ]
     assert "warnings" not in http.post("/snapshot", json={"timeout_s": 60}).json()
+
+
+def test_the_event_loop_runs_between_the_passes_over_a_large_call(member, http, monkeypatch):
+    steps = []
+
+    def record(owner, name):
+        function = getattr(owner, name)
+
+        def run(data):
+            steps.append(name)
+            asyncio.get_running_loop().call_soon(steps.append, "other work")
+            return function(data)
+
+        monkeypatch.setattr(owner, name, run)
+
+    record(routing, "_parse_object")
+    record(wire, "decode_command")
+    record(call_headers, "split")  # the check before the log begins with it
+    call = {"method": "book", "args": {"account": "a" * routing.LARGE_BYTES}}
+    assert http.post("/propose", json=call).json()["result"] == 1
+    assert steps[:5] == ["_parse_object", "other work", "decode_command", "other work", "split"]
