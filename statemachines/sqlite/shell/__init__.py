@@ -1,0 +1,1 @@
+"""The shell ``raftyard sql``. See docs/ORM.md."""
