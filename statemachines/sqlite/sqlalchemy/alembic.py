@@ -1,0 +1,120 @@
+"""Alembic's migrations on the replicated database.
+
+``batch_alter_table`` copies a table and drops the original. While foreign keys are enforced, the
+``DROP TABLE`` runs the ``ON DELETE`` actions of the rows that refer to the table. So a connection
+that is given to Alembic enforces no foreign keys until it returns to its pool, and checks all of
+them before each commit of a write.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final
+
+from alembic.ddl.impl import DefaultImpl
+from alembic.util import CommandError
+from sqlalchemy import Connection, Engine, Table, event, exc
+from sqlalchemy.dialects import sqlite
+from sqlalchemy.pool import ConnectionPoolEntry
+
+from statemachines.sqlite import dbapi
+
+_SUSPENDED: Final = "raftyard_foreign_keys_suspended"
+_WROTE: Final = "raftyard_wrote"
+_READ: Final = re.compile(r"\s*(SELECT|PRAGMA)\b", re.IGNORECASE)
+
+
+def watch_pool(engine: Engine) -> None:
+    """Enforce foreign keys again when a connection returns from a migration to the pool."""
+
+    @event.listens_for(engine, "checkin")
+    def enforce(_: Any, entry: ConnectionPoolEntry) -> None:
+        driver: Any = entry.driver_connection
+        if entry.info.pop(_SUSPENDED, False) and driver is not None:
+            if driver.in_transaction:  # the pool does not reset its connections
+                entry.invalidate()
+            else:
+                driver.foreign_keys = True
+
+
+def _enforces_foreign_keys(connection: Connection) -> bool:
+    # Not through SQLAlchemy, which would begin a transaction that Alembic then does not commit.
+    driver: Any = connection.connection.dbapi_connection
+    return bool(driver.execute("PRAGMA foreign_keys").fetchone()[0])
+
+
+def _suspend_foreign_keys(connection: Connection) -> None:
+    driver: Any = connection.connection.driver_connection
+    if driver.in_transaction or not _enforces_foreign_keys(connection):
+        return
+    driver.foreign_keys = False
+    connection.info[_SUSPENDED] = True
+    event.listen(connection, "after_cursor_execute", _note_write)
+    event.listen(connection, "commit", _check_foreign_keys)
+
+
+def _note_write(connection: Connection, cursor: Any, statement: str, *_: Any) -> None:
+    if not _READ.match(statement):
+        connection.info[_WROTE] = True
+
+
+def _check_foreign_keys(connection: Connection) -> None:
+    if not connection.info.pop(_WROTE, False):
+        return
+    driver: Any = connection.connection.dbapi_connection
+    check = "SELECT * FROM pragma_foreign_key_check LIMIT 1"
+    try:
+        for table, rowid, parent, _ in driver.execute(check).fetchall():
+            raise dbapi.IntegrityError(
+                f"FOREIGN KEY constraint failed: row {rowid} of {table} refers to a row that "
+                f"{parent} does not have. ON DELETE actions do not run in a migration, so change "
+                f"or delete the rows of {table} in the migration"
+            )
+    except dbapi.Error as error:
+        driver.rollback()
+        raise exc.DBAPIError.instance(None, None, error, dbapi.Error) from error
+
+
+# An application may have registered its own implementation for SQLite, which must stay in effect.
+_Registered: Any = DefaultImpl.get_by_dialect(sqlite.dialect())
+
+
+class RaftyardImpl(_Registered):  # type: ignore[misc]
+    """Alembic selects this class for all SQLite drivers. It changes nothing for the others."""
+
+    __dialect__ = "sqlite"
+
+    def __init__(
+        self,
+        dialect: Any,
+        connection: Connection | None,
+        as_sql: bool,
+        transactional_ddl: bool | None,
+        *arguments: Any,
+    ) -> None:
+        self._replicated = dialect.driver.startswith("raftyard")
+        if self._replicated and transactional_ddl is None:
+            transactional_ddl = True
+        super().__init__(dialect, connection, as_sql, transactional_ddl, *arguments)
+        if self._replicated and not as_sql and connection is not None:
+            _suspend_foreign_keys(connection)
+
+    def emit_begin(self) -> None:
+        if self._replicated:
+            self.static_output("PRAGMA foreign_keys = OFF;")
+        super().emit_begin()
+
+    def prep_table_for_batch(self, batch_impl: Any, table: Table) -> None:
+        if self._replicated and not self.as_sql and _enforces_foreign_keys(self.connection):
+            referring = self.connection.exec_driver_sql(
+                "SELECT m.name FROM sqlite_master m, pragma_foreign_key_list(m.name) k "
+                "WHERE m.type = 'table' AND m.name NOT GLOB ? AND k.\"table\" = ? COLLATE NOCASE",
+                (f"{dbapi.RESERVED_PREFIX}*", table.name),
+            ).scalar()
+            if referring:
+                raise CommandError(
+                    f"rebuilding {table.name} would change the rows of {referring} that refer to "
+                    "it, because this transaction enforces foreign keys. Commit before you pass "
+                    "the connection to Alembic, which then turns them off"
+                )
+        super().prep_table_for_batch(batch_impl, table)

@@ -1,0 +1,138 @@
+"""Alembic's commands, with the ``env.py`` that ``alembic init`` writes."""
+
+import io
+import textwrap
+
+import pytest
+import sqlalchemy as sa
+from alembic import command
+from alembic.autogenerate import compare_metadata
+from alembic.config import Config
+from alembic.migration import MigrationContext
+from alembic.operations import Operations
+from alembic.util import CommandError
+from click.testing import CliRunner
+
+from statemachines.sqlite.shell.command import sql
+
+SCHEMA = """
+    CREATE TABLE orders (id INTEGER NOT NULL PRIMARY KEY, note TEXT);
+    CREATE TABLE lines (id INTEGER NOT NULL PRIMARY KEY, parent INTEGER REFERENCES orders (id) {});
+    INSERT INTO orders VALUES (1, 'first');
+    INSERT INTO lines VALUES (7, 1)
+"""
+REBUILD = """
+    with op.batch_alter_table("orders") as batch:
+        batch.alter_column("note", nullable=False)
+"""
+
+
+class Project:
+    def __init__(self, directory, address):
+        self.address, self.directory = address, directory
+        self.engine = sa.create_engine(f"sqlite+raftyard://{address}", pool_size=1, max_overflow=0)
+
+    def create(self, action="ON DELETE CASCADE"):
+        with self.engine.begin() as connection:
+            for statement in SCHEMA.format(action).split(";"):
+                connection.exec_driver_sql(statement)
+
+    def upgrade(self, body, template="generic", **options):
+        scripts = self.directory / "migrations"
+        command.init(Config(str(self.directory / "alembic.ini")), str(scripts), template)
+        (scripts / "versions" / "one.py").write_text(
+            "import sqlalchemy as sa\nfrom alembic import op\n"
+            "revision, down_revision = 'one', None\n"
+            f"def upgrade():\n{textwrap.indent(textwrap.dedent(body), '    ')}"
+        )
+        config = Config(output_buffer=io.StringIO())  # without a file, which would set up logging
+        config.set_main_option("script_location", str(scripts))
+        config.set_main_option("sqlalchemy.url", str(self.engine.url))
+        command.upgrade(config, "head", **options)
+        return config.output_buffer.getvalue()
+
+    def rows(self, table):
+        with self.engine.connect() as connection:
+            return connection.exec_driver_sql(f"SELECT * FROM {table}").all()
+
+    def is_rebuilt(self):
+        return not sa.inspect(self.engine).get_columns("orders")[1]["nullable"]
+
+
+@pytest.fixture
+def project(tmp_path, address):
+    project = Project(tmp_path, address)
+    yield project
+    project.engine.dispose()
+
+
+def rebuild(connection):
+    with Operations(MigrationContext.configure(connection)).batch_alter_table("orders") as batch:
+        batch.alter_column("note", nullable=False)
+
+
+@pytest.mark.parametrize(
+    ("action", "template"),
+    [("ON DELETE CASCADE", "generic"), ("ON DELETE SET NULL", "async"), ("", "generic")],
+)
+def test_a_rebuild_keeps_the_rows_that_refer_to_the_table(project, action, template):
+    project.create(action)
+    project.upgrade(REBUILD, template)
+    assert project.is_rebuilt()
+    assert project.rows("lines") == [(7, 1)]
+    assert project.rows("alembic_version") == [("one",)]
+
+
+def test_the_script_of_an_offline_rebuild_keeps_them(project):
+    project.create()
+    table = "sa.Table('orders', sa.MetaData(), id, sa.Column('note', sa.Text))"
+    body = "\n    id = sa.Column('id', sa.Integer, primary_key=True)"
+    script = project.upgrade(
+        body + REBUILD.replace('"orders"', f"'orders', copy_from={table}"), sql=True
+    )
+    assert CliRunner().invoke(sql, ["--endpoints", project.address], script).exit_code == 0
+    assert project.is_rebuilt()
+    assert project.rows("lines") == [(7, 1)]
+
+
+@pytest.mark.parametrize("template", ["generic", "async"])
+def test_an_upgrade_that_breaks_a_foreign_key_changes_nothing(project, template):
+    project.create()
+    with pytest.raises(sa.exc.IntegrityError, match="row 7 of lines"):
+        project.upgrade(REBUILD + "    op.execute('DELETE FROM orders')", template)
+    assert not project.is_rebuilt()
+    assert sa.inspect(project.engine).get_table_names() == ["lines", "orders"]
+    assert project.rows("orders") == [(1, "first")]
+
+
+def test_the_pool_gets_back_a_connection_that_enforces_foreign_keys(project):
+    project.create()
+    with project.engine.begin() as connection:
+        rebuild(connection)
+    assert project.rows("lines") == [(7, 1)]
+    with project.engine.begin() as connection:
+        connection.exec_driver_sql("DELETE FROM orders")
+    assert project.rows("lines") == []
+
+
+def test_a_rebuild_is_refused_in_a_transaction_that_enforces_foreign_keys(project):
+    project.create()
+    with project.engine.begin() as connection:
+        connection.exec_driver_sql("UPDATE orders SET note = 'second'")
+        with pytest.raises(CommandError, match="rows of lines"):
+            rebuild(connection)
+    assert project.rows("lines") == [(7, 1)]
+
+
+def test_autogenerate_does_not_see_internal_tables(project):
+    with project.engine.connect() as connection:
+        assert compare_metadata(MigrationContext.configure(connection), sa.MetaData()) == []
+
+
+def test_other_sqlite_drivers_are_not_affected(project):
+    engine = sa.create_engine("sqlite://")
+    with engine.connect() as connection:
+        connection.exec_driver_sql("PRAGMA foreign_keys = ON")
+        assert not MigrationContext.configure(connection).impl.transactional_ddl
+        assert connection.exec_driver_sql("PRAGMA foreign_keys").scalar() == 1
+    engine.dispose()
