@@ -1,0 +1,39 @@
+"""A database with the SQL functions that Django adds to SQLite."""
+
+from __future__ import annotations
+
+import contextlib
+import sqlite3
+from typing import Any
+
+from django.db.backends.sqlite3._functions import register
+
+from statemachines.sqlite import Database, Functions
+
+
+class _Registrar:
+    """Stands in for the connection on which Django registers its functions."""
+
+    def __init__(self, functions: Functions, probe: sqlite3.Connection) -> None:
+        self._functions = functions
+        self.create_aggregate = functions.create_aggregate
+        self.execute = probe.execute  # Django asks whether SQLite has mathematical functions
+
+    def create_function(self, name: str, count: int, function: Any, **options: Any) -> None:
+        # The others would give each member a different result.
+        if options.get("deterministic"):
+            self._functions.create_function(name, count, function, deterministic=True)
+
+
+class DjangoDatabase(Database):
+    """A ``Database`` for Django: ``raftyard serve statemachines.sqlite.django:DjangoDatabase``.
+
+    The members run Django's functions, so they need the same version of Django, but no project.
+    """
+
+    @classmethod
+    def define_functions(cls, functions: Functions) -> None:
+        super().define_functions(functions)
+        with contextlib.closing(sqlite3.connect(":memory:")) as probe:
+            register(_Registrar(functions, probe))
+        functions.create_function("RAND", 0, lambda: functions.random().random())
