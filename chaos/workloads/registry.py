@@ -22,6 +22,7 @@ from chaos.workloads.register import (
 )
 from chaos.workloads.served import CounterWorkload, QueueWorkload
 from chaos.workloads.sqlbank import SqlBankWorkload
+from chaos.workloads.sqltransactions import SqlAppendWorkload, SqlTransferWorkload
 from chaos.workloads.transactions import AppendWorkload, BankWorkload, SetWorkload
 from chaos.workloads.watching import WatchWorkload
 
@@ -38,6 +39,8 @@ WORKLOADS: Final[Mapping[str, type[Workload[Any]]]] = {
         CallsWorkload,
         SqliteWorkload,
         SqlBankWorkload,
+        SqlAppendWorkload,
+        SqlTransferWorkload,
         WatchWorkload,
         LeaseWorkload,
         LockWorkload,

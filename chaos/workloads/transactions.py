@@ -12,7 +12,7 @@ from chaos.checkers.listappend import check_list_append
 from chaos.checkers.replay import check_replay
 from chaos.checkers.sets import check_set
 from chaos.history.format import Operation
-from chaos.workloads.base import Check, NotApplied, Setting, WorkloadOptions
+from chaos.workloads.base import Check, NotApplied, Process, Setting, WorkloadOptions
 from chaos.workloads.kv import KvProcess, KvWorkload
 from kvstore.client import AsyncClient, Get, Put, RangeResult, mod_revision
 
@@ -25,6 +25,38 @@ STEPS_MAX: Final = 3
 ACCOUNTS: Final = tuple(f"bank/{number}" for number in range(5))
 BALANCE: Final = 100
 """Initial balance of each account."""
+
+
+class OpenLists:
+    """Chooses the steps of transactions for the list-append checker, on ``count`` short lists."""
+
+    def __init__(self, count: int) -> None:
+        self._open = list(range(count))
+        """The lists that are not replaced yet."""
+        self._lengths = dict.fromkeys(self._open, 0)
+
+    def names(self) -> list[str]:
+        """Return the names of all lists, also of those that were replaced."""
+        return [f"append/{number}" for number in self._lengths]
+
+    def choose_steps(self, process: Process[Any]) -> list[list[Any]]:
+        """Return an append or a read for each of some lists."""
+        count = process.rng.randint(1, min(STEPS_MAX, len(self._open)))
+        steps: list[list[Any]] = []
+        for number in process.rng.sample(self._open, count):
+            if process.rng.random() < 0.5:
+                steps.append(["append", f"append/{number}", process.unique()])
+                self._count_append(number)
+            else:
+                steps.append(["r", f"append/{number}", None])
+        return steps
+
+    def _count_append(self, number: int) -> None:
+        self._lengths[number] += 1
+        if self._lengths[number] >= LIST_LENGTH_MAX and number in self._open:
+            self._open.remove(number)
+            self._open.append(len(self._lengths))
+            self._lengths[self._open[-1]] = 0
 
 
 class AppendWorkload(KvWorkload):
@@ -40,35 +72,18 @@ class AppendWorkload(KvWorkload):
 
     def __init__(self, setting: Setting) -> None:
         super().__init__(setting)
-        self._open = list(range(setting.options.keys))
-        """The lists that are not replaced yet."""
-        self._lengths = dict.fromkeys(self._open, 0)
+        self._lists = OpenLists(setting.options.keys)
 
     @classmethod
     def checks(cls) -> Sequence[Check]:
         return (check_list_append, check_replay, check_convergence)
 
     async def step(self, process: KvProcess) -> None:
-        count = process.rng.randint(1, min(STEPS_MAX, len(self._open)))
-        steps: list[list[Any]] = []
-        for number in process.rng.sample(self._open, count):
-            if process.rng.random() < 0.5:
-                steps.append(["append", f"append/{number}", process.unique()])
-                self._count_append(number)
-            else:
-                steps.append(["r", f"append/{number}", None])
-        await self._transact(process, steps)
+        await self._transact(process, self._lists.choose_steps(process))
 
     async def final_read(self, process: KvProcess) -> None:
-        for number in self._lengths:
-            await self._transact(process, [["r", f"append/{number}", None]])
-
-    def _count_append(self, number: int) -> None:
-        self._lengths[number] += 1
-        if self._lengths[number] >= LIST_LENGTH_MAX and number in self._open:
-            self._open.remove(number)
-            self._open.append(len(self._lengths))
-            self._lengths[self._open[-1]] = 0
+        for name in self._lists.names():
+            await self._transact(process, [["r", name, None]])
 
     async def _transact(self, process: KvProcess, steps: list[list[Any]]) -> None:
         keys = [key for _, key, _ in steps]

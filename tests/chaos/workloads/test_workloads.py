@@ -12,6 +12,7 @@ import attrs
 import pytest
 
 from chaos.checkers.assumptions import LoadFloor
+from chaos.checkers.bank import check_bank
 from chaos.checkers.verdict import Kind, Verdict
 from chaos.cluster.cluster import Cluster, ClusterOptions
 from chaos.cluster.targets.base import Api
@@ -52,7 +53,7 @@ async def run_workload(
     if kind.api is Api.KV:
         async with AsyncClient([*cluster.direct_addresses.values()], timeout_s=20.0) as client:
             header["base_revision"] = (await client.range("none")).header.revision
-    if kind is BankWorkload:
+    if check_bank in kind.checks():
         header["bank"] = BankWorkload.terms()
     load = attrs.evolve(kind.defaults, timeout_s=5.0)
     with Recorder(path, header) as recorder:
