@@ -307,7 +307,8 @@ class Run:
             self.until(4, "operation does not end", partial(_running, thread))
         for member in list(self.members.values()):
             if member.has_lost_disk:
-                self.until(5, "member serves without data", partial(self._serving, member))
+                self.until(5, "ready without data", partial(self._ready, member))
+                self.until(5, "answer without data", partial(self._answering, member))
         for member in list(self.members.values()):
             if member.is_leaving and not member.is_removed:
                 self.until(4, "group does not recover", partial(self._remove, member))
@@ -326,13 +327,14 @@ class Run:
             self.group.replicas[staying[0].name].remove_member(member.name)
         member.is_removed = True
 
-    def _serving(self, member: Member) -> str:
-        """Return what a member that has lost its disk still does."""
+    def _ready(self, member: Member) -> str:
+        replica = self.group.replicas.get(member.name)
+        is_ready = replica is not None and replica.health(0.05).ready
+        return f"{member.name} has lost its disk and is ready" if is_ready else ""
+
+    def _answering(self, member: Member) -> str:
         if not self.group.is_live(member.name):
             return ""
-        replica = self.group.replicas[member.name]
-        if replica.health(0.05).ready:
-            return f"{member.name} has lost its disk and is ready"
         subject = next(iter(self.subjects.values()))
         for method in subject.methods("query")[:1]:
             target = Target(self.group, member.name, subject, 0, 0.05, Consistency.SERIALIZABLE)

@@ -154,7 +154,12 @@ class Lifecycle:
 
         previous = None
         while previous is not best:
-            previous, size = best, max(1, len(best.history.steps) // 2)
+            previous = best
+            for kind, _ in Counter(map(_kind_of, best.history.steps)).most_common():
+                rest = [step for step in best.history.steps if _kind_of(step) != kind]
+                if len(rest) < len(best.history.steps):
+                    improves(History(best.history.setup, rest))
+            size = max(1, len(best.history.steps) // 2)
             while size:
                 end = len(best.history.steps)
                 while end > 0:
@@ -195,6 +200,10 @@ def _perform(run: Run, step: Step) -> bool:
         is_served = run.member(place).name in majority if isinstance(place, int) else majority
         thread.join(WAIT_S if is_served else BLOCKED_S)
     return True
+
+
+def _kind_of(step: Step) -> tuple[str, object]:
+    return step.operation, step.arguments.get("machine")
 
 
 def _simplifications(history: History) -> list[History]:

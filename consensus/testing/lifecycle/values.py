@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copyreg
+import dataclasses
 import enum
 import json
 import math
@@ -54,6 +55,12 @@ def source(value: Any) -> str:
         return f"float('{value}')"
     if type(value) in (str, bytes) and len(value) > _LONG and len(set(value)) == 1:
         return f"{value[:1]!a} * {len(value)}"
+    if isinstance(value, enum.Enum):
+        return f"{type(value).__name__}({source(value.value)})"
+    if dataclasses.is_dataclass(value) and not isinstance(value, type):
+        names = [field.name for field in dataclasses.fields(value) if field.init]
+        fields = ", ".join(f"{name}={source(getattr(value, name))}" for name in names)
+        return f"{type(value).__name__}({fields})"
     if type(value) is dict:
         return "{" + ", ".join(f"{source(k)}: {source(each)}" for k, each in value.items()) + "}"
     if type(value) is list:
