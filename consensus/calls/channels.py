@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import abc
-import functools
 import json
 import operator
 from collections.abc import Awaitable, Callable
@@ -22,6 +21,7 @@ from consensus.machines.method_machine import MethodMachine
 from consensus.machines.results import ErrorResult, decode_result
 from consensus.machines.running import RUNNING, RunningCommand
 from consensus.machines.signatures import Method
+from consensus.types import Consistency
 
 Arguments = dict[str, Any]
 Values = tuple[Any, ...]
@@ -141,8 +141,14 @@ class MachineChannel(Channel):
         call, table = method.oldest_names(arguments), self.machine._raftyard_methods
         call.encode_result = True
         poll = Poll("query", request=call.encode(table.codec))
-        decode = functools.partial(decode_result, table=table)
-        return Stream(self.dispatcher, self.target, poll, options, decode)
+        return self.subscribe(poll, options, lambda result: decode_result(result, table))
+
+    def subscribe(
+        self, poll: Poll, options: CallOptions, decode: Callable[[Any], Any]
+    ) -> Stream[Any]:
+        """Return the decoded items of a subscription to this machine."""
+        poll = poll._replace(linearizable=options.consistency is Consistency.LINEARIZABLE)
+        return Stream(self.dispatcher, self.target, poll, options.timeout_s, decode)
 
     def encode(
         self, method: Method, args: Values, named: Arguments, options: CallOptions

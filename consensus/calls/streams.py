@@ -36,12 +36,11 @@ class Stream(Generic[T_co]):
         dispatcher: Callable[[], Dispatcher],
         target: Target,
         poll: Poll,
-        options: CallOptions,
+        timeout_s: float,
         decode: Callable[[Any], T_co],
     ) -> None:
         self._dispatcher = dispatcher
-        poll = poll._replace(linearizable=options.consistency is Consistency.LINEARIZABLE)
-        self._subscription = _Subscription(target, poll, options)
+        self._subscription = _Subscription(target, poll, timeout_s)
         self._decode = decode
 
     def get(self, timeout_s: float | None = None) -> T_co:
@@ -132,12 +131,12 @@ class Stream(Generic[T_co]):
 class _Subscription:
     """A cursor with at most one poll. It does not refer to its stream, which can thus be freed."""
 
-    def __init__(self, target: Target, poll: Poll, options: CallOptions) -> None:
+    def __init__(self, target: Target, poll: Poll, timeout_s: float) -> None:
         self.items: deque[Any] = deque()
         self.closed = False
         self._target = target
         self._poll = poll
-        self._options = options
+        self._options = CallOptions(Consistency.SERIALIZABLE, timeout_s)
         self._polling: tuple[Dispatcher, asyncio.Task[Exception | None]] | None = None
 
     @property

@@ -10,7 +10,6 @@ import attrs
 
 from consensus.calls.callers import AnyCaller, dispatcher_getter
 from consensus.calls.dispatcher import Target
-from consensus.calls.options import CallOptions
 from consensus.calls.polls import Poll
 from consensus.calls.proxies import channel_of
 from consensus.calls.streams import SKIP, Stream
@@ -78,9 +77,7 @@ def events(
             return SKIP
         return Event(item[0], value) if isinstance(value, kind) else SKIP
 
-    stream = Stream(
-        channel.dispatcher, channel.target, Poll("events", cursor=after), options, decode
-    )
+    stream = channel.subscribe(Poll("events", cursor=after), options, decode)
     if after is None and asyncio._get_running_loop() is None:
         stream.__enter__()
     return stream
@@ -127,5 +124,4 @@ def observe(caller: AnyCaller) -> Stream[GroupStatus]:
             item["member"], item["leader"], item["term"], members, learners, item["halted"]
         )
 
-    options = CallOptions("serializable", READ_TIMEOUT_S)
-    return Stream(dispatcher_getter(caller), Target(), Poll("status"), options, decode)
+    return Stream(dispatcher_getter(caller), Target(), Poll("status"), READ_TIMEOUT_S, decode)
