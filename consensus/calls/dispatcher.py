@@ -11,6 +11,7 @@ import asyncio
 import math
 import time
 from collections.abc import Sequence
+from functools import partial
 from operator import attrgetter
 from typing import Any, Final, NamedTuple, cast
 
@@ -30,7 +31,10 @@ _IS_CHECKED: Final = attrgetter("checked")
 
 
 class Target(NamedTuple):
-    """A machine's name in its set, and the prefix of its calls."""
+    """A machine's name in its set, and the prefix of its calls.
+
+    A default name is left out if the member has no such machine.
+    """
 
     name: str = ""
     prefix: bytes = b""
@@ -39,10 +43,6 @@ class Target(NamedTuple):
     @classmethod
     def named(cls, name: str, *, is_default: bool = False) -> Target:
         return cls(name, prefix_of(name) if name else b"", is_default)
-
-    def at(self, link: Link) -> Target:
-        """Return the target without a default name that the member does not have."""
-        return Target() if self.is_default and self.name not in link.machines() else self
 
 
 BatchKind = tuple[Target | None, float, str | None]
@@ -95,6 +95,7 @@ class Dispatcher:
     def __init__(self, route: Route, portal: Portal) -> None:
         self.route = route
         self.portal = portal
+        self._only_link = route if isinstance(route, Link) else None
         self._caller = headers.new_caller()
         self._sequence = 0
         self._first_sequences: dict[_CommandBatch, int] = {}
@@ -129,8 +130,10 @@ class Dispatcher:
         while True:
             link = None
             try:
-                link = await self.route.choose(retry.left_s)
-                name, prefix, _ = target.at(link)
+                link = self._only_link or await self.route.choose(retry.left_s)
+                name, prefix, is_default = target
+                if is_default and name not in link.machines():
+                    name, prefix = "", b""
                 if is_poll:
                     return await link.poll(request._replace(machine=name), retry.left_s)
                 addressed = prefix + request if prefix else request
@@ -154,7 +157,7 @@ class Dispatcher:
         while batch.commands:
             link = None
             try:
-                link = await self.route.choose(retry.left_s)
+                link = self._only_link or await self.route.choose(retry.left_s)
                 outcomes = await self._attempt(batch, link, retry)
             except Exception as error:
                 outcomes = [error] * len(batch.commands)
@@ -171,7 +174,9 @@ class Dispatcher:
         if time.monotonic() > retry.began_s + 0.001:  # callers have had time to give up
             batch.commands = [each for each in batch.commands if not each.abandoned]
         commands = batch.commands
-        prefix = b"" if target is None else target.at(link).prefix
+        name, prefix, is_default = target or Target()
+        if is_default and name not in link.machines():
+            prefix = b""
         if now_ms is not None:
             data = self._with_headers(batch, prefix, now_ms)
         elif key is None and batch.first_sent_ms is None:
@@ -196,11 +201,9 @@ class Dispatcher:
                 command.sequence = sequence
             self._sequence += len(commands)
         if key is None:
-            caller, finished = self._caller, next(iter(self._first_sequences.values()))
-            numbered = headers.numbered
-            data = [
-                numbered(caller, each.sequence, finished, prefix + each.data) for each in commands
-            ]
+            header = partial(headers.NUMBERED.pack, headers.NUMBERED_KIND, self._caller)
+            finished = next(iter(self._first_sequences.values()))
+            data = [header(each.sequence, finished) + prefix + each.data for each in commands]
         else:
             data = [headers.keyed(key, prefix + each.data) for each in commands]
         if first_sent_ms is not None:

@@ -34,7 +34,10 @@ class Deadline:
         """Do not call the function. Has no effect once it was called."""
         if self._call is not None:
             self._call = None
-            self._deadlines._count_cancelled()
+            deadlines = self._deadlines
+            deadlines._cancelled += 1
+            if deadlines._cancelled > max(CANCELLED_KEPT_MAX, len(deadlines._heap) // 2):
+                deadlines._remove_cancelled()
 
 
 class Deadlines:
@@ -65,12 +68,10 @@ class Deadlines:
             self._set_timer(loop, at)
         return deadline
 
-    def _count_cancelled(self) -> None:
-        self._cancelled += 1
-        if self._cancelled > max(CANCELLED_KEPT_MAX, len(self._heap) // 2):
-            self._heap = [item for item in self._heap if item[2].pending]
-            heapq.heapify(self._heap)
-            self._cancelled = 0
+    def _remove_cancelled(self) -> None:
+        self._heap = [item for item in self._heap if item[2].pending]
+        heapq.heapify(self._heap)
+        self._cancelled = 0
 
     def _set_timer(self, loop: asyncio.AbstractEventLoop, at: float) -> None:
         if self._timer is not None:
