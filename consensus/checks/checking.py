@@ -22,6 +22,7 @@ from contextvars import copy_context
 from types import FrameType
 from typing import Any, Final
 
+from consensus.checks.hashing import complete_steps
 from consensus.checks.problems import ReportProblem
 from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.calls import Call, decode_call
@@ -31,7 +32,7 @@ from consensus.machines.results import ErrorResult, dump_result, failure_result
 from consensus.machines.running import RunningCommand
 from consensus.machines.signatures import Method
 from consensus.machines.state import copy_state, put_back
-from consensus.statemachine import StateSnapshot, digest_steps, run_steps
+from consensus.statemachine import run_steps
 
 _NOW: Final = "use context.now() or context.time()"
 _RANDOM: Final = "use context.random() or context.uuid4()"
@@ -116,10 +117,7 @@ def run_query(
 def hashes_of(adapter: Adapter) -> Mapping[str, bytes] | None:
     """Return the hashes of a machine in memory; None if its state cannot be stored."""
     with contextlib.suppress(Exception):
-        hashes = run_steps(adapter.hash_steps())
-        if isinstance(hashes, StateSnapshot):
-            return {"": run_steps(digest_steps(hashes))}
-        return dict(hashes)
+        return dict(run_steps(complete_steps(run_steps(adapter.hash_steps()))))
     return None
 
 

@@ -8,7 +8,6 @@ hashing takes at most ``CPU_SHARE`` of the process's CPU time.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import time
 from collections.abc import Callable, Mapping
@@ -44,7 +43,20 @@ def interval_ms(cost_s: float, cpu_load: float) -> int:
     return interval
 
 
-class Hasher:
+def complete_steps(result: Hashes) -> Steps[Mapping[str, bytes]]:
+    """Return the hash of each part for any result of ``StateMachine.hash_steps``."""
+    if isinstance(result, StateSnapshot):
+        return {"": (yield from digest_steps(result))}
+    if isinstance(result, Future):
+        try:
+            yield result
+        finally:
+            result.cancel()  # if the member stops meanwhile
+        return dict(result.result())
+    return result
+
+
+class StateHasher:
     """Hashes the machines of one member, in two stages; commands wait for the first one only.
 
     Args:
@@ -137,11 +149,7 @@ class Hasher:
             if not adapter.is_durable:
                 with contextlib.suppress(Exception):  # ``finish`` reports it
                     result = yield from adapter.hash_steps()
-                    if isinstance(result, StateSnapshot):
-                        result = {"": (yield from digest_steps(result))}
-                    elif isinstance(result, Future):
-                        yield result
-                    hashes[name] = _texts(result.result() if isinstance(result, Future) else result)
+                    hashes[name] = _texts((yield from complete_steps(result)))
         return hashes
 
     def close(self) -> None:
@@ -150,17 +158,12 @@ class Hasher:
         self.due_ms, self._begun = _NEVER, None
 
     async def _resolve(self, result: Hashes) -> Mapping[str, bytes]:
-        if isinstance(result, Future):
-            parts: Mapping[str, bytes] = await asyncio.wrap_future(result)
-            return parts
-        if not isinstance(result, StateSnapshot):
-            return result
-        steps = self._timed(digest_steps(result))
+        steps = self._timed(complete_steps(result))
         try:
             while True:
                 await wait_step(next(steps))
         except StopIteration as end:
-            return {"": end.value}
+            return dict(end.value)
         finally:
             steps.close()
 

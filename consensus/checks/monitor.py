@@ -18,7 +18,7 @@ from consensus.checks.differences import (
     environment_differences,
 )
 from consensus.checks.exchange import Exchange
-from consensus.checks.hashing import Hasher
+from consensus.checks.hashing import StateHasher
 from consensus.checks.observer import UNSTORABLE, MachineObserver, unstorable_problem
 from consensus.checks.problems import Problems
 from consensus.checks.programs import Program, changed_classes, changed_commands, describe_program
@@ -71,7 +71,7 @@ class Monitor:
         self._table = ReportTable(engine.node_id)
         self.exchange = Exchange(engine, self._table)
         self.exchange.listeners += [self._compare, self._save_table]
-        self.hasher = Hasher(adapters, clock_ms, self._hash_steps, self._set_storable)
+        self.hasher = StateHasher(adapters, clock_ms, self._hash_steps, self._set_storable)
         self.differences = StateDifferences()
         self.replay = ReplayCheck(self.problems)
         self.changed_commands: set[tuple[str, str]] = set()

@@ -22,11 +22,17 @@ from typing import Any, Final, Literal, NamedTuple
 
 import attrs
 
-from consensus.machines.code import is_own_code, own_functions
+from consensus.machines.code import (
+    functions_of,
+    has_stable_commands,
+    is_own_code,
+    names_in,
+    own_functions,
+    usage_of,
+)
 from consensus.machines.codec import SCALARS, models
 from consensus.machines.codec.classes import own_bases
 from consensus.machines.codec.records import caches_of, read_slots, slots_of
-from consensus.machines.codec.usage import functions_of, names_in, usage_of
 from consensus.machines.state import attributes_in_class
 from consensus.statemachine import StateMachine
 
@@ -173,7 +179,7 @@ def _variables(machine: type, commands: Collection[str]) -> list[Variable]:
         if type(value) is FunctionType:
             namespace = value.__globals__
             module = namespace.get("__name__", "")
-            if module.partition(".")[0] == "statemachines" or not is_own_code(namespace, machine):
+            if has_stable_commands(module) or not is_own_code(namespace, machine):
                 continue
             for operation, name, _ in names_in(value.__code__):
                 if operation.endswith("_GLOBAL"):

@@ -13,7 +13,7 @@ from typing import Any, Final, NotRequired, TypedDict
 
 from consensus.machines.adapter import Adapter
 from consensus.machines.calls import Call
-from consensus.machines.code import own_functions
+from consensus.machines.code import has_stable_commands, own_functions
 from consensus.machines.durable import DurableAdapter
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.shapes import Shape, changed_meaning, missing_shape, shapes_of
@@ -134,12 +134,10 @@ def fingerprint(machine: type, method: str) -> str:
     """Return a hash of a method and of the functions that it names; see ``has_changed``.
 
     Comments, layout, docstrings, annotations and the names of parameters do not count. Neither does
-    the code of ``statemachines``, whose commands keep their meaning in all releases.
+    code with ``has_stable_commands``.
     """
     functions = own_functions(machine, [method])
-    codes = [
-        each.__code__ for each in functions if each.__module__.partition(".")[0] != "statemachines"
-    ]
+    codes = [each.__code__ for each in functions if not has_stable_commands(each.__module__)]
     try:
         kind, texts = "source", sorted(map(_source_text, codes))
     except (OSError, SyntaxError):

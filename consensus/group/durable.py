@@ -1,32 +1,80 @@
-"""The machine that a node applies if some of the user's machines keep their state on disk."""
+"""The machine that a node applies if some of the user's machines keep their state on disk.
+
+Everything else is saved in a *checkpoint*: the machines in memory, the records of calls and the
+events. The log is kept from the checkpoint on. A start restores the checkpoint and applies the log
+again, and each durable machine skips the commands that it has on disk. The checkpoint's file has
+one line of JSON, the snapshot, and the SHA-256 of both.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+import hashlib
+import json
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, wait
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
-from consensus.errors import DataDamaged, StateUnavailable
-from consensus.group.checkpoints import (
-    Checkpoint,
-    read_checkpoint,
-    remove_checkpoint,
-    write_checkpoint,
-)
+import attrs
+
+from consensus.errors import DataDamaged, StateUnavailable, StorageError
 from consensus.group.machine import GroupMachine
 from consensus.machines.durable import durable_adapters
 from consensus.machines.results import load_result
 from consensus.runtime.logs import get_logger
 from consensus.runtime.threadpool import ThreadPool
 from consensus.statemachine import StateSnapshot, Step, Steps, freeze, run_steps
-from consensus.storage.durable import sync_directory
+from consensus.storage.durable import sync_directory, sync_file
 from consensus.types import Entry, Position
 
 log = get_logger(__name__)
 
 MACHINES_DIRECTORY: Final = "machines"
+CHECKPOINT_FILE: Final = "checkpoint"
+CHECKPOINT_FORMAT: Final = 1
+_DIGEST_BYTES: Final = 32
+
+
+class Checkpoint(NamedTuple):
+    position: Position
+    required: Mapping[str, int]
+    """The index that each durable machine has on disk, at least."""
+    chunks: Sequence[bytes]
+
+
+def write_checkpoint(directory: Path, checkpoint: Checkpoint) -> None:
+    """Replace the checkpoint durably. It blocks."""
+    header = [CHECKPOINT_FORMAT, attrs.astuple(checkpoint.position), checkpoint.required]
+    temporary, digest = directory / f"{CHECKPOINT_FILE}.tmp", hashlib.sha256()
+    temporary.touch(0o600)
+    with temporary.open("wb") as file:
+        for chunk in (json.dumps(header).encode() + b"\n", *checkpoint.chunks):
+            digest.update(chunk)
+            file.write(chunk)
+        file.write(digest.digest())
+        file.flush()
+        sync_file(file.fileno())
+    temporary.replace(directory / CHECKPOINT_FILE)
+    sync_directory(directory)
+
+
+def read_checkpoint(directory: Path) -> Checkpoint | None:
+    """Return the checkpoint; None if it is missing or damaged."""
+    path = directory / CHECKPOINT_FILE
+    try:
+        data = path.read_bytes()
+    except FileNotFoundError:
+        return None
+    content = data[:-_DIGEST_BYTES]
+    if hashlib.sha256(content).digest() != data[-_DIGEST_BYTES:]:
+        log.error("the checkpoint is damaged", path=str(path))
+        return None
+    header, _, snapshot = content.partition(b"\n")
+    version, position, required, *_ = json.loads(header)
+    if version != CHECKPOINT_FORMAT:
+        raise StorageError(f"{path} has format {version}, which needs a later release of Raftyard")
+    return Checkpoint(Position(*position), required, [snapshot])
 
 
 def machine_directory(directory: Path, name: str) -> Path:
@@ -41,7 +89,7 @@ def machine_directory(directory: Path, name: str) -> Path:
 
 
 class DurableGroupMachine(GroupMachine):
-    """Its position is that of its checkpoint; see ``checkpoints``."""
+    """Its ``position`` is the position of the last checkpoint that is on disk."""
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
@@ -49,10 +97,11 @@ class DurableGroupMachine(GroupMachine):
         self._directory = Path()
         self._position = self._applied = Position()
         self._required: dict[str, int] = {}
+        """The index of the last command of each durable machine."""
         self._ahead: dict[str, Position] = {}
         """The positions of machines that have applied more than ``applied_index``."""
         self._waiting: Checkpoint | None = None
-        """It is written when all machines have the required index on disk."""
+        """The next checkpoint. It is written when all machines have its required index on disk."""
         self._writing: Future[None] | None = None
         self._replacements = 0
         """Counts restores, so that no checkpoint of a replaced state is written."""
@@ -79,7 +128,10 @@ class DurableGroupMachine(GroupMachine):
         self._ahead = {name: at for name, at in stored.items() if at.index > self._position.index}
 
     def adopt(self) -> str:
-        """Continue from the position of the machine that used the log alone; return its name."""
+        """Write the first checkpoint for a machine that has used this log without the framework.
+
+        Returns the machine's name, or "" if there is no such machine.
+        """
         if len(self._ahead) != 1 or self._position.index:
             return ""
         name, self._position = self._ahead.popitem()
@@ -100,7 +152,7 @@ class DurableGroupMachine(GroupMachine):
         return all(at.index <= self.applied_index for at in self._ahead.values())
 
     def _apply_part(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
-        if entries[0].index == 1:  # without a checkpoint, nothing shows that it is the same log
+        if entries[0].index == 1:  # without a checkpoint, the stored states may be of another log
             while self._ahead:
                 self._router.adapters[self._ahead.popitem()[0]].discard()
         for name, at in self._ahead.items():
@@ -151,7 +203,8 @@ class DurableGroupMachine(GroupMachine):
 
     def _remove_checkpoint(self) -> None:
         wait([self._writing] if self._writing else [])
-        remove_checkpoint(self._directory)
+        (self._directory / CHECKPOINT_FILE).unlink(missing_ok=True)
+        sync_directory(self._directory)
         self._position = Position()
 
     async def checkpoint(

@@ -2,7 +2,7 @@
 
 After the four bytes of its kind, a header has, little-endian:
 
-- numbered: 16 bytes for the caller, its sequence number, and the lowest number that it waits for.
+- numbered: 16 bytes for the caller, its sequence number, and the lowest number still pending.
 - keyed: 16 bytes of the hash of an idempotency key.
 - repeated: the time of the first attempt. A header of another kind follows.
 """
@@ -37,7 +37,7 @@ def new_caller() -> bytes:
 
 
 def numbered(caller: bytes, sequence: int, finished: int, command: bytes) -> bytes:
-    """Return a command that applies once; the caller waits for none below ``finished``."""
+    """Return a command that applies once. The caller's calls below ``finished`` have ended."""
     return NUMBERED.pack(NUMBERED_KIND, caller, sequence, finished) + command
 
 

@@ -33,7 +33,7 @@ PART_ENTRIES: Final = 1000
 """A longer batch is applied in parts, because routing it would take too long for one step."""
 
 SUCCESSORS_MIN: Final = 4
-"""Fewer calls of one caller are admitted faster one by one."""
+"""Consecutive calls of one caller are admitted together if there are at least this many."""
 
 _new: Final = tuple.__new__
 _index_of: Final = itemgetter(1)
@@ -42,7 +42,7 @@ _command_of: Final = itemgetter(3)
 _PLAIN_CODEC: Final = ValueCodec()
 
 Run = tuple[str, list[Entry]]
-"""Commands of one machine."""
+"""The name of a machine, and commands that it applies in one step."""
 
 
 class GroupMachine(StateMachine):
@@ -123,7 +123,7 @@ class GroupMachine(StateMachine):
         return results
 
     def begin_hashing(self) -> Steps[None]:
-        """Let the hasher begin with the current state."""
+        """Begin to hash the current state; skip this hash if the state cannot have changed."""
         if self.applied_index and self.was_used and self.is_consistent():
             self.was_used = False
             yield from self._hasher.begin_steps(self.applied_index, self._applied_ms)
@@ -211,9 +211,9 @@ class GroupMachine(StateMachine):
     def _admit_successors(
         self, entries: Sequence[Entry], start: int, name: str, previous: bytes
     ) -> list[Entry]:
-        """Admit at once the calls from ``start`` on that a caller has sent with the previous one.
+        """Admit the calls from ``start`` on that continue the sequence of the call before them.
 
-        Returns them without their headers, which differ only in the sequence number.
+        Their headers differ only in the sequence number. Returns the calls without headers.
         """
         logged = entries[start - 1].command
         size = len(logged) - len(previous)

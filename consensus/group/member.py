@@ -101,22 +101,6 @@ class GroupMember:
         self._running: list[Adapter] = []
         self._resources = contextlib.ExitStack()
 
-    @property
-    def upgraded(self) -> bool:
-        return self.deduplicates
-
-    @property
-    def known(self) -> bool:
-        """Whether this member knows which calls the other members can apply."""
-        return not self.deduplicates or self.monitor.exchange.known.is_set()
-
-    async def wait_known(self, timeout_s: float) -> None:
-        """Wait for ``known`` or the end of the node, at most ``timeout_s`` seconds."""
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(timeout_s):
-                if not self.known:
-                    await self.monitor.exchange.known.wait()
-
     async def wait_changed(self, name: str, after_index: int) -> int:
         """Return the applied index once a machine has changed after ``after_index``.
 

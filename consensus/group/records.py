@@ -1,8 +1,8 @@
 """Records of applied calls, with which a repeated call returns its original result.
 
-Which calls have a record decides whether a command is applied. That depends on the log alone, so it
-is equal on all members. The results are kept apart from the records: their sizes may differ between
-members, and a member that has dropped one still does not apply the call again.
+A call is applied only if it has no record yet. The records depend on the log alone, so they are
+equal on all members. Results are kept apart from the records, because their sizes may differ
+between members. A member that has dropped a result still has the call's record.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ _FIRST_ATTEMPT: Final = 2**62
 @attrs.define
 class _CallerRecord:
     evicted_ms: int
-    """Calls up to this time may belong to an earlier record of this caller."""
+    """A call that was first sent before this time may have had a record that was evicted."""
     used_ms: int = 0
     finished: int = 0
     indexes: dict[int, int] = attrs.Factory(dict)
@@ -96,7 +96,7 @@ class CallRecords:
     def admit_successors(self, header: bytes, indexes: range, clock_ms: int) -> bool:
         """Admit the calls with the next numbers after the new call that was admitted last.
 
-        Returns False without a change if one of them needs ``admit_numbered``.
+        Returns False without a change if one of these calls needs ``admit_numbered``.
         """
         _, name, sequence, _ = headers.NUMBERED.unpack_from(header)
         sequences = range(sequence + 1, sequence + 1 + len(indexes))

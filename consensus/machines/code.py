@@ -1,20 +1,69 @@
-"""The code of a machine: which functions belong to it, and what they name."""
+"""Reads the code of a machine: which functions belong to it, and which names they use.
+
+``names_in`` is the only function that reads bytecode for this.
+"""
 
 from __future__ import annotations
 
 import contextlib
+import dis
 import functools
 import inspect
+import sys
 import sysconfig
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import CodeType, FunctionType, ModuleType
-from typing import Any
+from typing import Any, Final, NamedTuple
 
 from consensus.machines.codec.classes import own_bases
+
+_SYMBOL_OPERATIONS: Final = frozenset(dis.opname[each] for each in dis.hasname)
+"""Operations on global variables, attributes and modules, unlike locals and constants."""
+_CONSTRUCTORS: Final = (
+    "__new__",
+    "__init__",
+    "__post_init__",
+    "__attrs_post_init__",
+    "__init_subclass__",
+)
+
+
+@functools.lru_cache(maxsize=4096)
+def names_in(code: CodeType) -> list[tuple[str, str, tuple[str, str]]]:
+    """Return each operation on a name, with the name and the two names before it."""
+    found, before = [], ("", "")
+    for instruction in dis.get_instructions(code):
+        operation, argument = instruction.opname, instruction.argval
+        if isinstance(argument, CodeType):
+            found += names_in(argument)
+        elif operation.startswith(("LOAD_", "STORE_")) or operation in _SYMBOL_OPERATIONS:
+            for name in argument if type(argument) is tuple else [argument]:
+                name = name if type(name) is str else ""
+                found.append((operation, name, before))
+                before = (before[1], name)
+    return found
+
+
+def _symbols(function: FunctionType) -> list[str]:
+    return [name for kind, name, _ in names_in(function.__code__) if kind in _SYMBOL_OPERATIONS]
+
+
+def functions_of(member: Any) -> list[FunctionType]:
+    """Return the undecorated functions of a method or property; none for other values."""
+    if type(member) is property:
+        return functions_of(member.fget) + functions_of(member.fset)
+    if type(member) in (FunctionType, classmethod, staticmethod):
+        member = inspect.unwrap(member)
+    return [member] if type(member) is FunctionType else []
 
 
 def _package(module: str | None) -> str:
     return (module or "").partition(".")[0]
+
+
+def has_stable_commands(module: str | None) -> bool:
+    """Return whether a module's package promises that its commands never change their meaning."""
+    return getattr(sys.modules.get(_package(module)), "RAFTYARD_STABLE_COMMANDS", False) is True
 
 
 @functools.cache
@@ -43,20 +92,16 @@ def own_functions(machine: type, names: Iterable[str] | None = None) -> list[Fun
     pending = attributes(names or [name for kind in classes for name in vars(kind)])
     found: dict[FunctionType, None] = {}
     for value in pending:  # grows with the functions that are found
-        if type(value) is property:
-            pending += [value.fget, value.fset]
-        elif type(value) in (FunctionType, staticmethod, classmethod):
-            function = inspect.unwrap(value)
-            is_new = type(function) is FunctionType and function not in found
-            if is_new and is_own_code(function.__globals__, machine):
+        for function in functions_of(value):
+            if function not in found and is_own_code(function.__globals__, machine):
                 found[function] = None
-                pending += [*attributes(_names(function.__code__)), *referenced_values(function)]
+                pending += [*attributes(_symbols(function)), *referenced_values(function)]
     return list(found)
 
 
 def referenced_values(function: FunctionType) -> Iterator[Any]:
     """Yield the global and enclosing variables that a function names, also as ``module.name``."""
-    names = _names(function.__code__)
+    names = _symbols(function)
     for cell in function.__closure__ or ():
         with contextlib.suppress(ValueError):  # not assigned yet
             yield cell.cell_contents
@@ -66,6 +111,54 @@ def referenced_values(function: FunctionType) -> Iterator[Any]:
             yield from map(vars(value).get, names)
 
 
-def _names(code: CodeType) -> list[str]:
-    inner = [each for each in code.co_consts if isinstance(each, CodeType)]
-    return [*code.co_names, *(name for each in inner for name in _names(each))]
+class Usage(NamedTuple):
+    """Names of attributes."""
+
+    initialized: set[str]
+    """Constructors assign them to the instance."""
+    through_class: set[str]
+    """Other methods use them as in ``Shop.name``, ``cls.name`` or ``type(self).name``."""
+    assigned: set[str]
+    """Other methods assign them to some object."""
+    named: set[str]
+    """Other methods use them on some object."""
+
+
+def _usage_of(machine: type) -> Usage:
+    usage = Usage(set(), set(), set(), set())
+    bases = own_bases(machine)
+    classes = {"cls", "klass", "__class__", *(base.__name__ for base in bases)}
+    methods = []
+    for base in bases:
+        for name, member in vars(base).items():
+            for function in functions_of(member):
+                if name not in _CONSTRUCTORS:
+                    methods.append(function)
+                    continue
+                usage.initialized.update(
+                    attribute
+                    for operation, attribute, before in names_in(function.__code__)
+                    if operation == "STORE_ATTR" and before[1:] == function.__code__.co_varnames[:1]
+                )
+    for function in methods:  # grows with the functions of the module that they call
+        for operation, name, before in names_in(function.__code__):
+            if operation == "DELETE_ATTR":  # where a snapshot keeps an attribute must not change
+                continue
+            if operation == "LOAD_GLOBAL":
+                methods += [
+                    called
+                    for called in functions_of(function.__globals__.get(name))
+                    if called.__globals__ is function.__globals__ and called not in methods
+                ]
+            elif operation.endswith("_ATTR") and (
+                before[1] in classes or before == ("type", "self")
+            ):
+                usage.through_class.add(name)
+            if operation.endswith(("_ATTR", "_METHOD")):
+                usage.named.add(name)
+            if operation == "STORE_ATTR":
+                usage.assigned.add(name)
+    return usage
+
+
+usage_of: Final[Callable[[type], Usage]] = functools.cache(_usage_of)

@@ -6,6 +6,7 @@ from consensus import Node
 from consensus.checks import exchange, hashing, monitor
 from consensus.engines.local import LocalEngine, LocalLog
 from consensus.group import admission
+from tests.waiting import wait_until
 
 
 @pytest.fixture
@@ -27,7 +28,7 @@ async def start(frequent_checks):
         async def start(name, machine, **options):
             node = Node(machine, LocalEngine(name, log), **options)
             await stack.enter_async_context(node)
-            await node.group.wait_known(10)
+            await wait_until(node.group.monitor.exchange.known.is_set)
             return node
 
         yield start

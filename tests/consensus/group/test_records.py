@@ -48,7 +48,7 @@ def add(item):
 
 
 async def call(node, command):
-    return decode_result((await node.propose(command)).result, Items._methods)
+    return decode_result((await node.propose(command)).result, Items._raftyard_methods)
 
 
 @pytest.mark.parametrize("once", [lambda c: numbered(b"x", 1, 1, c), lambda c: keyed("k", c)])

@@ -83,7 +83,7 @@ def received(method, how):
     request = Call(method, {"how": how}, encode_result=True).encode(None)
     result = Shop().query(request) if method == "ask" else Shop().apply(Entry(1, 1, 1, request))
     with pytest.raises((Refused, CommandFailed)) as raised:
-        decode_result(json.loads(json.dumps(result)), Shop._methods)
+        decode_result(json.loads(json.dumps(result)), Shop._raftyard_methods)
     return raised.value
 
 
@@ -116,7 +116,7 @@ def test_classes_that_control_the_caller_are_not_created(how):
 @pytest.mark.parametrize("name", ["SystemExit", "os.system", "print", "Shop"])
 def test_a_received_name_creates_only_exceptions(name):
     with pytest.raises(CommandFailed) as raised:
-        raise_error({"failed": {"error": name, "message": ""}}, Shop._methods)
+        raise_error({"failed": {"error": name, "message": ""}}, Shop._raftyard_methods)
     assert type(raised.value) is CommandFailed
 
 
