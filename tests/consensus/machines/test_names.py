@@ -96,3 +96,18 @@ async def test_a_copy_of_a_machine_belongs_to_no_node(clone):
         other = clone(node.machine)
         other.write(5)
         assert (other.read(), node.machine.read()) == (5, 0)
+
+
+def test_a_class_attribute_can_be_named_like_the_table_of_methods():
+    class Till(MethodMachine):
+        _methods = ("card", "cash")
+        accepts = query(lambda self, method: method in self._methods)
+
+    assert Till().query(Till.encode("accepts", method="card")) is True
+
+
+async def test_a_class_decorator_can_add_an_override():
+    closed, kind = [], tickets()
+    kind.close = lambda self: closed.append(True)
+    await assert_replicates(kind)
+    assert len(closed) == 2
