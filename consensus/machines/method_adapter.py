@@ -139,9 +139,6 @@ class MethodAdapter(Adapter):
         object.__setattr__(machine, "_raftyard_adapter", adapter)
         return adapter
 
-    def hook(self, name: str) -> Any:
-        return getattr(self.own, name)
-
     @property
     def takes_only_calls(self) -> bool:
         """False for a class with its own ``apply``, which may have other commands."""
