@@ -107,11 +107,28 @@ class Operations(abc.ABC):
         Args:
             path: the file.
             consistency: ``SERIALIZABLE`` saves the state of one member, also without a majority.
+                A member that a command has halted is started again, paused before that command.
             timeout_s: how long to wait for a majority; writing may take longer.
 
         Raises:
             ReadFailed: there is no majority.
             SnapshotFailed, StorageError: the state or the file cannot be written.
+        """
+
+    @abc.abstractmethod
+    async def skip_entry(self, index: int) -> None:
+        """Let the group continue without the command at which members have halted or paused.
+
+        The command may have been acknowledged. Its effect is lost, and members that have applied it
+        take the state of the others. The call returns when the request is on disk; the group
+        follows it as soon as a majority runs. A host records it for its own member, so call it on
+        each halted member. A client sends it to all its endpoints.
+
+        Args:
+            index: the index that the member's status names.
+
+        Raises:
+            InvalidCommand: the member has not stopped at this command.
         """
 
     @abc.abstractmethod
@@ -239,6 +256,7 @@ class BlockingOperations:
     """The operations that concern the whole group, as blocking methods."""
 
     backup = blocking(Operations.backup)
+    skip_entry = blocking(Operations.skip_entry)
     transfer_leadership = blocking(Operations.transfer_leadership)
     list_members = blocking(Operations.list_members)
     members = blocking(Operations.members)

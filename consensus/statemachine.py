@@ -16,7 +16,7 @@ import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, wait
 from pathlib import Path
-from typing import Any, ClassVar, Final, TypeVar
+from typing import Any, ClassVar, Final, NamedTuple, TypeVar
 
 import attrs
 
@@ -315,8 +315,30 @@ def apply_in_slices(apply: Callable[[Entry], Any], entries: Sequence[Entry]) -> 
         if results and time.monotonic() > deadline_s:
             yield None
             deadline_s = time.monotonic() + SLICE_S
-        results.append(apply(entry))
+        try:
+            results.append(apply(entry))
+        except BaseException as error:
+            note_failed_entry(error, entry, results)
+            raise
     return results
+
+
+class FailedEntry(NamedTuple):
+    """The entry that has raised an exception, and the results of those before it in its batch."""
+
+    entry: Entry
+    results: list[Any]
+
+
+def note_failed_entry(error: BaseException, entry: Entry, results: list[Any]) -> None:
+    """Attach the result of ``failed_entry`` to an exception."""
+    vars(error)["_raftyard_entry"] = FailedEntry(entry, results)
+
+
+def failed_entry(error: BaseException) -> FailedEntry | None:
+    """Return the entry that has raised ``error``, unless it came from a machine's own batch."""
+    failed: FailedEntry | None = vars(error).get("_raftyard_entry")
+    return failed
 
 
 def freeze(snapshot: StateSnapshot) -> Steps[StateSnapshot]:

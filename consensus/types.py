@@ -237,8 +237,8 @@ class EngineStatus:
         term: its term.
         leader: the current leader, or None if none is known.
         commit_index: index of the last committed command.
-        log_index: index of the last command in this member's log, or ``commit_index`` if the engine
-            does not know it.
+        log_index: index of the last command in this member's log, at least ``commit_index``. An
+            engine that does not follow it must know it at its start.
         members: the configuration in force, which may not be committed yet.
         has_quorum: whether this member is connected to a majority.
         feature_level: lowest level that any member has declared (see ``Node.propose``). Members
@@ -271,6 +271,7 @@ class NodeStatus:
         removed: whether it halted because the member was removed from its group.
         problems: what needs attention although the node runs, such as a state that differs from
             that of other members or cannot be stored.
+        paused_index: index of the command at which the node is paused, or 0. ``problems`` says why.
     """
 
     engine: EngineStatus
@@ -280,3 +281,4 @@ class NodeStatus:
     halted: str = ""
     removed: bool = False
     problems: tuple[str, ...] = ()
+    paused_index: int = 0

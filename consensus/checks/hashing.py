@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import Future
 from functools import partial
 from typing import Final
@@ -142,11 +142,11 @@ class StateHasher:
         self.schedule()
         return None if self.is_stale else (index, hashes)
 
-    def memory_steps(self) -> Steps[StateHashes]:
-        """Return the hashes of the machines in memory. Commands wait until the last step."""
+    def memory_steps(self, names: Collection[str] = ()) -> Steps[StateHashes]:
+        """Return the hashes of these machines in memory, or of all. Commands wait meanwhile."""
         hashes: StateHashes = {}
         for name, adapter in self._adapters.items():
-            if not adapter.is_durable:
+            if not adapter.is_durable and (name in names or not names):
                 with contextlib.suppress(Exception):  # ``finish`` reports it
                     result = yield from adapter.hash_steps()
                     hashes[name] = _texts((yield from complete_steps(result)))

@@ -13,6 +13,7 @@ from consensus.backup.file import BackupInfo, open_backup
 from consensus.backup.show import write_backup_json
 from consensus.cli.common import EXIT_FAILED, print_table, timeout_s, with_client
 from consensus.cli.flags import parse_founders
+from consensus.failures import notes
 from consensus.hosting.restore import restore_backup
 from consensus.remote.client import SyncClient
 from consensus.types import Consistency
@@ -86,6 +87,38 @@ def snapshot(client: SyncClient, name: str | None) -> None:
     click.echo(f"saved a snapshot at index {index}")
 
 
+@click.command()
+@click.argument("index", type=click.IntRange(min=1), required=False)
+@click.option(
+    "--data-dir",
+    "directories",
+    type=click.Path(path_type=Path),
+    multiple=True,
+    help="The directory of a stopped member, instead of --endpoints. Repeat it for several.",
+)
+@click.option("--force", is_flag=True, help="Also if a directory has stopped at another command.")
+@with_client
+def skip(client: SyncClient, index: int | None, directories: tuple[Path, ...], force: bool) -> None:
+    """Let the group continue without the command at INDEX.
+
+    The command may have been acknowledged; its effect is lost on all members. Without INDEX, this
+    only prints the index at which the member of each --data-dir has stopped.
+    """
+    if index is None:
+        if not directories:
+            raise click.UsageError("Missing argument INDEX; `raftyard status` shows it.")
+        for directory in directories:
+            click.echo(f"{directory} has stopped at index {notes.stopped_at(directory)}")
+        return
+    for directory in directories:
+        notes.skip_entry(directory, index, force=force)
+        click.echo(f"{directory}: the command at index {index} is skipped at the next start")
+    if not directories:
+        client.skip_entry(index)
+        click.echo(f"the command at index {index} is skipped as soon as a majority runs")
+    click.echo(f"warning: {notes.SKIP_WARNING}", err=True)
+
+
 @click.command("transfer-leadership")
 @click.argument("name", required=False)
 @with_client
@@ -128,4 +161,4 @@ def _status_row(endpoint: str, fields: dict[str, Any]) -> list[str]:
     return [endpoint.removeprefix("http://"), *row, state.removeprefix(f"{endpoint} ") or "ok"]
 
 
-COMMANDS = (status, backup, snapshot, transfer_leadership, health)
+COMMANDS = (status, backup, snapshot, skip, transfer_leadership, health)

@@ -117,6 +117,13 @@ DEFAULT_PEER_URL: Final = "http://localhost:2380"
     help="Skip logged calls of this command if the machine does not know it. "
     "Set it on all members.",
 )
+@click.option(
+    "--pause-at",
+    metavar="INDEX",
+    type=click.IntRange(min=0),
+    default=0,
+    help="Apply no command from this index on, to read or back up the state before it.",
+)
 def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
     """Run one member of a group that replicates a state machine.
 
@@ -142,6 +149,7 @@ def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
             loaded,
             create_launcher(settings),
             skip_calls=flags["skip-call"],
+            pause_at=flags["pause-at"],
             checking=flags["checking"],
         )
         tls = certificates.clients

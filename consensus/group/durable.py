@@ -21,10 +21,11 @@ import attrs
 from consensus.errors import DataDamaged, StateUnavailable, StorageError
 from consensus.group.machine import GroupMachine
 from consensus.machines.durable import durable_adapters
+from consensus.machines.exceptions import UncertainFailure
 from consensus.machines.results import load_result
 from consensus.runtime.logs import get_logger
 from consensus.runtime.threadpool import ThreadPool
-from consensus.statemachine import StateSnapshot, Step, Steps, freeze, run_steps
+from consensus.statemachine import StateSnapshot, Step, Steps, failed_entry, freeze, run_steps
 from consensus.storage.durable import sync_directory, sync_file
 from consensus.types import Entry, Position
 
@@ -166,16 +167,28 @@ class DurableGroupMachine(GroupMachine):
 
     def _apply_run(self, name: str, entries: Sequence[Entry]) -> Steps[list[Any]]:
         results: list[Any] = []
-        if name in self._durable:
-            self._required[name] = entries[-1].index
         if name in self._ahead and entries[0].index <= (stored := self._ahead[name].index):
             skipped = [entry for entry in entries if entry.index <= stored]
             unknown = [load_result(None, None)] * len(skipped)
             results = self._stores[name].replay(skipped) if name in self._stores else unknown
             self._router.used.add(name)
         if len(results) < len(entries):
-            results += yield from super()._apply_run(name, entries[len(results) :])
+            try:
+                results += yield from super()._apply_run(name, entries[len(results) :])
+            except UncertainFailure as failure:
+                if (failed := failed_entry(failure)) is not None:
+                    failed.results[:0] = results
+                    self._require(name, entries[: len(failed.results)])
+                raise
+        self._require(name, entries)
         return results
+
+    def _require(self, name: str, applied: Sequence[Entry]) -> None:
+        if applied and name in self._durable:
+            self._required[name] = applied[-1].index
+
+    def _has_stored(self, name: str, index: int) -> bool:
+        return name in self._ahead and self._ahead[name].index >= index
 
     def snapshot(self) -> StateSnapshot:
         if not self.is_consistent():

@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import bisect
 import contextlib
+import hashlib
 import sys
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import takewhile
 from operator import itemgetter
 from pathlib import Path
@@ -16,6 +18,8 @@ from typing import Any, Final
 
 from consensus.checks.monitor import Monitor
 from consensus.errors import InvalidCommand
+from consensus.failures.resolver import Resolver
+from consensus.failures.votes import NO_EFFECT, UNKNOWN_EFFECT
 from consensus.group import headers
 from consensus.group.events import EventHistory
 from consensus.group.records import CallRecords
@@ -23,10 +27,20 @@ from consensus.group.snapshots import CALLS, EVENTS
 from consensus.machines.adapter import Adapter, ReplaceState
 from consensus.machines.calls import decode_call
 from consensus.machines.codec import ValueCodec
+from consensus.machines.durable import DurableAdapter
+from consensus.machines.exceptions import UncertainFailure
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.results import load_result
 from consensus.machines.router import Router
-from consensus.statemachine import SLICE_S, StateMachine, StateSnapshot, Step, Steps, run_steps
+from consensus.statemachine import (
+    SLICE_S,
+    StateMachine,
+    StateSnapshot,
+    Step,
+    Steps,
+    failed_entry,
+    run_steps,
+)
 from consensus.types import Entry, Position
 
 PART_ENTRIES: Final = 1000
@@ -51,14 +65,18 @@ class GroupMachine(StateMachine):
     Args:
         router: the user's machines.
         monitor: its hashes and comparisons pause the commands at certain entries.
+        resolver: decides about commands that have failed on this member, or are skipped.
         replaced: called after the state was replaced.
     """
 
     part_entries = PART_ENTRIES
 
-    def __init__(self, router: Router, monitor: Monitor, replaced: Callable[[], None]) -> None:
+    def __init__(
+        self, router: Router, monitor: Monitor, resolver: Resolver, replaced: Callable[[], None]
+    ) -> None:
         self._router = router
         self._monitor = monitor
+        self._resolver = resolver
         self._hasher = monitor.hasher
         self._replay = monitor.replay
         self._on_replaced = replaced
@@ -138,17 +156,30 @@ class GroupMachine(StateMachine):
         first, records = entries[0].index, self.records
         results: list[Any] = [None] * len(entries)
         runs, repetitions = self._route(entries)
-        deadline_s = monotonic() + SLICE_S
-        for name, run in runs:
+        deadline_s, pending = monotonic() + SLICE_S, runs[::-1]
+        failures: dict[int, UncertainFailure] = {}
+        while pending:
             if len(runs) > 1 and monotonic() > deadline_s:
                 yield None
                 deadline_s = monotonic() + SLICE_S
-            codec = self._codecs.get(name, _PLAIN_CODEC)
-            outcomes = yield from self._apply_run(name, run)
+            name, run = pending.pop()
+            if run[0].index in failures or run[0].index in self._resolver.marked:
+                outcomes = [(yield from self._settle(name, run[0], failures.get(run[0].index)))]
+            else:
+                try:
+                    outcomes = yield from self._apply_run(name, run)
+                except UncertainFailure as failure:
+                    outcomes = self._results_before(failure, name)
+                    failures[run[len(outcomes)].index] = failure
+            if len(outcomes) < len(run) and (failures or run[0].index in self._resolver.marked):
+                # All members must pause at the same command, so earlier commands go first.
+                pending.append((name, run[len(outcomes) :]))
+                pending.sort(key=lambda each: -each[1][0].index)
+                run = run[: len(outcomes)]
             indexes = [entry[1] for entry in run]
             for index, result in zip(indexes, outcomes, strict=True):
                 results[index - first] = result
-            records.keep_results(indexes, outcomes, codec)
+            records.keep_results(indexes, outcomes, self._codecs.get(name, _PLAIN_CODEC))
         for index, name, command, original in repetitions:
             if type(original) is int:
                 original = load_result(records.result(original), self._decoder(name, command))
@@ -169,6 +200,32 @@ class GroupMachine(StateMachine):
 
     def _apply_run(self, name: str, entries: Sequence[Entry]) -> Steps[list[Any]]:
         return self._router.apply_steps(name, entries)
+
+    def _results_before(self, failure: UncertainFailure, name: str) -> list[Any]:
+        """Return the results before a failed command; halt if the machine has its own batches."""
+        failed = failed_entry(failure)
+        if failed is None or self._router.adapters[name].own.apply_steps:
+            raise failure
+        return failed.results
+
+    def _settle(self, name: str, entry: Entry, failure: UncertainFailure | None) -> Steps[Any]:
+        """Return the result of a command about which the members decide."""
+        effect_steps = partial(self._effect_steps, name)
+        apply, is_stored = partial(self._apply_run, name), self._has_stored(name, entry.index)
+        return self._resolver.settle(entry, failure, apply, effect_steps, is_stored=is_stored)
+
+    def _has_stored(self, name: str, index: int) -> bool:
+        """Return whether a machine has the state after ``index`` on disk, from before its start."""
+        return False
+
+    def _effect_steps(self, name: str) -> Steps[str]:
+        """Return what a failed command has left in a machine; see ``Vote.effect``."""
+        if isinstance(self._router.adapters.get(name), DurableAdapter):
+            return NO_EFFECT
+        hashes = (yield from self._hasher.memory_steps([name])).get(name)
+        if hashes is None:
+            return UNKNOWN_EFFECT
+        return hashlib.sha256(repr(sorted(hashes.items())).encode()).hexdigest()[:32]
 
     def _route(self, entries: Sequence[Entry]) -> tuple[list[Run], list[Any]]:
         """Return the commands to apply, and the others with the result of ``CallRecords.admit``.
@@ -292,8 +349,10 @@ class PlainGroupMachine(GroupMachine):
 
     part_entries = sys.maxsize
 
-    def __init__(self, router: Router, monitor: Monitor, replaced: Callable[[], None]) -> None:
-        super().__init__(router, monitor, replaced)
+    def __init__(
+        self, router: Router, monitor: Monitor, resolver: Resolver, replaced: Callable[[], None]
+    ) -> None:
+        super().__init__(router, monitor, resolver, replaced)
         self._adapter: Adapter = router.adapters[router.unnamed]
 
     def open_storage(self, directory: Path) -> None:
@@ -310,8 +369,18 @@ class PlainGroupMachine(GroupMachine):
         return self._adapter.query(request)
 
     def _apply_part(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
-        results = yield from self._adapter.apply_steps(entries)
-        self._applied_runs([(self._router.unnamed, [])], entries[-1])
+        name = self._router.unnamed
+        if entries[0].index in self._resolver.marked:  # the applier passes it alone
+            results = [(yield from self._settle(name, entries[0], None))]
+        else:
+            try:
+                results = yield from self._adapter.apply_steps(entries)
+            except UncertainFailure as failure:  # of a method machine inside this one
+                results = self._results_before(failure, name)
+                results.append((yield from self._settle(name, entries[len(results)], failure)))
+                if rest := entries[len(results) :]:
+                    results += yield from self._apply_part(rest)
+        self._applied_runs([(name, [])], entries[-1])
         return results
 
     def snapshot(self) -> StateSnapshot:

@@ -14,6 +14,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.checks.monitor import Monitor
+from consensus.checks.programs import is_current
 from consensus.engine import Engine
 from consensus.errors import (
     ConfigError,
@@ -24,6 +25,7 @@ from consensus.errors import (
     StorageError,
     Unsupported,
 )
+from consensus.failures.resolver import Resolver
 from consensus.group.admission import Admission
 from consensus.group.durable import DurableGroupMachine, machine_directory
 from consensus.group.events import Event, position_after
@@ -67,6 +69,7 @@ class GroupMember:
         machine: the user's machine, which may be a set.
         engine: the node's engine.
         context: the node's settings for its machines.
+        resolver: decides about failed commands.
         checking: whether each call is checked.
         compare: whether members also compare the states of a plain machine.
     """
@@ -76,13 +79,15 @@ class GroupMember:
         machine: StateMachine,
         engine: Engine,
         context: NodeContext,
+        resolver: Resolver,
         *,
         checking: bool,
         compare: bool,
     ) -> None:
         self.adapter = adapter_of(machine)
         self._engine = engine
-        self._context = attrs.evolve(context, members_are_current=self._members_are_current)
+        self._resolver = resolver
+        self._context = attrs.evolve(context, members_are_current=self.members_are_current)
         self.deduplicates = _takes_calls(self.adapter)
         """False for a plain machine, whose commands have no headers and emit no events."""
         self.is_compared = compare or self.deduplicates
@@ -133,9 +138,16 @@ class GroupMember:
             for method, stats in adapter.stats.copy().items()
         }
 
-    def _members_are_current(self) -> bool:
+    def members_are_current(self) -> bool:
+        """Return whether all members can read the formats of this release."""
         with contextlib.suppress(ConsensusError):  # the engine does not run
-            return self._engine.all_members_run(NEWEST_FORMATS_RELEASE)
+            if self._engine.all_members_run(NEWEST_FORMATS_RELEASE):
+                return True
+            if self._engine.peer_releases() is None:  # only the members' reports tell
+                programs = self.monitor.exchange.table.programs()
+                return all(
+                    is_current(programs.get(each.id)) for each in self._engine.status().members
+                )
         return False
 
     def _resolve(self, name: str) -> str:
@@ -170,7 +182,7 @@ class GroupMember:
     def _new_machine(self) -> GroupMachine:
         kind = DurableGroupMachine if self.adapter.is_durable else GroupMachine
         kind = kind if self.deduplicates else PlainGroupMachine
-        return kind(self._router, self.monitor, self.admission.update_setup)
+        return kind(self._router, self.monitor, self._resolver, self.admission.update_setup)
 
     def _attach(self, name: str, adapter: Adapter) -> None:
         router, record = self._router, self._record

@@ -48,6 +48,7 @@ def describe(status: NodeStatus, notes: Sequence[str] = ()) -> dict[str, Any]:
         "applied_index": status.applied_index,
         "pending_proposals": status.pending_proposals,
         "halted": status.halted,
+        "paused_index": status.paused_index,
         "problems": list(status.problems),
         "members": [
             {**attrs.asdict(member), "context": encode_result(member.context)}
@@ -73,6 +74,7 @@ class ClientApplication(MonitoringApplication):
             ("POST", "/snapshot"): self._snapshot,
             ("POST", "/leader"): self._transfer_leadership,
             ("POST", "/rebuild"): self._rebuild,
+            ("POST", "/skip"): self._skip_entry,
             **self.routes,
         }
         if os.environ.get(SERVE_STATE_VARIABLE) == "1":
@@ -133,6 +135,12 @@ class ClientApplication(MonitoringApplication):
 
     async def _rebuild(self, request: Request) -> dict[str, Any]:
         await self._operations.rebuild(_timeout_s(request))
+        return {"outcome": CHANGED}
+
+    async def _skip_entry(self, request: Request) -> dict[str, Any]:
+        if type(index := request.get("index")) is not int:
+            raise BadRequest("'index' must be the index of a command")
+        await self._operations.skip_entry(index)
         return {"outcome": CHANGED}
 
 

@@ -8,17 +8,27 @@ import datetime
 import json
 import time
 from collections.abc import AsyncGenerator, Collection, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from consensus.backup.file import BackupInfo, encode_backup
-from consensus.errors import ConsensusError, Halted, ReadFailed, Removed, SnapshotFailed
+from consensus.errors import (
+    ConsensusError,
+    Halted,
+    InvalidCommand,
+    ReadFailed,
+    Removed,
+    SnapshotFailed,
+)
+from consensus.failures import messages, notes
 from consensus.hosting import leader
 from consensus.hosting.runner import Runner
 from consensus.machines.machine_record import FILE_NAME
 from consensus.node.node import Node
 from consensus.operations import TIMEOUT_S, Health, Operations, save_backup
 from consensus.runtime.extras import needs_extra
+from consensus.runtime.threads import in_thread
 from consensus.storage.directory import stored_group
 from consensus.types import Consistency, Member, MemberChange, NodeStatus, Position, RemoveMember
 
@@ -113,6 +123,8 @@ class LocalOperations(Operations):
         """Yield the content of a backup file. The member applies commands meanwhile."""
         if consistency is Consistency.LINEARIZABLE:
             await self._runner.wait_ready(timeout_s)
+        elif stopped_at := self._runner.node.stopped_at:
+            await self._runner.reopen(pause_at=stopped_at[0])
         elif self._runner.is_catching_up or not self._runner.node.engine.has_state:
             raise ReadFailed("this member has not received the state yet: use another one")
         node = self._runner.node
@@ -128,6 +140,16 @@ class LocalOperations(Operations):
             yield bytes(block)
         finally:
             snapshot.release()
+
+    async def skip_entry(self, index: int) -> None:
+        node = self._runner.node
+        if not node.stopped_at or node.engine.data_directory is None:
+            return await node.skip_entry(index)
+        if node.stopped_at != range(index, index + 1):
+            raise InvalidCommand(messages.not_stopped_at(index, node.stopped_at))
+        await self._runner.wait_ended()
+        await in_thread(partial(notes.skip_entry, node.engine.data_directory, index, force=True))
+        return await self._runner.reopen()
 
     async def transfer_leadership(
         self, target: str | None = None, timeout_s: float | None = None

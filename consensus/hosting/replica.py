@@ -66,6 +66,7 @@ class Replica(ThreadedMember):
             True if ``add_member`` has added it; ``members`` is then the result of that call.
         timeout_s: how long a call may take, in seconds, including the wait for a leader.
         skip_calls: names of commands and machines that were removed from the program.
+        pause_at: apply no command from this index on, to read the state before that command.
         secret: authenticates and encrypts the connections of members and clients.
         client_address: "host:port" on which to serve clients.
         client_tls: TLS of the client port, instead of the secret.
@@ -91,6 +92,7 @@ class Replica(ThreadedMember):
         join: bool | str = False,
         timeout_s: float = TIMEOUT_S,
         skip_calls: Sequence[str] = (),
+        pause_at: int = 0,
         secret: str | bytes | None = None,
         client_address: str | None = None,
         client_tls: ssl.SSLContext | None = None,
@@ -131,7 +133,12 @@ class Replica(ThreadedMember):
 
         def create_host(machine: StateMachine) -> RunnerThread:
             runner = Runner(
-                machine, launcher, skip_calls=skip_calls, checking=checking, clock=clock
+                machine,
+                launcher,
+                skip_calls=skip_calls,
+                checking=checking,
+                clock=clock,
+                pause_at=pause_at,
             )
             if client_address or metrics_address:
                 from consensus.hosting.port import ClientPort, MetricsPort

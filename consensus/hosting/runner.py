@@ -85,7 +85,7 @@ class Runner:
     the reason.
 
     Args:
-        machine, skip_calls, checking, clock: see ``Node``.
+        machine, skip_calls, checking, clock, pause_at: see ``Node``.
         launcher: provides the engine.
         node: the first node, if the host has created it.
 
@@ -102,11 +102,12 @@ class Runner:
         skip_calls: Sequence[str] = (),
         checking: bool = False,
         clock: Clock | None = None,
+        pause_at: int = 0,
         node: Node | None = None,
     ) -> None:
         self._machine = machine
         self._launcher = launcher
-        self._new_node: Callable[[Engine], Node] = partial(
+        self._new_node: Callable[..., Node] = partial(
             Node,
             machine,
             answer=LeaderService(lambda: self.node).answer,
@@ -114,6 +115,7 @@ class Runner:
             checking=checking,
             clock=clock,
             compare=True,
+            pause_at=pause_at,
         )
         self.link = NodeLink(node or self._new_node(launcher.engine))
         self.link.will_restart = self._may_restart
@@ -214,6 +216,31 @@ class Runner:
         self._rebuilt_s.clear()
         self.node.rebuild(reason)
 
+    async def reopen(self, pause_at: int = 0) -> None:
+        """Start a member again that a command has halted.
+
+        Args:
+            pause_at: see ``Node``. The call then returns when the member has reached that command.
+
+        Raises:
+            Halted: the host cannot start the member again, or it has halted again.
+        """
+        halted = self.node
+        await self._ended.wait()
+        if self.node is halted and (self._starting is None or self._starting.done()):
+            if not self._can_restart():
+                raise Halted(f"start this member again to continue. It has halted: {self._failure}")
+            self._starting = asyncio.create_task(self._reopen(pause_at))
+        await self.start()
+        if pause_at:
+            await self.node.wait_paused()
+
+    async def _reopen(self, pause_at: int) -> None:
+        await self._start_node(pause_at=pause_at)
+        self._failure = ""
+        self._ended.clear()
+        self._supervising = asyncio.create_task(self._supervise())
+
     def _task_failed(self, error: Exception) -> None:
         self.node.halt(str(error))
 
@@ -227,10 +254,10 @@ class Runner:
             await port.start()
         self._supervising = asyncio.create_task(self._supervise())
 
-    async def _start_node(self) -> None:
+    async def _start_node(self, **options: int) -> None:
         engine = await self._launcher.prepare()
-        node = self.node if engine is self.node.engine else self._new_node(engine)
-        if not self.rebuilds:  # otherwise callers see the halted node until this one runs
+        node = self.node if engine is self.node.engine else self._new_node(engine, **options)
+        if self._supervising is None:  # otherwise callers see the halted node until this one runs
             self.link.node = node
         try:
             await node.start()
@@ -305,11 +332,14 @@ class Runner:
         self._rebuilt_s = recent
         return (
             self.node.wants_restart
-            and not (self._stopping.is_set() or self._ended.is_set())
+            and not self._ended.is_set()
             and len(recent) < REBUILDS_MAX
-            and self._launcher.can_restart
-            and _can_reopen(self._machine)
+            and self._can_restart()
         )
+
+    def _can_restart(self) -> bool:
+        can_start = self._launcher.can_restart and not self._stopping.is_set()
+        return can_start and _can_reopen(self._machine)
 
     async def _close(self) -> None:
         if self._starting is not None:

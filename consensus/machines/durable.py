@@ -9,16 +9,17 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import wait
 from typing import Any, ClassVar, NamedTuple
 
+from consensus.errors import UncertainError
 from consensus.machines.adapter import Adapter, bind_overrides
 from consensus.machines.calls import decode_call
 from consensus.machines.codec import dumps_json
-from consensus.machines.exceptions import depends_on_member
+from consensus.machines.exceptions import UncertainFailure
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.method_machine import MethodMachine
 from consensus.machines.query_threads import QueryThreads
 from consensus.machines.results import dump_result, load_result
 from consensus.runtime.threadpool import ThreadPool
-from consensus.statemachine import NodeContext, Step, Steps
+from consensus.statemachine import NodeContext, Step, Steps, note_failed_entry
 from consensus.types import Entry, Position
 
 
@@ -62,6 +63,8 @@ class DurableAdapter(MethodAdapter):
         self._events: dict[int, Sequence[str]] = {}
         self._stored: dict[int, tuple[str | None, Sequence[str]]] | None = None
         self._checkpoint_index = 0
+        self.ordinary_errors = type(machine).ordinary_errors
+        self._last_begun: Entry | None = None
         self.store = StoreMethods(**bind_overrides(machine, StoreMethods._fields))
 
     @property
@@ -77,16 +80,32 @@ class DurableAdapter(MethodAdapter):
 
     def apply_calls(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         self._stored = None
-        results: list[Any] = yield from self._in_writer(self.apply_all, entries)
+        try:
+            results: list[Any] = yield from self._in_writer(self.apply_all, entries)
+        except UncertainFailure:
+            self._publish_committed()
+            raise
+        self._publish_committed()
+        return results
+
+    def _publish_committed(self) -> None:
         for index, events in self._events.items():
             super().publish(index, events)
-        return results
 
     def apply_all(self, entries: Sequence[Entry]) -> list[Any]:
         self._events = {}
         results: list[Any] = []
-        while len(results) < len(entries):
-            results += self._apply_transaction(entries[len(results) :])
+        end, failure = len(entries), None
+        while len(results) < end:
+            try:
+                results += self._apply_transaction(entries[len(results) : end])
+            except UncertainFailure as error:  # the commands before it run again
+                failure, end = error, entries.index(self._last_begun)
+                committed = entries[len(results)].index
+                self._events = {k: each for k, each in self._events.items() if k < committed}
+        if failure is not None:
+            note_failed_entry(failure, entries[end], results)
+            raise failure
         return results
 
     def _apply_transaction(self, entries: Sequence[Entry], failure: Any = None) -> list[Any]:
@@ -95,6 +114,7 @@ class DurableAdapter(MethodAdapter):
         self.store.begin_batch()
         try:
             for entry in entries:
+                self._last_begun = entry
                 is_known = failure is not None and entry is entries[-1]
                 results.append(failure if is_known else self._apply_one(entry))
                 if self.store.ends_batch():
@@ -102,6 +122,8 @@ class DurableAdapter(MethodAdapter):
             self._commit(entries[: len(results)], results)
         except BaseException as error:
             self.store.abort_batch()
+            if isinstance(error, UncertainError):  # from the commit
+                raise self._uncertain_failure(error, decode_call(entry.command)) from None
             if not isinstance(error, RolledBack) or is_known:
                 raise
             failure = results[-1]
@@ -137,9 +159,6 @@ class DurableAdapter(MethodAdapter):
     ) -> Any:
         with self.store.command_scope():
             return function(machine, **arguments)
-
-    def halts_member(self, error: BaseException) -> bool:
-        return depends_on_member(error, type(self.machine), self.machine.ordinary_errors)
 
     def publish(self, index: int, events: Sequence[str]) -> None:
         self._events[index] = events
@@ -204,7 +223,8 @@ class DurableMethodMachine(MethodMachine, adapter=DurableAdapter):
     query_threads: ClassVar[int] = 4
     ordinary_errors: ClassVar[tuple[type[Exception], ...]] = ()
     """Errors of the store that all members have alike, and that therefore reach the caller. A
-    ``StorageError`` halts the member, and after ``DataDamaged`` it is rebuilt from the others."""
+    ``StorageError`` halts the member, and after ``DataDamaged`` it is rebuilt from the others.
+    The members vote about an ``UncertainError``."""
 
     @abc.abstractmethod
     def begin_batch(self) -> None:
@@ -231,7 +251,8 @@ class DurableMethodMachine(MethodMachine, adapter=DurableAdapter):
             obsolete_index: the outcomes of batches up to this index can be deleted.
 
         Raises:
-            RolledBack: because of the last command, for which ``ends_batch`` was true.
+            RolledBack, UncertainError: because of the last command, for which ``ends_batch`` was
+                true.
         """
 
     @abc.abstractmethod

@@ -9,6 +9,7 @@ from __future__ import annotations
 import builtins
 import contextlib
 import dis
+import enum
 import errno
 import functools
 import inspect
@@ -18,39 +19,71 @@ from types import ModuleType, TracebackType
 from typing import Any, Final
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from consensus.errors import CommandFailed, ConsensusError, Refused, StorageError
+from consensus.errors import CommandFailed, ConsensusError, Refused, StorageError, UncertainError
 from consensus.machines.code import is_own_code, own_functions, referenced_values
 from consensus.machines.codec.classes import own_bases
 from consensus.machines.signatures import MethodTable
 
-_ALWAYS_OF_ONE_MEMBER: Final = (MemoryError, StorageError)
 _OF_THE_SYSTEM: Final = (OSError, RecursionError, ImportError, SystemError)
-_STORAGE_MODULES: Final = frozenset({"lmdb", "sqlite3", "dbm"})
+_DATABASE_MODULES: Final = frozenset({"lmdb", "sqlite3", "dbm"})
+"""Libraries that any command may use, and whose errors can come from the host's disk."""
 _RESOURCE_ERRNOS: Final = (
     *(errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EROFS),
-    *(errno.EMFILE, errno.ENFILE, errno.ENOMEM),
+    *(errno.EMFILE, errno.ENFILE),
 )
 _NOT_CREATED: Final = (ConsensusError, StopIteration, StopAsyncIteration, BaseExceptionGroup)
 """A caller would mistake these for errors of the group or the end of a loop, or cannot make one."""
 _BUILT_IN_ATTRIBUTES: Final = ("errno", "strerror", "filename", "sqlite_errorcode")
 
 
-def depends_on_member(error: BaseException, machine: type, ordinary: tuple[type, ...] = ()) -> bool:
-    """Return whether an error, or one of its causes, may occur on one member only."""
+class Origin(enum.IntEnum):
+    """Where the cause of a command's exception is. A later one takes precedence."""
+
+    COMMAND = enum.auto()
+    """In the command or its arguments: every member gets the exception, and so does the caller."""
+    UNCERTAIN = enum.auto()
+    """There or in this member's host: the members vote."""
+    HOST = enum.auto()
+    """In this member's host: the member halts."""
+
+
+class UncertainFailure(Exception):
+    """A command has raised ``error``, whose origin is uncertain; ``result`` is for its caller."""
+
+    def __init__(self, error: BaseException, result: Any) -> None:
+        super().__init__(type(error).__name__)
+        self.error = error
+        self.result = result
+        self.cause = type(error).__name__
+
+
+def origin_of(error: BaseException, machine: type, ordinary: tuple[type, ...] = ()) -> Origin:
+    """Return the origin of an error and its causes; ``ordinary`` are errors of the command."""
+    origin, seen, is_handled = Origin.COMMAND, set(), False
     cause: BaseException | None = error
-    seen = set()
     while cause is not None and id(cause) not in seen:
         seen.add(id(cause))
         if isinstance(cause, ZoneInfoNotFoundError):  # its cause is a failed import
-            return not _has_time_zones()
-        modules = {kind.__module__.partition(".")[0] for kind in type(cause).__mro__}
-        of_storage = modules & _STORAGE_MODULES and not isinstance(cause, ordinary)
-        if isinstance(cause, _ALWAYS_OF_ONE_MEMBER) or of_storage:
-            return True
-        if is_system_error(cause, machine):
-            return True
+            return origin if _has_time_zones() else Origin.HOST
+        own = _own_origin(cause, machine, ordinary)
+        if own is Origin.HOST or not is_handled:
+            origin = max(origin, own)
+        is_handled |= cause.__suppress_context__ and cause.__cause__ is None  # ``from None``
         cause = cause.__cause__ or cause.__context__
-    return False
+    return origin
+
+
+def _own_origin(error: BaseException, machine: type, ordinary: tuple[type, ...]) -> Origin:
+    if isinstance(error, StorageError):
+        return Origin.HOST
+    if is_system_error(error, machine):
+        is_host = isinstance(error, ImportError) or getattr(error, "errno", 0) in _RESOURCE_ERRNOS
+        return Origin.HOST if is_host else Origin.UNCERTAIN
+    modules = {kind.__module__.partition(".")[0] for kind in type(error).__mro__}
+    of_database = modules & _DATABASE_MODULES and not isinstance(error, ordinary)
+    if of_database or isinstance(error, MemoryError | UncertainError):
+        return Origin.UNCERTAIN
+    return Origin.COMMAND
 
 
 def _has_time_zones() -> bool:
@@ -63,7 +96,7 @@ def is_system_error(error: BaseException, machine: type) -> bool:
     """Return whether the system raised an error, and not a ``raise`` in the program's code."""
     if not isinstance(error, _OF_THE_SYSTEM):
         return False
-    if getattr(error, "errno", None) in _RESOURCE_ERRNOS:
+    if getattr(error, "errno", None) in (*_RESOURCE_ERRNOS, errno.ENOMEM):
         return True
     # The standard library also reports some invalid arguments as an OSError.
     is_invalid = type(error) is OSError and error.errno in (None, errno.EOVERFLOW)
@@ -142,8 +175,9 @@ def _new_failure(kind: Any, values: Mapping[str, Any]) -> Exception:
 def _failure_class(kind: type[Exception]) -> type[Exception]:
     """Return a subclass of ``kind`` and ``CommandFailed``, with the text of the latter."""
     namespace = {
-        "__module__": kind.__module__,
-        "__qualname__": kind.__qualname__,
+        # The text begins with the name of ``kind``, so a traceback names the other base.
+        "__module__": CommandFailed.__module__,
+        "__qualname__": CommandFailed.__qualname__,
         "__str__": lambda self: vars(self).get("_text") or kind.__str__(self),
         "__reduce__": lambda self: (_new_failure, (kind, {"args": self.args, **vars(self)})),
     }

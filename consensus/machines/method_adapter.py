@@ -18,7 +18,7 @@ from typing import Any, ClassVar, Final, Self
 
 import attrs
 
-from consensus.errors import ConsensusError, InvalidCommand, Refused
+from consensus.errors import ConsensusError, InvalidCommand, Refused, UncertainError
 from consensus.machines.adapter import Adapter, ReplaceState
 from consensus.machines.calls import Call, decode_call, split_call
 from consensus.machines.codec import (
@@ -30,7 +30,7 @@ from consensus.machines.codec import (
     hash_steps,
     read_steps,
 )
-from consensus.machines.exceptions import depends_on_member
+from consensus.machines.exceptions import Origin, UncertainFailure, origin_of
 from consensus.machines.frames import read_sections
 from consensus.machines.results import (
     ErrorResult,
@@ -124,6 +124,8 @@ class MethodAdapter(Adapter):
         self.observer = Observer()
         self.stats: defaultdict[str, CommandStats] = defaultdict(CommandStats)
         self._apply_one = self._run_own_apply if self.own.apply else self.apply_call
+        self.ordinary_errors: tuple[type[Exception], ...] = ()
+        """Errors of a database that every member gets alike."""
         self._unfrozen: list[JsonSnapshot] = []
         """Snapshots that still refer to the current state."""
         self._is_trial = False
@@ -274,9 +276,15 @@ class MethodAdapter(Adapter):
         except BaseException as error:
             del running.events[events:]
             if not isinstance(error, Refused):
-                if self.machine._raftyard_options.halt_on_error or self.halts_member(error):
+                kind = type(self.machine)
+                origin = origin_of(error, kind, self.ordinary_errors)
+                if kind._raftyard_options.halt_on_error or origin is Origin.HOST:
                     raise
-                _log_failure(f"{type(self.machine).__name__}.{method.name}", error)
+                if origin is Origin.UNCERTAIN and self.context is None:
+                    raise
+                _log_failure(f"{kind.__name__}.{method.name}", error)
+                if origin is Origin.UNCERTAIN:
+                    raise self._uncertain_failure(error, call) from None
             return self._exception_result(error, call)
 
     def invoke(
@@ -297,9 +305,10 @@ class MethodAdapter(Adapter):
         self.freeze_snapshots()
         return self.invoke(self.machine, function, {}, atomic)
 
-    def halts_member(self, error: BaseException) -> bool:
-        """Return whether other members may have run the command without this error."""
-        return depends_on_member(error, type(self.machine))
+    def _uncertain_failure(self, error: BaseException, call: Call) -> UncertainFailure:
+        error = error.__cause__ or error if isinstance(error, UncertainError) else error
+        traceback.clear_frames(error.__traceback__)  # their variables may have exhausted the memory
+        return UncertainFailure(error, self._exception_result(error, call))
 
     def publish(self, index: int, events: Sequence[str]) -> None:
         if self.context is not None:

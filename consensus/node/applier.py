@@ -3,31 +3,48 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import heapq
 import math
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from concurrent.futures import Future, wait
 from functools import partial
 from itertools import accumulate, count, repeat
 from typing import Any, Final
 
+from consensus.engine import Engine
 from consensus.errors import (
     ConsensusError,
     DataDamaged,
     OutcomeUnknown,
     SnapshotFailed,
+    StateUnavailable,
     StorageError,
 )
+from consensus.failures import messages
+from consensus.failures.progress import ReplayProgress
+from consensus.failures.resolver import Pause, Resolver
+from consensus.failures.votes import PREFIX
 from consensus.machines.codec import InvalidValue, snapshot_error
+from consensus.machines.exceptions import UncertainFailure
 from consensus.machines.unknown_calls import UnknownCall
 from consensus.node.proposals import ProposalQueue
 from consensus.runtime.clock import SteadyClock
 from consensus.runtime.logs import get_logger, without_message
-from consensus.runtime.steps import call_when_done, is_waiting
-from consensus.statemachine import SLICE_S, StateMachine, StateSnapshot, Step, Steps, T, freeze
-from consensus.types import Committed, Entry, Position
+from consensus.runtime.steps import call_when_done, is_waiting, wait_steps
+from consensus.statemachine import (
+    SLICE_S,
+    StateMachine,
+    StateSnapshot,
+    Step,
+    Steps,
+    T,
+    failed_entry,
+    freeze,
+)
+from consensus.types import Committed, EngineStatus, Entry, Position
 
 log = get_logger(__name__)
 
@@ -41,6 +58,7 @@ MERGED_COMMANDS_MAX: Final = 1000
 """Batches that waited for another thread are applied together, up to this many commands."""
 
 _new: Final = tuple.__new__
+_VOTE_PREFIXES: Final = repeat(PREFIX)
 
 Batch = Sequence[Committed]
 
@@ -49,12 +67,15 @@ class Applier:
     """Applies committed commands to one state machine in log order.
 
     One task runs at a time, in steps: applying a batch, freezing a snapshot, or other work for
-    which the state must not change. Batches that are committed meanwhile wait.
+    which the state must not change. Batches that are committed meanwhile wait. They also wait
+    while the member is paused at a command; see ``consensus.failures``.
 
     Args:
         machine: the state machine; ``start`` replaces it.
+        engine: delivers the commands.
         clock: follows the timestamps of applied commands.
         proposals: receives the results.
+        resolver: receives the votes in the log, and decides where the member pauses.
         halt: ``Node.halt``, called if the machine fails; nothing is applied afterwards.
         rebuild: called with the reason if the machine's data on disk are damaged.
     """
@@ -62,8 +83,10 @@ class Applier:
     def __init__(
         self,
         machine: StateMachine,
+        engine: Engine,
         clock: SteadyClock,
         proposals: ProposalQueue,
+        resolver: Resolver,
         *,
         halt: Callable[..., None],
         rebuild: Callable[[str], None],
@@ -72,6 +95,8 @@ class Applier:
         self._name = type(machine).__name__
         self._clock = clock
         self._proposals = proposals
+        self._engine = engine
+        self._resolver = resolver
         self._halt = halt
         self._rebuild = rebuild
         self.applied = Position()
@@ -84,22 +109,45 @@ class Applier:
         """The batch of which the state may contain a part."""
         self._awaited: Step = None
         self._merges = False
-        self._restoring = False
+        self._restoring = self._is_stopping = False
         self._step_began_s = 0.0
-        self._delivered_index = 0
+        self.delivered_index = 0
         self._deferred: deque[Batch] = deque()
         self._next_slice: asyncio.Handle | None = None
         self._slow_apply_logged_s = -math.inf
         self._failed: ConsensusError | None = None
+        self._at_start: EngineStatus | None = None
+        self._progress: ReplayProgress | None = None
+        self._careful_until: float = math.inf
+        """Commands up to this index are applied with a record of the progress."""
+        self._held: Pause | None = None
+        """No batch begins before it is done."""
+        self._paused = asyncio.Event()
+        self.stopped_at = range(0)
+        """The commands of which one has halted the member."""
 
     def start(self, machine: StateMachine) -> None:
         """Continue from the position that the machine has on disk."""
         self._machine = machine
         self._set_applied(machine.position())
 
+    def engine_started(self) -> EngineStatus:
+        """Note where the log of the member's last run has ended."""
+        self._at_start = self._at_start or self._engine.status()
+        return self._at_start
+
+    async def stop(self) -> None:
+        """Apply no further batch, and record that for the next start. The engine still runs."""
+        self._is_stopping = True
+        with contextlib.suppress(ConsensusError):  # the node has halted, or the disk has failed
+            if self._progress is not None and not self._failed:
+                await wait_steps(self._resolver.close_steps(self.delivered_index))
+
     def close(self) -> None:
         """Stop freezing snapshots: the machine is about to be closed."""
         self._clear_deferred()
+        if self._progress is not None and not (self.stopped_at or self._resolver.paused_index):
+            self._progress.record(range(0))
 
     def fail(self, error: ConsensusError) -> None:
         """Apply nothing further, and raise ``error`` in callers of ``wait_applied``."""
@@ -122,15 +170,35 @@ class Applier:
         await future
 
     async def wait_delivered(self) -> None:
-        """Wait until the batches that the engine has delivered so far are applied."""
-        if (self._applying or self._deferred) and not self._failed:
-            await self.wait_applied(self._delivered_index)
+        """Wait until the batches that the engine has delivered so far are applied, or a pause."""
+        if (self._applying or self._deferred) and not (self._failed or self._paused.is_set()):
+            await self._unless_paused(self.wait_applied(self.delivered_index))
+
+    def pause_reason(self) -> str:
+        """Return why the member is paused, or ""."""
+        return self._resolver.problem()
+
+    async def wait_paused(self, index: int) -> None:
+        """Wait until the member is paused, or has applied ``index``."""
+        await self._unless_paused(self.wait_applied(index))
+
+    async def _unless_paused(self, waiting: Coroutine[Any, Any, Any]) -> None:
+        tasks = asyncio.create_task(waiting), asyncio.create_task(self._paused.wait())
+        try:
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            unfinished = [task.cancel() for task in tasks]
+        if not unfinished[0]:
+            tasks[0].result()
 
     def apply(self, batch: Batch) -> None:
         """Apply a batch, or defer it while a snapshot is frozen or another batch is applied."""
-        if not batch or self._failed:
+        if not batch or self._failed or self._is_stopping:
             return
-        self._delivered_index = batch[-1].index + len(batch[-1].commands) - 1
+        self.delivered_index = batch[-1].index + len(batch[-1].commands) - 1
+        for run in batch:
+            if any(map(bytes.startswith, run.commands, _VOTE_PREFIXES)):
+                self._read_votes(run)
         if self._tasks or self._deferred:
             self._deferred.append(batch)
             return
@@ -138,13 +206,19 @@ class Applier:
         self._step()
         self._schedule()
 
+    def _read_votes(self, run: Committed) -> None:
+        for index, command in enumerate(run.commands, run.index):
+            if command.startswith(PREFIX):
+                self._resolver.read_ahead(command, index)
+                self._proposals.resolve([run.after(index - 1).up_to(index)], [None])
+
     def unapplied(self) -> Batch:
         """Return the delivered commands that are not completely applied, in log order."""
         return [run for batch in (self._applying, *self._deferred) for run in batch]
 
     def finish_applying(self) -> None:
         """Apply the rest of a batch without pauses, so that the state is that of ``applied``."""
-        while self._applying and not self._failed:
+        while self._applying and not self._failed and type(self._awaited) is not Pause:
             if self._awaited is not None:
                 wait([self._awaited])
             self._step()
@@ -152,12 +226,12 @@ class Applier:
 
     async def between_batches(self) -> None:
         """Wait for the end of the running batch. No other begins before the caller's next await."""
-        while self._applying and not self._failed:
+        while self._applying and not (self._failed or self._paused.is_set()):
             reached = asyncio.Event()
             resume: Future[None] = Future()
             self._add_task(_pause(reached, resume))
             try:
-                await reached.wait()
+                await self._unless_paused(reached.wait())
             finally:
                 resume.set_result(None)
 
@@ -170,6 +244,8 @@ class Applier:
         result: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         if self._restoring:
             raise SnapshotFailed("the state is being restored")
+        if type(self._awaited) is Pause:
+            raise StateUnavailable(self._resolver.problem())
         self._add_task(_deliver(steps, result))
         return await result
 
@@ -191,6 +267,8 @@ class Applier:
                 raise
         if self._awaited is not None:
             self._merges = True
+            if type(self._awaited) is Pause:
+                self._set_paused()
             resume = partial(self._resume, self._awaited)
             call_when_done(self._awaited, asyncio.get_running_loop(), resume)
 
@@ -200,43 +278,109 @@ class Applier:
             if self._next_slice is None:
                 self._run_slice()
 
+    def _set_paused(self) -> None:
+        if self._progress is not None:
+            self._progress.record(range(index := self._resolver.paused_index, index + 1))
+        self._paused.set()
+        self._proposals.refusal = self._resolver.problem
+
+    def _end_pause(self) -> None:
+        if self._paused.is_set() and not self._resolver.paused_index:
+            self._paused.clear()
+            self._proposals.refusal = None
+            if self._progress is not None:
+                self._progress.record(range(0))
+
+    def _has_work(self) -> bool:
+        has_batch = bool(self._deferred) and not is_waiting(self._held)
+        return (bool(self._tasks) or has_batch) and self._awaited is None
+
     def _schedule(self) -> None:
-        if (self._tasks or self._deferred) and self._next_slice is None and self._awaited is None:
+        if (self._tasks or self._deferred) and self._next_slice is None and self._has_work():
             self._next_slice = asyncio.get_running_loop().call_soon(self._run_slice)
 
     def _apply_steps(self, batch: Batch) -> Steps[None]:
         self._applying = batch
         entries = _entries(batch, self.applied.clock_ms)
-        first, last = entries[0], entries[-1]
-        if first.index != self.applied.index + 1:
+        first = entries[0].index
+        if first != self.applied.index + 1:
             self._halt(
-                f"the engine delivered index {first.index} "
-                f"after index {self.applied.index} was applied"
+                f"the engine delivered index {first} after index {self.applied.index} was applied"
             )
             return
         try:
-            results = yield from self._machine.apply_steps(entries)
-            if len(results) != len(entries):
-                raise RuntimeError(f"{len(results)} results for {len(entries)} entries")
+            if first <= self._careful_until or self._resolver.marked:
+                yield from self._apply_in_parts(entries)
+            else:
+                self._finish(batch, entries, (yield from self._machine.apply_steps(entries)))
         except DataDamaged as error:
             self._rebuild(str(error))
-            return
         except StorageError as error:
             self._halt(f"the state machine failed: {error}. Remove the cause and start it again")
-            return
         except (Exception, SystemExit) as error:
-            self._halt_after(
-                error,
-                f"the state machine failed in the batch that begins at index {first.index}: {{}}. "
-                "Nothing later was applied. Fix the machine's code and start the node again: it "
-                "continues from there",
-            )
-            return
+            self._halt_at_command(error, self.stopped_at or range(first, entries[-1].index + 1))
+
+    def _finish(self, batch: Batch, entries: list[Entry], results: list[Any]) -> None:
+        if len(results) != len(entries):
+            raise RuntimeError(f"{len(results)} results for {len(entries)} entries")
         duration_s = time.monotonic() - self._step_began_s
         if duration_s > SLOW_APPLY_S:
             self._log_slow_apply(entries, duration_s)
         self._proposals.resolve(batch, results)
-        self._set_applied(Position(last.index, last.term, last.clock_ms, self.applied.group_id))
+        term, index, clock_ms, _ = entries[-1]
+        self._set_applied(Position(index, term, clock_ms, self.applied.group_id))
+        if self._paused.is_set():
+            self._end_pause()
+
+    def _apply_in_parts(self, entries: list[Entry]) -> Steps[None]:
+        """Apply a batch that is replayed, or may contain votes or commands with a verdict."""
+        resolver, progress = self._resolver, self._progress
+        if progress is None:
+            at_start = self.engine_started()
+            progress = ReplayProgress(self._engine.data_directory, at_start.log_index)
+            self._progress, self._careful_until = progress, progress.last_index
+            yield from resolver.open_steps(at_start, self.applied.index)
+        results: list[Any]
+        while entries:
+            first = entries[0].index
+            if first in resolver.marked and (pause := resolver.hold(first)) is not None:
+                self._deferred.appendleft(self._applying)
+                self._held = pause
+                call_when_done(pause, asyncio.get_running_loop(), self._schedule)
+                return self._set_paused()
+            self._end_pause()
+            part = progress.next_part(range(first, entries[-1].index + 1), resolver.marked)
+            if is_replay := first <= progress.last_index:
+                progress.record(part)
+            try:
+                if entries[0].command.startswith(PREFIX):
+                    yield from resolver.vote_steps(entries[0])
+                    results = [None]
+                else:
+                    results = yield from self._machine.apply_steps(entries[: len(part)])
+            except (Exception, SystemExit):
+                self.stopped_at = part
+                raise
+            if is_replay:
+                progress.record(range(0))
+            resolver.marked.difference_update(part)
+            done, self._applying = _split(self._applying, part.stop)
+            self._finish(done, entries[: len(part)], results)
+            entries = entries[len(part) :]
+
+    def _halt_at_command(self, error: BaseException, indexes: range) -> None:
+        if (failed := failed_entry(error)) is not None and failed.entry.index in indexes:
+            indexes = range(failed.entry.index, failed.entry.index + 1)
+        self.stopped_at = indexes
+        if self._progress is not None:
+            self._progress.record(indexes)
+        place = "at" if len(indexes) == 1 else "in the batch that begins at"
+        self._halt_after(
+            error.error if isinstance(error, UncertainFailure) else error,
+            f"the state machine failed {place} index {indexes[0]}: {{}}. Nothing later was "
+            "applied. Fix the machine's code and start the node again: it continues from there. "
+            + messages.after_halt(indexes),
+        )
 
     def _halt_after(self, error: BaseException, reason: str) -> None:
         """Halt with ``error`` in ``reason``. Messages that may quote user data are not logged."""
@@ -283,6 +427,8 @@ class Applier:
         self.finish_applying()
         if self._failed:  # the state may contain a part of a batch
             raise SnapshotFailed("the node has halted")
+        if self._paused.is_set():
+            raise StateUnavailable(f"this member is paused at index {self._resolver.paused_index}")
         position, snapshot = self.applied, self._begin_snapshot()
         self._tasks.append(step for step in snapshot.freeze_steps())
         if self._next_slice is None:
@@ -306,7 +452,7 @@ class Applier:
         """Run tasks, then apply deferred batches, for up to ``SLICE_S``."""
         self._next_slice = None
         deadline_s = time.monotonic() + SLICE_S
-        while (self._tasks or self._deferred) and self._awaited is None:
+        while self._has_work():
             if self._failed:
                 self._clear_deferred()
                 return
@@ -329,7 +475,7 @@ class Applier:
         while self._tasks:
             self._tasks.popleft().close()
         self._applying = ()
-        self._awaited = None
+        self._awaited = self._held = None
         self._deferred.clear()
         if self._next_slice is not None:
             self._next_slice.cancel()
@@ -342,7 +488,7 @@ class Applier:
         """
         if self._applying and self._awaited is not None:  # another thread may be committing it
             self._deferred.clear()
-            while self._applying and not self._failed:
+            while self._applying and not self._failed and type(self._awaited) is not Pause:
                 yield self._awaited
                 if self._applying and not is_waiting(self._awaited):
                     self._step()
@@ -350,6 +496,7 @@ class Applier:
         self._restoring = True
         try:
             yield from self._machine.restore_steps(chunks, position)
+            yield from self._resolver.restored_steps(position.index)
         except Exception as error:
             reason = f"the snapshot at index {position.index} could not be restored: {{}}"
             self._halt_after(error, reason)
@@ -360,6 +507,13 @@ class Applier:
             OutcomeUnknown("a snapshot replaced the part of the log that may hold the proposal")
         )
         self._set_applied(position)
+        self._end_pause()
+
+
+def _split(batch: Batch, index: int) -> tuple[Batch, Batch]:
+    """Return the commands before ``index``, and the others."""
+    before = [run.up_to(min(run.last_index, index - 1)) for run in batch if run.index < index]
+    return before, [run.after(index - 1) for run in batch if run.last_index >= index]
 
 
 def _pause(reached: asyncio.Event, resume: Future[None]) -> Steps[None]:

@@ -42,6 +42,7 @@ from consensus.errors import (
     StorageError,
     Unsupported,
 )
+from consensus.failures.resolver import QUESTION, Resolver
 from consensus.group.member import GroupMember
 from consensus.machines.query_threads import PendingAnswer
 from consensus.node.applier import Applier
@@ -52,6 +53,7 @@ from consensus.runtime import failpoints, forksafety
 from consensus.runtime.clock import Clock, SteadyClock, SystemClock
 from consensus.runtime.deadlines import Deadlines
 from consensus.runtime.logs import get_logger, without_message
+from consensus.runtime.steps import wait_steps
 from consensus.statemachine import NodeContext, StateMachine, StateSnapshot, Step
 from consensus.types import (
     Applied,
@@ -105,6 +107,7 @@ class Node:
             state. A call that breaks one raises ``AssertionError``.
         compare: let the members also compare the states of a machine that is neither a
             ``MethodMachine`` nor a ``MachineSet``.
+        pause_at: apply no command from this index on, to read the state before that command.
         clock: wall clock for the timestamps of commands; simulations replace it.
 
     Raises:
@@ -121,6 +124,7 @@ class Node:
         skip_calls: Sequence[str] = (),
         checking: bool = False,
         compare: bool = False,
+        pause_at: int = 0,
         clock: Clock | None = None,
     ) -> None:
         if isinstance(machine, type):
@@ -137,11 +141,26 @@ class Node:
         self._deadlines = deadlines = Deadlines()
         self._leader_retry = LeaderRetry(engine, deadlines)
         self._proposals = ProposalQueue(engine, self._clock, deadlines)
+        self._resolver = resolver = Resolver(
+            engine,
+            self._proposals.propose_vote,
+            lambda: self.group.members_are_current(),
+            lambda: self.position().index,
+            pause_at,
+        )
         self._applier = Applier(
-            machine, self._clock, self._proposals, halt=self.halt, rebuild=self.rebuild
+            machine,
+            engine,
+            self._clock,
+            self._proposals,
+            resolver,
+            halt=self.halt,
+            rebuild=self.rebuild,
         )
         context = NodeContext(skipped_calls=frozenset(skip_calls), clock_ms=self._clock.now_ms)
-        self.group = GroupMember(machine, engine, context, checking=checking, compare=compare)
+        self.group = GroupMember(
+            machine, engine, context, resolver, checking=checking, compare=compare
+        )
         self._admission = self.group.admission
         self._is_storage_open = False
         self._reads = LinearizableReads(engine, self._applier, deadlines, READ_TIMEOUT_S)
@@ -173,6 +192,7 @@ class Node:
         self._running = True
         group = self.group
         group.open()
+        self._resolver.load()
         if not group.adapter.is_durable:
             self._open_storage()
         # Not for a machine that accepts any bytes, because the call would slow down every proposal.
@@ -185,6 +205,7 @@ class Node:
         self._open_storage()
         group.start(self._applier.run_between_batches, self._task_failed, self._propose_setup)
         with contextlib.suppress(ConsensusError):  # the node has halted
+            self._resolver.start(self._applier.engine_started())
             await self._applier.wait_delivered()
 
     def _open_storage(self) -> None:
@@ -207,7 +228,9 @@ class Node:
         self._leader_retry.close()
         try:
             await self.group.stop(self._finish_commands)
+            await self._applier.stop()
         finally:
+            self._resolver.close()
             await self.engine.stop()
         self._applier.close()
         self._proposals.fail_sent(OutcomeUnknown(_STOPPED))
@@ -436,9 +459,11 @@ class Node:
         return await self._applier.run_between_batches(self._applier.snapshot_steps())
 
     def check_state(self) -> None:
-        """Raise ``ReadFailed`` if this member has no state of its group, not even an old one."""
+        """Raise ``ReadFailed`` if this member has no state of its group, or is paused in one."""
         if not self.engine.has_state:
             raise ReadFailed("this member has not received the state of its group yet")
+        if self._proposals.refusal and not self._resolver.is_paused_on_request:
+            raise ReadFailed(self._resolver.problem())  # the state may have a part of a command
 
     async def ask_leader(self, request: bytes, timeout_s: float = READ_TIMEOUT_S) -> bytes:
         """Return the answer of the leader's ``answer`` handler to ``request``.
@@ -517,7 +542,11 @@ class Node:
             pending_proposals=len(self._proposals.pending) + len(self._leader_retry.waiting),
             halted=self._halted_reason,
             removed=self._removed,
-            problems=self.group.monitor.problems.texts(),
+            problems=(
+                *filter(None, [self._resolver.problem()]),
+                *self.group.monitor.problems.texts(),
+            ),
+            paused_index=self._resolver.paused_index,
         )
 
     def watch_status(self) -> AsyncIterator[EngineStatus]:
@@ -531,6 +560,21 @@ class Node:
         """
         self._applier.finish_applying()
         return self._applier.applied.index, self.group.adapter.state_hash()
+
+    @property
+    def stopped_at(self) -> range:
+        """The indexes of the commands of which one has halted the node; usually one or none."""
+        return self._applier.stopped_at
+
+    async def wait_paused(self) -> None:
+        """Wait until the node is paused or has passed ``pause_at``; see ``wait_applied``."""
+        await self._applier.wait_paused(self._resolver.pause_at)
+
+    async def skip_entry(self, index: int) -> None:
+        """Ask the group to skip the command at which this node is paused; see ``Replica``."""
+        if not self._running:
+            raise self._not_running()
+        await wait_steps(self._resolver.skip_steps(index))
 
     async def wait_halted(self) -> str:
         """Wait until the node halts and return the reason."""
@@ -656,6 +700,8 @@ class Node:
         """
         if self.group.is_compared and request.startswith(reports.REQUEST):
             return self.group.monitor.exchange.answer(request)
+        if request == QUESTION:
+            return self._resolver.answer_question()
         if self._answer is None:
             raise ReadFailed("the leader's node has no `answer` handler")
         if self._answer_waits:

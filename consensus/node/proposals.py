@@ -5,16 +5,19 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import secrets
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from itertools import count, repeat, takewhile
 from typing import Any, Final
 
 from consensus.engine import Engine
-from consensus.errors import ConsensusError, OutcomeUnknown, ProposalDropped
+from consensus.errors import ConsensusError, InvalidCommand, OutcomeUnknown, ProposalDropped
+from consensus.failures.votes import PREFIX
 from consensus.runtime.clock import SteadyClock
 from consensus.runtime.deadlines import Deadline, Deadlines
 from consensus.types import Applied, Committed, Proposal, ProposalId
+
+VOTE_TIMEOUT_S: Final = 2.0
 
 _new: Final = tuple.__new__
 """Creates a named tuple in a quarter of the time that its constructor takes."""
@@ -81,6 +84,9 @@ class ProposalQueue:
         self._unsent: dict[int, bytes] = {}
         self._timeouts: dict[float, TimeoutGroup] = {}
         self._closed = False
+        self.refusal: Callable[[], str] | None = None
+        """While it is set, only votes are sent. It returns the reason for the other callers."""
+        self._votes: set[bytes] = set()
 
     def add(
         self, command: bytes, timeout_s: float, applied: asyncio.Future[Applied]
@@ -126,6 +132,27 @@ class ProposalQueue:
             self.remove(sequences[0], timeout)
         return [*map(batch.outcomes.__getitem__, sequences)]
 
+    async def propose_vote(self, vote: bytes) -> None:
+        """Replicate an entry of ``consensus.failures``; raise the errors of a proposal."""
+        self._votes.add(vote)
+        try:
+            (outcome,) = await self.propose_all([vote], VOTE_TIMEOUT_S, asyncio.get_running_loop())
+        finally:
+            self._votes.discard(vote)
+        if isinstance(outcome, ConsensusError):
+            raise outcome
+
+    def _refuse(self, unsent: dict[int, bytes]) -> None:
+        """Remove all commands but votes during a pause, and imitations of votes at any time."""
+        for sequence, command in [*unsent.items()]:
+            if command in self._votes or not (self.refusal or command.startswith(PREFIX)):
+                continue
+            del unsent[sequence]
+            if self.refusal:
+                self._fail(sequence, ProposalDropped(self.refusal()))
+            else:
+                self._fail(sequence, InvalidCommand(f"no command may begin with {PREFIX!r}"))
+
     def remove(self, sequence: int, timeout: TimeoutGroup) -> None:
         """Forget a proposal; cancel the deadline after the last one of its group."""
         del self.pending[sequence]
@@ -142,12 +169,16 @@ class ProposalQueue:
             for sequence in unsent:
                 self._fail(sequence, error)
             return
+        if self.refusal or any(map(bytes.startswith, unsent.values(), repeat(PREFIX))):
+            self._refuse(unsent)
         now_s = loop.time()
         for timeout_s, timeout in timeouts.items():
             if timeout.finished < len(timeout.sequences):
                 expire = partial(self._expire, timeout, timeout_s)
                 timeout.deadline = self._deadlines.add(timeout_s, expire)
                 timeout.ends_s = now_s + timeout_s
+        if not unsent:
+            return
         member, incarnation, now_ms = self._member, self._incarnation, self._clock.now_ms()
         self._engine.propose(
             [

@@ -105,7 +105,8 @@ class LinearizableReads:
             if self._is_confirmed
             else "no quorum confirmed the read"
         )
-        _resolve(futures, ReadFailed(f"{reason} within {timeout_s:g} s"))
+        cause = self._applier.pause_reason()
+        _resolve(futures, ReadFailed(f"{reason} within {timeout_s:g} s{cause and ': '}{cause}"))
 
     def _finish(self, error: ConsensusError | None = None) -> None:
         self._is_confirmed = False

@@ -110,6 +110,14 @@ class RemoteOperations(Operations):
             ready=consistency is Consistency.LINEARIZABLE,
         )
 
+    async def skip_entry(self, index: int) -> None:
+        requests = [self._post(each, "/skip", {"index": index}, None) for each in self._endpoints]
+        answers = await asyncio.gather(*requests, return_exceptions=True)
+        if all(isinstance(each, BaseException) for each in answers):
+            is_refused = any(isinstance(each, BadRequest) for each in answers)
+            kind = errors.InvalidCommand if is_refused else errors.ReadFailed
+            raise kind("; ".join(dict.fromkeys(map(str, answers))))
+
     async def transfer_leadership(
         self, target: str | None = None, timeout_s: float | None = None
     ) -> str:

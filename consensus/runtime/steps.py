@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from typing import Any
 
@@ -34,3 +34,9 @@ async def wait_step(step: Future[Any] | None) -> None:
     done = asyncio.Event()
     call_when_done(step, asyncio.get_running_loop(), done.set)
     await done.wait()
+
+
+async def wait_steps(steps: Iterable[Future[Any] | None]) -> None:
+    """Run all steps, and let the event loop do other work in between."""
+    for step in steps:
+        await wait_step(step)

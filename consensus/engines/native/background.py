@@ -15,7 +15,7 @@ import attrs
 from consensus.engine import EngineHost
 from consensus.engines.native.config import Services
 from consensus.engines.native.driver import Driver
-from consensus.errors import SnapshotFailed, StorageError
+from consensus.errors import SnapshotFailed, StateUnavailable, StorageError
 from consensus.runtime.logs import get_logger
 from consensus.runtime.steps import wait_step
 
@@ -101,6 +101,8 @@ class BackgroundTasks:
             self._services.halt(str(error))
         except Exception as error:
             self._failure = str(error) or type(error).__name__
+            if isinstance(error, StateUnavailable):
+                return
             self._not_before_s = asyncio.get_running_loop().time() + RETRY_S
             if isinstance(error, SnapshotFailed):
                 log.error("snapshot failed; the log keeps growing", error=str(error))

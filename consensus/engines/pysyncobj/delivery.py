@@ -44,6 +44,7 @@ class Delivery:
         self.step: Step = None  # what the last step of a restore has yielded
         self.waiting = 0  # number of commands, barriers and snapshots that are not delivered yet
         self.index = base.index  # index of the last command that PySyncObj has applied
+        self.logged_index = base.index  # index of the last command in the log at the start
         self.delivered_index = max(base.index, has.index if has else 0)
 
     @property

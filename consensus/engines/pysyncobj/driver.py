@@ -362,6 +362,11 @@ class Driver:
         """Index of the last command known to be committed."""
         return max(self._delivery.index, self._delivery.delivered_index)
 
+    @property
+    def log_index(self) -> int:
+        """Index of the last command that is committed, or was in the log at the start."""
+        return max(self.committed_index, self._delivery.logged_index)
+
     def details(self) -> dict[str, int]:
         """Return figures about the log and the connections, for status displays."""
         return {

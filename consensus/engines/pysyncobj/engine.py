@@ -281,7 +281,7 @@ class PySyncObjEngine(Engine):
             term=term,
             leader=leader.name if leader is not None else None,
             commit_index=index,
-            log_index=index,
+            log_index=driver.log_index,
             members=self._members,
             has_quorum=driver.raft.has_quorum,
             feature_level=self._feature_level,

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+from collections.abc import Iterable
 from pathlib import Path
 
 from consensus.engine import EngineHost
@@ -37,7 +39,18 @@ async def restore_machine(host: EngineHost, directory: Path, journal: SegmentJou
     finally:
         if reader is not None:
             reader.close()
-    return Delivery(host, base, position if position.index > base.index else None)
+    delivery = Delivery(host, base, position if position.index > base.index else None)
+    delivery.logged_index = base.index + _count_commands(journal[2 if base.index else 0 :])
+    return delivery
+
+
+def _count_commands(entries: Iterable[tuple[bytes, int, int]]) -> int:
+    commands = 0
+    with contextlib.suppress(StorageError):  # the member halts at that entry
+        for command, _, _ in entries:
+            frame = decode_entry(command)
+            commands += len(frame.proposals) if frame is not None else 0
+    return commands
 
 
 def _find_mismatch(position: Position, base: Position, journal: SegmentJournal) -> str:

@@ -15,6 +15,7 @@ from consensus import (
     ChangeRefused,
     Client,
     ConsensusError,
+    InvalidCommand,
     Member,
     MemberExists,
     MemberWasRemoved,
@@ -115,6 +116,9 @@ class Command:
     def rebuild(self):
         self.run("member", "rebuild", "a")
 
+    def skip_entry(self, index):
+        self.run("skip", index)
+
     def backup(self, path):
         self.run("backup", "save", path)
         with open_backup(path) as opened:
@@ -214,6 +218,9 @@ def test_each_operation_through_each_host(operated, hosts, tmp_path):
     assert hosts.start("x", addresses("x"), restore=tmp_path / "backup").all() == ["first"]
     wait_until_sync(group.health, 30, "a is healthy")
     assert group.save_snapshot() >= 1
+
+    with group.raises(InvalidCommand, "has stopped at no command"):
+        group.skip_entry(1)
 
     group.rebuild()
     wait_until_sync(group.health, 30, "a is healthy")

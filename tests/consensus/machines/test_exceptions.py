@@ -17,7 +17,6 @@ from consensus import (
     MethodMachine,
     Node,
     NotLeader,
-    OutcomeUnknown,
     Refused,
     command,
     proxy,
@@ -126,11 +125,11 @@ def test_an_earlier_client_gets_the_keys_that_it_knows():
 
 
 @pytest.mark.parametrize("how", ["call", "library"])
-async def test_an_error_of_the_system_halts_the_member(how):
+async def test_an_error_of_the_system_is_put_to_a_vote(how):
     async with Node(Shop(), LocalEngine()) as node:
-        with pytest.raises(OutcomeUnknown):
-            await node.propose(Shop.encode("use_system", how=how))
-        assert node.is_halted()
+        with pytest.raises(OSError):
+            await proxy(node, Shop).use_system.aio(how)
+        assert await node.read_index() == 2, "the command and the vote"
 
 
 async def test_an_atomic_command_is_undone_unless_it_was_logged_without_that_option():

@@ -160,9 +160,15 @@ async def test_exception_is_the_result_on_every_member() -> None:
             await node.stop()
 
 
-@pytest.mark.parametrize(
-    "how", ["disk", "caused by disk", "import", "database", "memory", "recursion"]
-)
+@pytest.mark.parametrize("how", ["database", "memory", "recursion"])
+async def test_an_exception_that_may_depend_on_the_member_is_put_to_a_vote(how: str) -> None:
+    async with Node(Shop(), LocalEngine()) as node:
+        with pytest.raises(CommandFailed):
+            await Handle(node, Shop).fail(how=how)
+        assert await node.read_index() == 2, "the command and the vote"
+
+
+@pytest.mark.parametrize("how", ["disk", "caused by disk", "import"])
 async def test_member_specific_exception_halts_the_member(how: str) -> None:
     async with Node(Shop(), LocalEngine()) as node:
         with pytest.raises(Exception, match="the state machine failed"):

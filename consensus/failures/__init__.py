@@ -1,0 +1,1 @@
+"""Commands that a member cannot apply: the members' vote about them, and skipping them."""

@@ -1,0 +1,130 @@
+"""The log entries with which members decide about a command that has failed.
+
+``MemoryError`` and similar errors can come from the command's arguments or from one host. A member
+that gets such an error pauses and proposes a vote. Paused members read the votes ahead of applying.
+All members read the same votes in the same order, so they reach the same verdict:
+
+- ``APPLIED`` if a member has applied the command. The failed members take that member's state.
+- ``FAILED`` if all members have failed at their first attempt. It is an ordinary failed command.
+- ``SKIPPED`` if an operator says so. This verdict replaces an earlier one.
+- No verdict while a member has not voted, or is ``UNSURE``: it may have acknowledged the command.
+
+Machines never see these entries.
+"""
+
+from __future__ import annotations
+
+import enum
+import json
+from collections import Counter
+from typing import Final
+
+import attrs
+
+from consensus.types import NodeId
+
+PREFIX: Final = b"\xffRYv raftyard vote 1 "
+"""Beginning of the entry. A JSON object with the fields of ``Vote`` follows."""
+
+NO_EFFECT: Final = ""
+"""The effect of a command that has not run, or whose transaction was rolled back."""
+UNKNOWN_EFFECT: Final = "unknown"
+"""The effect on a state that cannot be hashed."""
+FULL_EFFECT: Final = "applied"
+"""The effect of a command that has succeeded."""
+
+
+class Outcome(enum.StrEnum):
+    """What happened to a command."""
+
+    APPLIED = "applied"
+    FAILED = "failed"
+    UNSURE = "unsure"
+    """It has failed now, but the member may have applied it before a restart."""
+    ABSTAINED = "abstained"
+    """The member has never run it, and cannot now: it waits for the state of the others."""
+    SKIPPED = "skipped"
+
+
+@attrs.frozen
+class Vote:
+    """What one member says about the command at ``index``.
+
+    Args:
+        effect: the hash of the machine's state after the failure, or ``NO_EFFECT``.
+        members: the members that must vote, as far as this member knows.
+        skips: for ``SKIPPED``, 1 for the first decision of an operator, 2 for the next.
+    """
+
+    index: int
+    member: NodeId
+    outcome: Outcome = attrs.field(converter=Outcome)
+    effect: str = NO_EFFECT
+    members: list[NodeId] = attrs.Factory(list)
+    skips: int = 0
+
+    def encode(self) -> bytes:
+        return PREFIX + json.dumps(attrs.asdict(self)).encode()
+
+    @classmethod
+    def decode(cls, command: bytes) -> Vote:
+        """Read a command that begins with ``PREFIX``. Fields of later releases are ignored."""
+        fields = json.loads(command[len(PREFIX) :])
+        return cls(**{name: fields[name] for name in attrs.fields_dict(cls)})
+
+
+@attrs.frozen
+class Verdict:
+    """The group's decision about a command; see ``Vote``.
+
+    Args:
+        effect: what every member must have after the command, unless it was applied.
+        decided_at: the index of the deciding vote.
+    """
+
+    outcome: Outcome = attrs.field(converter=Outcome)
+    effect: str
+    decided_at: int
+    skips: int = 0
+
+
+class Ballot:
+    """The votes about one command, in log order."""
+
+    def __init__(self) -> None:
+        self.verdict: Verdict | None = None
+        self._members: set[NodeId] = set()
+        self._effects: dict[NodeId, str] = {}
+        self._voted: set[NodeId] = set()
+        self._unsure: set[NodeId] = set()
+
+    def add(self, vote: Vote, at_index: int) -> None:
+        """Count the vote that is logged at ``at_index``."""
+        if vote.outcome is Outcome.SKIPPED:
+            if self.verdict is None or vote.skips > self.verdict.skips:
+                self.verdict = Verdict(Outcome.SKIPPED, vote.effect, at_index, vote.skips)
+        elif self.verdict is not None:
+            return
+        elif vote.outcome is Outcome.APPLIED:
+            self.verdict = Verdict(Outcome.APPLIED, NO_EFFECT, at_index)
+        else:
+            # A member that was removed meanwhile counts: it may have acknowledged the command.
+            self._members.update(vote.members)
+            self._voted.add(vote.member)
+            if vote.outcome is Outcome.UNSURE:
+                self._unsure.add(vote.member)
+            elif vote.outcome is Outcome.FAILED:
+                self._effects.setdefault(vote.member, vote.effect)
+            if self._effects and not self.silent and not self.unsure:
+                ((effect, _),) = Counter(self._effects.values()).most_common(1)
+                self.verdict = Verdict(Outcome.FAILED, effect, at_index)
+
+    @property
+    def silent(self) -> list[NodeId]:
+        """The members that have not voted."""
+        return sorted(self._members - self._voted)
+
+    @property
+    def unsure(self) -> list[NodeId]:
+        """The members that may have applied the command before a restart."""
+        return sorted(self._unsure)
