@@ -1,4 +1,4 @@
-"""A simulated administrator: transfers leadership, changes the membership, replaces members."""
+"""A simulated administrator: transfers leadership, changes, replaces and rebuilds members."""
 
 from __future__ import annotations
 
@@ -38,6 +38,25 @@ class Admin(Actor):
     def schedule(self) -> None:
         self._repeat(self._cluster.options.transfer_every_s, self.transfer)
         self._repeat(self._cluster.options.membership_every_s, self.change)
+        self._repeat(self._cluster.options.rebuild_every_s, self.rebuild)
+
+    def rebuild(self) -> None:
+        """Let a member take the leader's state, with or without a restart, if another keeps one."""
+        cluster = self._cluster
+        member = self.prng.choice(cluster.active_members)
+        if not member.available or not any(
+            other is not member and other.available and not other.core.wants_state
+            for other in cluster.active_members
+        ):
+            return
+        cluster.note("rebuild", member.name)
+        if self.prng.random() < 0.5:
+            member.request_state()
+            return
+        cluster.count("rebuilds")
+        member.crash(cluster.draw_crash_mode())
+        member.rebuild_reason = "a rebuild was requested"
+        member.restart_later()
 
     def transfer(self) -> None:
         leader = self._cluster.leader()

@@ -54,6 +54,8 @@ class SimulatedHost:
     _flush_every: int
     _operation: Callable[[], None]
     halted: str = ""
+    may_go_back: bool = False
+    """Whether a state was requested, which may be of a position that the machine has passed."""
     commands: list[bytes] = attrs.field(factory=list)
     applied: Position = attrs.field(factory=Position)
     _flushed: Position = attrs.field(factory=Position)
@@ -67,7 +69,7 @@ class SimulatedHost:
         else:
             self.commands, self.applied = [], Position()
         self._since_flush = 0
-        self.halted = ""
+        self.halted, self.may_go_back = "", False
 
     def position(self) -> Position:
         return self._flushed if self._durable else Position()
@@ -119,7 +121,7 @@ class SimulatedHost:
         data = b"".join(chunks)
         yield
         commands = data.split(b"\n") if data else []
-        if position.index <= self.applied.index:
+        if position.index <= self.applied.index and not self.may_go_back:
             raise AssertionError(
                 f"a snapshot at {position.index} replaced a machine at {self.applied.index}"
             )

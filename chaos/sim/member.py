@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
+from functools import partial
 from typing import Any, Final
 
 from chaos.sim import audit
@@ -73,6 +74,8 @@ class SimulatedMember:
         """Whether the member cannot start and must be replaced."""
         self.bits_flipped = False
         self.repairing = False
+        self.rebuild_reason = ""
+        """As in the data directory: why the machine must not be used at the next start."""
         self.retired = False
         self.guard = JoinGuard(joining=False, durable=True)
         self.clock_offset_ms = 0
@@ -126,6 +129,7 @@ class SimulatedMember:
         self._sending_to = set()
         self._observed = None
         self.disk.raised = False
+        rebuild_reason = self.rebuild_reason
         try:
             self.driver = self._new_driver()
         except SimulatedCrash:
@@ -137,7 +141,7 @@ class SimulatedMember:
             return
         env.note("start", self.name, self.incarnation)
         env.count("starts")
-        if self.driver.damage:
+        if self.driver.damage != rebuild_reason:
             if not self.bits_flipped:
                 raise Violation(
                     f"{self.name} reports damage on an undamaged disk: {self.driver.damage}"
@@ -170,6 +174,7 @@ class SimulatedMember:
             segment_bytes=SEGMENT_BYTES,
             log_bytes_max=options.log_bytes_max,
             fixed_members=options.fixed_members,
+            sends_state=options.sends_state,
         )
         storage = Storage(
             log_files=self.log_files,
@@ -177,6 +182,9 @@ class SimulatedMember:
             run_log_job=self._log_jobs.run,
             run_snapshot_job=self._snapshot_jobs.run,
             incarnation=self.incarnation,
+            rebuild_reason=self.rebuild_reason,
+            set_rebuild_reason=partial(setattr, self, "rebuild_reason"),
+            state_sources=self._members if options.sends_state else (),
         )
         prng = self._env.stream(f"core {self.name} {self.incarnation}")
         return Driver(config, storage, self.host, prng, self._send)
@@ -528,7 +536,7 @@ class SimulatedMember:
         if driver is None or receiver in self._sending_to:
             return
         env.count("snapshots sent")
-        if driver.restoring:
+        if driver.restoring or driver.core.wants_state or not self.host.applied.index:
             unavailable_at = env.now + SNAPSHOT_UNAVAILABLE_US
             env.call_at(unavailable_at, self._report_snapshot, receiver)
             return
@@ -604,6 +612,14 @@ class SimulatedMember:
     def transfer_leadership(self, target: NodeId) -> None:
         if self.driver is not None:
             self.driver.transfer_leadership(target)
+            self.process_events()
+
+    def request_state(self) -> None:
+        """Replace the state of the running machine, unless a snapshot of it is being written."""
+        if self.driver is not None and self._snapshot is None:
+            self._env.count("states requested")
+            self.host.may_go_back = True
+            self.driver.request_state(0)
             self.process_events()
 
     def propose(self, commands: Sequence[bytes]) -> None:

@@ -47,6 +47,8 @@ class Options:
         slow_sync_us: additional duration of a sync on a slow disk.
         large_commands: probability that a command has some kilobytes.
         reusable_ids, fixed_members, quorum_timeout_ticks: the rules of ``consensus.syncobj``.
+        sends_state: whether members without a state receive a snapshot; otherwise they receive
+            the log, as from a leader of release 0.2.0.
     """
 
     nodes: int = 3
@@ -95,6 +97,8 @@ class Options:
     fixed_members: bool = False
     quorum_timeout_ticks: int = 0
     data_loss_every_s: float = 0.0
+    sends_state: bool = False
+    rebuild_every_s: float = 0.0
 
     @classmethod
     def draw(cls, prng: random.Random) -> Options:
@@ -150,7 +154,13 @@ class Options:
             waited_syncs=prng.choice((0.0, 0.0, 0.5, 1.0)),
             log_bytes_max=prng.choice((0, 0, 6_000)),
         )
-        return options._with_syncobj_rules(prng) if prng.random() < SYNCOBJ_SHARE else options
+        if prng.random() < SYNCOBJ_SHARE:
+            return options._with_syncobj_rules(prng)
+        if prng.random() < 0.3:
+            return options
+        # Unchecked changes of members, or damage, could remove the last member with a state.
+        rebuilds = 0.0 if flips or changes else sometimes(0.8, 0.5, 4)
+        return attrs.evolve(options, sends_state=True, rebuild_every_s=rebuilds)
 
     def _with_syncobj_rules(self, prng: random.Random) -> Options:
         """Let removed members return, or members of a fixed group return without their data."""

@@ -55,6 +55,7 @@ EFFECTS: Final = (
     *("snapshots resumed", "sync failed", "torn write", "transfers", "unsynced names lost"),
     *("unsynced writes kept", "unsynced writes lost"),
     *("crash during a write", "messages during a sync", "ids reused", "returns without data"),
+    *("rebuilds", "states requested"),
 )
 """The counters of faults and changes that had an effect."""
 REPLAY_TIMEOUT_S: Final = 600.0

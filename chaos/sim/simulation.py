@@ -79,7 +79,8 @@ class Simulation(SimulatedCluster):
 
     def _has_settled(self) -> bool:
         return not any(
-            member.pending or member.core.writes for member in self.running_members
+            member.pending or member.core.writes or member.core.wants_state
+            for member in self.running_members
         ) and all(
             self.members[name].host.applied.index == len(self.invariants.applied)
             for name in self.invariants.configuration[1].members
@@ -118,6 +119,7 @@ class Simulation(SimulatedCluster):
         for name in configuration.members:
             member = self.members[name]
             require(not member.damaged, f"liveness: {name} is damaged and was not replaced")
+            require(not member.core.wants_state, f"liveness: {name} still waits for a state")
             applied = member.host.applied.index
             require(
                 applied == len(expected),
