@@ -129,8 +129,12 @@ class RunningMember:
                 self.store,
                 lambda peer: self.driver.core.reset_progress(peer),
             )
-        lost = partial(self._loop.call_soon, self._data_lost)
-        return DirectoryIds(data, self._config.node_id, self.store, lost)
+        return DirectoryIds(
+            data,
+            self._config.node_id,
+            self.store,
+            lambda peer: self._loop.call_soon(self._data_lost, peer),
+        )
 
     def _data_lost(self, peer: NodeId) -> None:
         """Stop for good: this member may be serving as a second group under the same name.

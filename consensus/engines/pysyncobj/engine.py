@@ -17,6 +17,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from consensus import __version__
 from consensus.engine import Capabilities, Engine, EngineHost, Fault
 from consensus.engines.pysyncobj.config import GROUP_ID, MemberConfig, PeerNode, check_addresses
 from consensus.engines.pysyncobj.driver import Driver
@@ -34,6 +35,7 @@ from consensus.errors import (
     Stopped,
 )
 from consensus.runtime import forksafety
+from consensus.runtime.releases import is_at_least
 from consensus.storage.directory import DataDirectory
 from consensus.types import EngineStatus, Member, NodeId, Proposal, Role
 
@@ -265,6 +267,13 @@ class PySyncObjEngine(Engine):
             ) from None
 
     # -- status -------------------------------------------------------------------------------
+
+    def all_members_run(self, release: str) -> bool:
+        """Compare the releases of the peers, which must have connected since this start."""
+        if self._driver is None:
+            return False
+        known = {**self._driver.raft.transport.releases, self.node_id: __version__}
+        return all(is_at_least(known.get(each.id, ""), release) for each in self.status().members)
 
     def status(self) -> EngineStatus:
         driver = self._driver

@@ -23,6 +23,7 @@ from pysyncobj.monotonic import monotonic
 from pysyncobj.tcp_connection import CONNECTION_STATE
 from pysyncobj.transport import TCPTransport
 
+from consensus import __version__
 from consensus.engines.pysyncobj.append_entries import (
     LogDiverged,
     Message,
@@ -103,7 +104,10 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
             "version": WIRE_VERSION,
             "cluster": config.cluster_digest,
             "name": me.name,
+            "release": __version__,
         }
+        self.releases: dict[str, str] = {}
+        """The release of each peer at its latest connection; empty before 0.3.0."""
         self._ping_interval_s = config.election_s / 2
         self._next_ping_s = 0.0
         self._next_connect_s = 0.0
@@ -210,6 +214,7 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
                 )
                 self._connections[node].disconnect()
                 return
+        self.releases[node.name] = str(message.get("release", ""))
         self._links[node] = Link()
         self._unreachable.connected(node)
         self._resume(node)
