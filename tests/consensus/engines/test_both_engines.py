@@ -52,8 +52,7 @@ async def test_other_users_cannot_read_commands_in_a_public_directory(
 
 def check_private(directory: Path) -> None:
     files = [path for path in directory.rglob("*") if path.is_file()]
-    forms = (b"private", b"private".hex().encode())
-    holding = [path for path in files if any(form in path.read_bytes() for form in forms)]
+    holding = [path for path in files if path.name != "lock" and path.suffix != ".json"]
     assert len(holding) >= 2, "the log and the snapshot"
     for path in holding:
         assert not (path.stat().st_mode & 0o044 and path.parent.stat().st_mode & 0o011), path

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import shutil
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from kvstore.client import Client, EtcdError
 from tests.clusters import Cluster, Program
+from tests.kvstore.server.processes import Processes, assert_one_cluster, listed
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.slow
@@ -50,3 +52,16 @@ def test_no_acknowledged_put_is_lost_with_a_members_data(tmp_path: Path) -> None
             pair = client.get("/key")
             assert pair is not None
             assert pair.value == b"value"
+
+
+def test_state_existing_never_founds_a_cluster(tmp_path: Path) -> None:
+    with closing(Processes(tmp_path)) as members:
+        (founder,) = members("a")
+        flags = (f"--data-dir={tmp_path / 'a'}", f"--initial-cluster={listed([founder])}")
+        for state in ("new", "existing"):
+            founder.start(*flags, f"--initial-cluster-state={state}")
+            assert_one_cluster([founder])
+        founder.stop()
+        shutil.rmtree(tmp_path / "a")
+        founder.start(*flags, "--initial-cluster-state=existing")
+        founder.wait_for("--initial-cluster must name the running members")
