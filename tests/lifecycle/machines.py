@@ -249,6 +249,7 @@ def subjects() -> list[Subject]:
     amounts, data = st.integers(1, 2), st.sampled_from([b"a", b"b", b"\xff\0"])
     entries = st.builds(Deposit, amounts) | st.builds(Withdrawal, amounts)
     sql = {
+        **{name: None for name in dir(Database) if Database.kind(name)},
         "execute": _statements(
             "CREATE TABLE IF NOT EXISTS t (n UNIQUE, r DEFAULT (random()))",
             "INSERT INTO t (n) VALUES (?) RETURNING r",
@@ -256,8 +257,6 @@ def subjects() -> list[Subject]:
             "DELETE FROM t WHERE n < ?",
         ),
         "query": _statements("SELECT * FROM t ORDER BY n", "SELECT count(*) FROM t WHERE n > ?"),
-        "executemany": None,
-        "batch": None,
     }
     return [
         Subject(Account, arguments={"book": {"entry": entries}}),

@@ -6,7 +6,7 @@ import inspect
 import math
 import types
 import typing
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from consensus.errors import ConfigError
@@ -66,6 +66,7 @@ class Examples:
     def __init__(self, function: Callable[..., Any], given: Strategies) -> None:
         self.extremes: list[tuple[str, Any]] = []
         """Extreme values of the arguments that have no given strategy, with their names."""
+        self._name = function.__qualname__
         self._drawn: tuple[int, list[Arguments]] | None = None
         if isinstance(given, st.SearchStrategy):
             self._strategy = given
@@ -112,7 +113,13 @@ class Examples:
             def collect(arguments: Arguments) -> None:
                 examples.append(arguments)
 
-            collect()
+            try:
+                collect()
+            except hypothesis.errors.HypothesisException as error:
+                raise ConfigError(
+                    f"cannot generate the arguments of {self._name}: pass strategies for them, or "
+                    f"None to omit the method, in arguments=. {error}"
+                ) from None
             self._drawn = seed, examples
         return self._drawn[1]
 
@@ -136,9 +143,13 @@ def _strategy_of_kind(kind: Any) -> st.SearchStrategy[Any]:
     origin, parameters = typing.get_origin(kind) or kind, typing.get_args(kind)
     if kind is Any:
         return _JSON
-    if origin is list:
+    if origin in (list, Sequence):
         return st.lists(_strategy_of(parameters[0] if parameters else Any), max_size=4)
-    if origin is dict:
+    if origin is tuple and parameters[1:] == (...,):
+        return st.lists(_strategy_of(parameters[0]), max_size=4).map(tuple)
+    if origin is tuple:
+        return st.tuples(*map(_strategy_of, parameters))
+    if origin in (dict, Mapping):
         keys, values = map(_strategy_of, parameters or (str, Any))
         return st.dictionaries(keys, values, max_size=4)
     if origin not in _COMMON:
