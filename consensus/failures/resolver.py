@@ -50,7 +50,8 @@ REPEAT_S: Final = 30.0
 BALLOTS_MAX: Final = 1000
 
 QUESTION: Final = b"\xffRYp"
-"""Asks the leader for the index at which it is paused."""
+"""Asks the leader for the index about which members are voting, or 0. A vote may follow."""
+ASK_TIMEOUT_S: Final = 3.0
 ASK_INTERVAL_S: Final = 0.5
 
 
@@ -171,8 +172,10 @@ class Resolver:
         ballot = self._ballots.get(wait.index, Ballot())
         return messages.undecided(wait.index, wait.cause, ballot, wait.obstacle)
 
-    def answer_question(self) -> bytes:
-        """Return the answer to ``QUESTION``: the index about which members are voting, or 0."""
+    async def answer(self, request: bytes) -> bytes:
+        """Return the leader's answer to a request that begins with ``QUESTION``."""
+        if vote := request.removeprefix(QUESTION):
+            await self._propose(Vote.decode(vote).encode())
         return b"%d" % (self.paused_index if self.paused_index in self._ballots else 0)
 
     def read_ahead(self, command: bytes, at_index: int) -> None:
@@ -410,7 +413,7 @@ class Resolver:
             with contextlib.suppress(ConsensusError, ValueError):
                 if self._engine.has_state:
                     return
-                index = int(await self._engine.ask_leader(QUESTION, ASK_INTERVAL_S))
+                index = int(await self._engine.ask_leader(QUESTION, ASK_TIMEOUT_S))
                 if index > at_start.log_index and not self._engine.has_state:
                     await self._abstain(index)
 
@@ -421,8 +424,9 @@ class Resolver:
             self.marked.add(index)
             await wait_steps(self._store(self._notes.applied_max))
         if self._awaits_verdict(index):
-            # Others have voted, so all can read this vote. This member may not know the members.
-            await self._propose(Vote(index, self._engine.node_id, Outcome.ABSTAINED).encode())
+            # The leader proposes it, because a member without a state cannot.
+            vote = Vote(index, self._engine.node_id, Outcome.ABSTAINED)
+            await self._engine.ask_leader(QUESTION + vote.encode(), ASK_TIMEOUT_S)
 
     async def _save_state(self, index: int) -> None:
         """Keep replays away from a failed command, which may not fail in the same way again."""

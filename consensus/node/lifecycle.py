@@ -370,8 +370,8 @@ class NodeLifecycle:
         """
         if self.group.is_compared and request.startswith(reports.REQUEST):
             return self.group.monitor.exchange.answer(request)
-        if request == QUESTION:
-            return self._resolver.answer_question()
+        if request.startswith(QUESTION):
+            return await self._resolver.answer(request)
         if self._answer is None:
             raise ReadFailed("the leader's node has no `answer` handler")
         if self._answer_waits:
