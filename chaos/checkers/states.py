@@ -13,6 +13,7 @@ from typing import Any
 import attrs
 
 from consensus.group.snapshots import machine_states
+from consensus.machines.codec.columns import contents_of
 from consensus.machines.codec.conversions import CONVERSIONS
 from consensus.machines.codec.levels import TRAILERS
 from statemachines.sqlite.directory import MAGIC
@@ -93,6 +94,14 @@ def _object_of(shared: dict[int, Any], pairs: list[tuple[str, Any]]) -> Any:
             return content
         case "ref":
             return shared[content]
+        case "empty":
+            return shared.setdefault(int(name), Instance("outer object", int(name)))
+        case "joined":
+            return [item for part in content for item in part]
+        case "columns":
+            return [
+                _object_of(shared, [("$", name), ("$", row)]) for _, row in contents_of(content)
+            ]
         case "factory" | "defaultdict":
             return content[1]
     with contextlib.suppress(KeyError, TypeError):

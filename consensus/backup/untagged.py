@@ -3,18 +3,25 @@
 from __future__ import annotations
 
 import json
+import re
 from datetime import timedelta, timezone
 from functools import partial
 from typing import Any
 
+from consensus.machines.codec.columns import contents_of
 from consensus.machines.codec.levels import TRAILERS
 
 
 def loads_untagged(text: str) -> Any:
-    """Return the values of a snapshot without their types; raise ``ValueError`` for other text."""
+    """Return the values of a snapshot without their types; raise ``ValueError`` for other text.
+
+    Inside itself an object is ``{"$ref": 0}``, and its own place has ``{"$id": 0, "value": ...}``.
+    """
     for trailer in TRAILERS:
         text = text.removesuffix(trailer)
-    return json.loads(text, object_pairs_hook=partial(_untag, {}), parse_constant=str)
+    decode = json.JSONDecoder(object_pairs_hook=partial(_untag, {}), parse_constant=str).decode
+    state, *deferred = map(decode, re.split(r'\n(?=\{"\$":"shared \d+","\$":)', text))
+    return {"state": state, "objects": deferred} if deferred else state
 
 
 def _untag(shared: dict[int, Any], pairs: list[tuple[str, Any]]) -> Any:
@@ -23,6 +30,17 @@ def _untag(shared: dict[int, Any], pairs: list[tuple[str, Any]]) -> Any:
     (_, tag), (_, content) = pairs
     family, _, name = str(tag).partition(" ")
     match family, content:
+        case "empty", _:
+            return shared.setdefault(int(name), {"$ref": int(name)})
+        case "shared", _ if int(name) in shared:
+            return {"$id": int(name), "value": content}
+        case "joined", list(parts):
+            return [item for part in parts for item in part]
+        case "columns", _:
+            rows = [
+                (at, _untag(shared, [("$", name), ("$", row)])) for at, row in contents_of(content)
+            ]
+            return [row if at is None else shared.setdefault(at, row) for at, row in rows]
         case "shared", _:
             shared[int(name)] = content
         case "ref", int(number) if number in shared:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import builtins
 import enum
 import json
 from collections.abc import Mapping
 from typing import Any, NotRequired, TypedDict
 
 from consensus.machines.codec import ClassTable, registry
-from consensus.machines.codec.records import UNSET, fields_of
+from consensus.machines.codec.models import is_struct
+from consensus.machines.codec.records import UNSET, fields_of, is_value_class
 
 
 class Shape(TypedDict):
@@ -24,9 +26,9 @@ class Shape(TypedDict):
 def shapes_of(classes: ClassTable) -> dict[str, Shape]:
     """Return the shape of each class that a machine knows, by name."""
     shapes = {name: Shape(allowed=None, required=[]) for name in registry.BY_NAME}
-    for name, kind in classes._collect().items():
+    for name, kind in classes.by_name().items():
         shapes[name] = _shape(kind)
-        if name != kind.__name__:
+        if name.rpartition(".")[2] != kind.__name__:
             shapes[name]["alias_of"] = kind.__name__
     return shapes
 
@@ -37,9 +39,13 @@ def _shape(kind: type) -> Shape:
         is_closed = not issubclass(kind, enum.Flag) and {*map(type, values)} <= {int, str}
         members = {each.name: each.value for each in kind if type(each.value) in (int, str)}
         return Shape(allowed=values if is_closed else None, required=[], members=members)
-    fields = fields_of(kind)
+    if not is_value_class(kind) and not is_struct(kind):
+        return Shape(allowed=None, required=[])
+    renamed = getattr(kind, "__renamed_fields__", {})
+    stored_names = {present: former for former, present in reversed(renamed.items())}
+    fields = {stored_names.get(name, name): each for name, each in fields_of(kind).items()}
     required = [name for name, default in fields.items() if default is None]
-    optional = getattr(kind, "_field_defaults", ())
+    optional = [stored_names.get(name, name) for name in getattr(kind, "_field_defaults", ())]
     allowed = None if kind.__dictoffset__ else list(fields)
     required = [name for name in required if name not in optional]
     return Shape(allowed=allowed, required=required, fields=list(fields))
@@ -60,7 +66,7 @@ def changed_meaning(name: str, before: Shape, after: Shape) -> str:
     if removed and added:
         return (
             f"{name} had {removed} at the last start, and now has {added}. Stored records get the "
-            "defaults of new fields: if a field was renamed, give it its former name"
+            "defaults of new fields: if a field was renamed, declare it in __renamed_fields__"
         )
     return ""
 
@@ -72,7 +78,8 @@ def missing_shape(text: str, shapes: Mapping[str, Shape]) -> str:
     def visit(pairs: list[tuple[str, Any]]) -> Any:
         if len(pairs) == 2 and pairs[0][0] == pairs[1][0] == "$":
             kind, _, name = pairs[0][1].partition(" ")
-            if kind in ("class", "record", "type"):
+            is_own_error = kind == "error" and not hasattr(builtins, name)
+            if is_own_error or kind in ("class", "record", "type", "object", "copy"):
                 lacks.append(_lack(name, shapes.get(name), pairs[1][1]))
         return dict(pairs)
 

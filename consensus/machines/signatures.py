@@ -210,7 +210,8 @@ class Method:
     def _default_text(self, name: str) -> str | None:
         if name not in self._defaults:
             try:
-                self._defaults[name] = self.codec.dumps(self.signature.parameters[name].default)
+                codec = self.codec.at_level(Level.TAGGED_2)  # an ordinary object keeps its identity
+                self._defaults[name] = codec.dumps(self.signature.parameters[name].default)
             except (TypeError, ValueError):  # such as a sentinel object
                 self._defaults[name] = None
         return self._defaults[name]
@@ -237,6 +238,7 @@ class MethodTable:
         self.machine = machine
         classes = ClassTable(machine)
         self.codec = ValueCodec(classes)
+        self._strict_codec = ValueCodec(classes, strict=True)
         self.compatible_codec = ValueCodec(classes, exact=False)
         self.lenient_codec = ValueCodec(classes, exact=False, keeps_supported=True)
         self._json_only = json_only
@@ -287,12 +289,13 @@ class MethodTable:
             InvalidCommand: ``resolve`` would refuse the logged call on one of these members.
         """
         received, codec = decode_call(command), self.codec.at_level(level)
-        received.defaults = None
+        received.defaults, received.checked = None, False
         method, arguments = self.resolve(received, "command")
         call = method.logged_call(arguments)
         call.encode_result = received.encode_result
         call.encode_exception = received.encode_exception
-        if received.arguments_text and call.arguments.keys() == received.arguments.keys():
+        is_readable = level is Level.NEWEST or not received.tagged_text
+        if is_readable and call.arguments.keys() == received.arguments.keys():
             call.arguments_text = received.arguments_text
         if call.arguments_text or not received.tagged_text:
             return call.encode(None)
@@ -322,7 +325,8 @@ class MethodTable:
                 # Release 0.2.0 logged calls with huge integers as checked. No member applied them.
                 call.checked = False
                 raise InvalidCommand(_NOT_JSON)
-            arguments = call.decode_values(self.codec) if call.tagged_text else call.arguments
+            codec = self.codec if call.checked else self._strict_codec
+            arguments = call.decode_values(codec) if call.tagged_text else call.arguments
             if call.defaults:
                 arguments = method.with_defaults(arguments, call.defaults)
             arguments = method.current_arguments(arguments, call.defaults or ())

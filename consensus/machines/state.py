@@ -19,7 +19,8 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
 from consensus.machines.codec.classes import own_bases
-from consensus.machines.codec.copying import Copier, is_same
+from consensus.machines.codec.copying import CLASSLESS_CODEC, Copier, is_same
+from consensus.machines.codec.levels import Level
 from consensus.machines.codec.records import (
     UNCHANGED,
     UNSET,
@@ -30,7 +31,6 @@ from consensus.machines.codec.records import (
 )
 from consensus.machines.codec.sharing import is_mutable, may_be_shared
 from consensus.machines.codec.usage import usage_of
-from consensus.machines.codec.values import ValueCodec
 
 _CLASS_PREFIX: Final = "class."
 _NOT_STATE: Final = ("__", "_raftyard", "_abc_")
@@ -61,7 +61,7 @@ class StateCopy(NamedTuple):
 
 
 def _find_places(kind: type) -> _Places:
-    usage, slots, codec = usage_of(kind), slots_of(kind), ValueCodec()
+    usage, slots, codec = usage_of(kind), slots_of(kind), CLASSLESS_CODEC
     declared = {*usage.initialized, *fields_of(kind), *slots} - caches_of(kind)
     members = {
         name: value for base in reversed(own_bases(kind)) for name, value in vars(base).items()
@@ -108,7 +108,7 @@ def get_state(machine: Any) -> dict[str, Any]:
     for name in changed_class_attributes(machine):
         state[_CLASS_PREFIX + name] = getattr(type(machine), name)
     for name in places.copied:
-        codec, own = type(machine)._raftyard_methods.codec, vars(machine)
+        codec, own = type(machine)._raftyard_methods.codec.at_level(Level.TAGGED_2), vars(machine)
         if name in own and name not in state and may_be_shared(own, name, codec):
             with contextlib.suppress(TypeError):  # a constant need not be storable
                 codec.dumps(own[name])
@@ -203,6 +203,12 @@ def put_back(machine: Any, saved: StateCopy) -> None:
         _set_in_class(kind, name, _copy_supported(_places_of(kind).in_class[name]))
     for name, value in saved.in_class.items():
         _set_in_class(kind, name, value)
+
+
+def take_attributes(machine: Any, source: Any) -> None:
+    """Give a machine the attributes and slots of another instance of its class."""
+    slots = read_slots(source, _places_of(type(source)).slots)
+    _replace_attributes(machine, {**vars(source), **slots})
 
 
 def _own_attributes(machine: Any) -> dict[str, Any]:

@@ -34,6 +34,18 @@ class ValueBatch:
     weight: int = 0
     has_skipped: bool = False
 
+    def add_layer(self, objects: list[Any], codec: ValueCodec) -> list[Siblings]:
+        """Add the objects of the next depth, and return their groups."""
+        types = list(map(type, objects))
+        self.types.update(types)
+        if not codec.exact or (codec.canonical and not self.types <= _PLAIN):
+            stored = {kind: _grouped_type(kind, codec) for kind in self.types}
+            if any(kind is not other for kind, other in stored.items()):
+                types = list(map(stored.__getitem__, types))
+        groups = list(grouped(objects, types))
+        self.layers.append((types, groups))
+        return groups
+
     def contains_any(self, objects: Mapping[int, Any]) -> bool:
         """Return whether one of ``objects``, which are listed by ``id``, is in the batch."""
         return bool(objects) and any(
@@ -42,6 +54,11 @@ class ValueBatch:
             for group in groups
             if group.kind not in SCALARS
         )
+
+    def inside(self) -> ValueBatch:
+        """Return the batch of the objects in the values, for an exact codec."""
+        types = {group.kind for _, groups in self.layers[1:] for group in groups}
+        return ValueBatch(self.layers[1:], types)
 
     def is_plain(self, codec: ValueCodec) -> bool:
         """Return whether the batch needs no tags."""
@@ -67,16 +84,9 @@ def _batch_of(
     for _ in range(_LAYERS_MAX):
         batch.weight += len(objects)
         if skipped and not skipped.keys().isdisjoint(map(id, objects)):
-            objects = [each for each in objects if id(each) not in skipped]
             batch.has_skipped = True
-        types = list(map(type, objects))
-        batch.types.update(types)
-        if not codec.exact or (codec.canonical and not batch.types <= _PLAIN):
-            stored = {kind: _grouped_type(kind, codec) for kind in batch.types}
-            if any(kind is not other for kind, other in stored.items()):
-                types = list(map(stored.__getitem__, types))
-        groups = list(grouped(objects, types))
-        batch.layers.append((types, groups))
+            objects = [each for each in objects if id(each) not in skipped]
+        groups = batch.add_layer(objects, codec)
         objects = []
         for group in groups:
             if group.kind in (str, bytes, bytearray):

@@ -9,7 +9,7 @@ import contextlib
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Iterable, Iterator
 from itertools import chain, islice
-from operator import attrgetter, methodcaller
+from operator import attrgetter, itemgetter, methodcaller
 from typing import Any, Final, NamedTuple
 
 from consensus.machines.codec.errors import ITEM
@@ -53,9 +53,11 @@ def children_of(group: Siblings, codec: ValueCodec) -> Iterable[Any]:
     if kind in MAPPINGS:
         # dict.values is faster, but ignores the order of an OrderedDict.
         values: Any = dict.values if kind is dict and codec.exact else methodcaller("values")
-        return chain(_flatten(objects), _flatten(map(values, objects)))
+        children = chain(_flatten(objects), _flatten(map(values, objects)))
+        # A query may add a key and remove it again before the caller has finished.
+        return list(children) if kind is defaultdict else children
     if kind in SETS and codec.canonical:
-        return _flatten(sorted(items, key=codec.text) for items in objects)
+        return _flatten(_in_order(items, codec) for items in objects)
     if kind in CONTAINERS:
         return _flatten(objects)
     if (form := codec.form_of(kind)) is None or not form.has_children:
@@ -63,11 +65,19 @@ def children_of(group: Siblings, codec: ValueCodec) -> Iterable[Any]:
     return _attributes_of(group, codec) if form.is_record else list(map(form.content_of, objects))
 
 
+def _in_order(items: Any, codec: ValueCodec) -> list[Any]:
+    """Return the items of a set in the same order on every member, or else only their keys."""
+    by_key = [(codec.order_key(item), item) for item in items]
+    by_key.sort(key=itemgetter(0))
+    partial = [key for key, _ in by_key if key[0] == "~"]
+    return list(map(itemgetter(len(set(partial)) == len(partial)), by_key))
+
+
 def _attributes_of(group: Siblings, codec: ValueCodec) -> Iterable[Any]:
     kind, objects, names = group
     layout = layout_of(kind)
     fields = sorted(layout.fields)
-    if len(fields) > 1 and not layout.other_slots and not layout.is_model:
+    if len(fields) > 1 and not (layout.other_slots or layout.is_model or layout.stored_names):
         has_dict = hasattr(objects[0], "__dict__")
         if not has_dict or set(fields).issuperset(_flatten(map(vars, objects))):
             with contextlib.suppress(AttributeError):  # a field is not set

@@ -1,4 +1,4 @@
-"""The classes whose instances a machine accepts as values: records and enumerations.
+"""The classes whose instances a machine accepts as values.
 
 Stored and transmitted values name their class without its module, so a module can be moved, or run
 as ``__main__`` on one member only. Names are looked up here; data never causes an import.
@@ -7,16 +7,29 @@ as ``__main__`` on one member only. Names are looked up here; data never causes 
 from __future__ import annotations
 
 import abc
+import builtins
+import contextlib
 import inspect
 import sys
 import typing
-from collections.abc import Iterator
+from collections import Counter, OrderedDict, UserDict, UserList, deque
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from consensus.machines.codec.models import generic_origin, is_model
+from consensus.machines.codec.forms import Form, object_form
+from consensus.machines.codec.models import generic_origin, is_model, is_struct
 from consensus.machines.codec.records import is_value_class
 
 _FRAMEWORK_PACKAGES: Final = ("consensus", "builtins", "typing")
+_HARMLESS_BASES: Final = (
+    *(object, abc.ABC, typing.Generic, typing.Protocol, int, float, str, bytes, tuple, list, dict),
+    *(set, frozenset, deque, Counter, OrderedDict, UserDict, UserList),
+)
+_BUILT_IN: Final[dict[str, type]] = {
+    name: value
+    for name, value in vars(builtins).items()
+    if isinstance(value, type) and issubclass(value, Exception)
+}
 
 
 def own_bases(machine: type) -> list[type]:
@@ -36,7 +49,20 @@ class ClassTable:
         self.machine = machine
         self.tried: set[Any] = set()
         """The record classes and members of enumerations that were written and read once."""
+        self.has_defaults = False
+        """Whether a ``defaultdict`` has occurred among the values."""
+        self.dropped: set[tuple[str, str]] = set()
+        """The classes and names of removed fields that stored records still had."""
         self._classes: dict[str, type] = {}
+        self._ordinary: dict[str, type] = {}
+        """The classes that need level 3. Those inside a class have names like ``Order.Status``."""
+        self._forms: dict[type, Form | None] = {}
+
+    def by_name(self) -> dict[str, type]:
+        """Search the classes again, because one may be defined after its machine."""
+        self._classes = self._collect()
+        self._ordinary = self._collect_ordinary()
+        return {**self._ordinary, **self._classes}
 
     def find(self, name: str) -> type:
         """Return a class by its name.
@@ -44,14 +70,13 @@ class ClassTable:
         Raises:
             TypeError: the machine does not know such a class.
         """
-        if name not in self._classes:
-            self._classes = self._collect()  # a class may be defined after its machine
-        if name not in self._classes:
+        kind = self._classes.get(name) or self._ordinary.get(name) or _BUILT_IN.get(name)
+        if (kind := kind or self.by_name().get(name)) is None:
             raise TypeError(
                 f"{self.machine.__name__} does not know the class {name}: define or import it in "
                 f"the machine's module. If it was renamed, add `{name} = NewName` there"
             )
-        return self._classes[name]
+        return kind
 
     def name_of(self, kind: type) -> str:
         """Return the name of a class; raise ``TypeError`` unless ``find`` returns that class."""
@@ -60,12 +85,62 @@ class ClassTable:
         if origin := generic_origin(kind):
             name = self.name_of(origin)
             return kind.__name__ if self._classes.get(kind.__name__) is kind else name
+        if self._ordinary.get(name := _full_name(kind)) is not kind:
+            self.by_name()
+        if self._classes.get(kind.__name__) is not kind and self._ordinary.get(name) is kind:
+            return name
         if self.find(kind.__name__) is not kind:
             raise TypeError(
                 f"{self.machine.__name__} knows another class named {kind.__name__}: "
                 "rename one of them"
             )
         return kind.__name__
+
+    def is_ordinary(self, kind: type) -> bool:
+        """Return whether a member needs level 3 for a name that ``name_of`` has returned."""
+        kind = generic_origin(kind) or kind
+        return self._classes.get(kind.__name__) is not kind
+
+    def form_of(self, kind: type) -> Form | None:
+        """Return the form of an ordinary class or exception, if the machine declares it."""
+        if kind not in self._forms:
+            self._forms[kind] = None
+            if _BUILT_IN.get(kind.__name__) is kind or self._is_declarable(kind):
+                with contextlib.suppress(TypeError):
+                    self._forms[kind] = object_form(kind, self.name_of(kind))
+        return self._forms[kind]
+
+    def _is_declarable(self, kind: Any) -> bool:
+        """Return whether naming a class suffices. Creating one of a library may do anything."""
+        if not issubclass(type(kind), type) or hasattr(kind, "__del__"):
+            return False
+        if is_value_class(kind) or is_struct(kind) or issubclass(kind, Exception):
+            return True
+        packages = {_package(base) for base in own_bases(self.machine)}
+        return _package(kind) in packages and all(
+            _package(base) in packages
+            or base in _HARMLESS_BASES
+            or base.__module__ == "collections.abc"
+            for base in kind.__mro__
+        )
+
+    def _collect_ordinary(self) -> dict[str, type]:
+        classes: dict[str, type] = {}
+        pending: list[Any] = list(self._classes.values())
+        for base in own_bases(self.machine):
+            module = getattr(sys.modules.get(base.__module__), "__dict__", {})
+            for name, value in {**module, **vars(base)}.items():
+                if name not in self._classes and self._is_declarable(value):
+                    pending.append(classes.setdefault(name, value))
+            pending += [base, *filter(inspect.isfunction, vars(base).values())]
+        for outer in pending:  # grows with the classes that are found
+            members = vars(outer).values() if inspect.isclass(outer) else ()
+            inner = [each for each in members if issubclass(type(each), type)]
+            for kind in _classes_in([outer, *inner, *_annotations(outer)], self._is_declarable):
+                if (name := _full_name(kind)) not in classes and name not in self._classes:
+                    classes[name] = kind
+                    pending.append(kind)
+        return classes
 
     def _collect(self) -> dict[str, type]:
         classes: dict[str, type] = {}
@@ -77,11 +152,19 @@ class ClassTable:
                     pending.append(classes.setdefault(name, value))
             pending += [base, *filter(inspect.isfunction, vars(base).values())]
         for annotated in pending:  # grows with the classes that are found
-            for kind in _value_classes([annotated, *_annotations(annotated)]):
+            for kind in _classes_in([annotated, *_annotations(annotated)], is_value_class):
                 if kind.__name__ not in classes:
                     classes[kind.__name__] = kind
                     pending.append(kind)
         return classes
+
+
+def _package(kind: type) -> str:
+    return kind.__module__.partition(".")[0]
+
+
+def _full_name(kind: type) -> str:
+    return kind.__qualname__.rpartition("<locals>.")[2]
 
 
 def _annotations(annotated: Any) -> list[Any]:
@@ -94,9 +177,9 @@ def _annotations(annotated: Any) -> list[Any]:
         return []
 
 
-def _value_classes(annotations: list[Any]) -> Iterator[type]:
+def _classes_in(annotations: list[Any], is_wanted: Callable[[Any], bool]) -> Iterator[type]:
     for annotation in annotations:
         kind = typing.get_origin(annotation) or annotation
-        if is_value_class(kind):
+        if is_wanted(kind):
             yield kind
-        yield from _value_classes(list(typing.get_args(annotation)))
+        yield from _classes_in(list(typing.get_args(annotation)), is_wanted)

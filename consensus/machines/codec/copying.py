@@ -8,7 +8,7 @@ from __future__ import annotations
 import copy
 import enum
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 from consensus.machines.codec import records
 from consensus.machines.codec.children import (
@@ -19,17 +19,19 @@ from consensus.machines.codec.children import (
     has_children,
 )
 from consensus.machines.codec.conversions import CONVERSIONS, FIRST_CONVERSIONS
+from consensus.machines.codec.levels import Level
 from consensus.machines.codec.values import SCALARS, SETS, ValueCodec
 
-_CODEC = ValueCodec()
-_COMPARING_CODEC = ValueCodec(canonical=True)
+CLASSLESS_CODEC: Final = ValueCodec(level=Level.TAGGED_2)
+"""Knows the types that are copied and compared here. Ordinary objects are left to the caller."""
+_COMPARING_CODEC: Final = ValueCodec(level=Level.TAGGED_2, canonical=True)
 
 
-def survives_pickle(kind: Any) -> bool:
+def survives_pickle(kind: Any, codec: ValueCodec) -> bool:
     """Return whether ``pickle`` is known to copy instances of a class exactly."""
     if kind in SCALARS or kind is list or kind in FIRST_CONVERSIONS or issubclass(kind, enum.Enum):
         return True
-    if not _CODEC.is_record(kind) or hasattr(kind, "__del__"):
+    if not codec.is_record(kind) or hasattr(kind, "__del__"):
         return False
     if (kind.__reduce__, kind.__reduce_ex__) != (object.__reduce__, object.__reduce_ex__):
         return False
@@ -88,7 +90,7 @@ class Copier:
             return new
         if kind in CONVERSIONS:
             return value
-        form = _CODEC.form_of(kind)
+        form = CLASSLESS_CODEC.form_of(kind)
         try:
             content = form.content_of(value) if form and form.has_children else None
         except TypeError:
@@ -112,7 +114,7 @@ def is_same(first: Any, second: Any) -> bool:
         seen[id(first), id(second)] = pair
         if kind is not type(second) or (kind in CONTAINERS and len(first) != len(second)):
             return False
-        if kind in SETS or not has_children(kind, _CODEC):
+        if kind in SETS or not has_children(kind, CLASSLESS_CODEC):
             if not (kind in SCALARS or kind in CONVERSIONS) or first != second:
                 return False
             continue

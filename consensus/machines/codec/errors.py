@@ -6,6 +6,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from consensus.errors import ConsensusError
+
 ITEM: Final = "[*]"
 """The step from a container to one of its items in a path."""
 ENDLESS: Final = "a value contains itself or nests too deep"
@@ -13,8 +15,11 @@ ENDLESS: Final = "a value contains itself or nests too deep"
 _PATH_STEPS_MAX: Final = 12
 
 
-class InvalidValue(Exception):
-    """A tagged value cannot be decoded."""
+class InvalidValue(ConsensusError):
+    """A stored or received value cannot be decoded, because this program lacks its class.
+
+    A client gets it for a result with a class of a later release of the machine. The call has run.
+    """
 
 
 class NeedsUpgrade(TypeError):

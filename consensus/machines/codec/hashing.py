@@ -2,7 +2,8 @@
 
 A hash covers types, values and the order of dictionaries. It does not cover what may differ between
 correct members: the order of sets and of attributes, cached properties, and whether equal objects
-are one object (a module's constant in the state is a copy after a restore).
+are one object (a module's constant in the state is a copy after a restore). Only in an attribute
+with an object that contains itself does it matter which mutable objects are one object.
 """
 
 from __future__ import annotations
@@ -19,14 +20,16 @@ from consensus.machines.codec import registry
 from consensus.machines.codec.batches import ValueBatch, batches_of
 from consensus.machines.codec.children import CONTAINERS, Siblings, children_of, has_children
 from consensus.machines.codec.conversions import is_fixed_zone
-from consensus.machines.codec.errors import ENDLESS, in_state
+from consensus.machines.codec.errors import in_state
 from consensus.machines.codec.records import UNCHANGED, UNSET, caches_of
-from consensus.machines.codec.values import SETS, ValueCodec
+from consensus.machines.codec.sharing import is_mutable
+from consensus.machines.codec.values import SCALARS, SETS, ValueCodec
 
 WHOLE_STATE: Final = "state"
 """The only part of a state that is not a dictionary of attributes."""
 
 _ATTRIBUTES_MAX: Final = 256
+_GRAPH_OBJECTS: Final = 500
 _SET_ITEMS: Final = 500
 _CHARACTERS: Final = 256 * 1024
 
@@ -78,25 +81,52 @@ class _StateHasher:
             try:
                 request = stack[-1][1].send(answer)
             except StopIteration as done:
-                value, answer = stack.pop()[0], done.value
-                self._large[id(value)] = value, answer
+                finished, answer = stack.pop()[0], done.value
+                self._large[id(finished)] = finished, answer
                 continue
             answer = None
             if request and id(request[0]) in self._large:
                 if not (answer := self._large[id(request[0])][1]):
-                    raise TypeError(ENDLESS)
+                    self._large.clear()
+                    return (yield from self._graph_digest(value))
             elif request:
                 self._large[id(request[0])] = request[0], b""
                 stack.append((request[0], self._large_value(request[0])))
             yield
         return bytes(answer)
 
+    def _graph_digest(self, value: Any) -> Generator[None, None, bytes]:
+        """Return the digest of a value with cycles. Each mutable object is visited once."""
+        digest, codec = hashlib.sha256(b"graph"), self._codec
+        seen: dict[int, tuple[int, Any]] = {}
+        pending = deque([iter([value])])
+        while pending:
+            objects = list(islice(pending[0], _GRAPH_OBJECTS))
+            if len(objects) < _GRAPH_OBJECTS:
+                pending.popleft()
+            new, others = [], list[tuple[int, int | str]]()
+            for at, each in enumerate(objects):
+                if type(each) in SCALARS:
+                    new.append(each)
+                elif id(each) in seen:
+                    others.append((at, seen[id(each)][0]))
+                elif is_mutable(each, codec):
+                    seen[id(each)] = len(seen), each
+                    new.append(each)
+                else:
+                    others.append((at, codec.text(each)))
+            groups = (batch := ValueBatch()).add_layer(new, codec)
+            pending += [iter(children_of(group, codec)) for group in groups]
+            digest.update(self._batch_bytes(batch) + repr(others).encode())
+            yield
+        return digest.digest()
+
     def _large_value(self, value: Any) -> _Work:
         kind = self._codec.stored_type(type(value))
         digest = hashlib.sha256(self._name(kind).encode())
         if kind in SETS:
             items, total = iter(value), 0
-            while texts := list(map(self._codec.text, islice(items, _SET_ITEMS))):
+            while texts := list(map(self._codec.order_key, islice(items, _SET_ITEMS))):
                 total += sum(
                     int.from_bytes(hashlib.sha256(text.encode()).digest()) for text in texts
                 )
@@ -143,7 +173,7 @@ class _StateHasher:
                 facts += map(self._codec.factory_name, objects)
         elif has_children(kind, self._codec):
             facts = names
-            if kind not in registry.BY_TYPE:
+            if (form := self._codec.form_of(kind)) and form.family == "class":
                 self._codec.classes.name_of(kind)  # raises the same error as a snapshot
         elif kind is UUID:
             facts = [each.int for each in objects]

@@ -18,22 +18,30 @@ class Level(enum.IntEnum):
     """Built-in types, dates, records and enumerations."""
     TAGGED_2 = 2
     """Also shared objects, models, paths, addresses and registered types."""
-    NEWEST = TAGGED_2
+    TAGGED_3 = 3
+    """Also ordinary objects, exceptions, objects inside themselves, and columns."""
+    NEWEST = TAGGED_3
 
 
-TRAILERS: Final = ("", '\n"tagged values 1"', '\n"tagged values 2"')
+TRAILERS: Final = ("", '\n"tagged values 1"', '\n"tagged values 2"', '\n"tagged values 3"')
 """What follows a snapshot, by level. A release refuses a trailer that it does not know."""
 
 _FIRST_TAGS: Final = frozenset({"class", *(kind.__name__ for kind in FIRST_CONVERSIONS)})
+_THIRD_TAGS: Final = frozenset(
+    {"object", "copy", "error", "Pattern", "Random", "empty", "joined", "columns"}
+)
 TAG: Final = re.compile(r'\{"\$":"([^"]*)","\$":')
 
 
 def level_of_tag(tag: str) -> Level:
     """Return the level that introduced a tag."""
-    return Level.TAGGED_1 if tag.partition(" ")[0] in _FIRST_TAGS else Level.TAGGED_2
+    family = tag.partition(" ")[0]
+    if family in _FIRST_TAGS:
+        return Level.TAGGED_1
+    return Level.TAGGED_3 if family in _THIRD_TAGS else Level.TAGGED_2
 
 
 def level_of(text: str) -> Level:
     """Return the level that a text needs. It must have been written by a ``ValueCodec``."""
     level = max(map(level_of_tag, set(TAG.findall(text))), default=Level.PLAIN)
-    return Level.TAGGED_2 if level and f',{{"{ZONE_NAME}":' in text else level
+    return Level.TAGGED_2 if level is Level.TAGGED_1 and f',{{"{ZONE_NAME}":' in text else level

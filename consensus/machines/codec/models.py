@@ -1,13 +1,15 @@
-"""pydantic's models and value types. pydantic is used only if the program has imported it."""
+"""The classes of pydantic and msgspec, which are used only if the program has imported them."""
 
 from __future__ import annotations
 
 import sys
 from typing import Any, Final
 
-_GIVEN: Final = "__fields_set__"
+GIVEN: Final = "__fields_set__"
 _EXTRA: Final = "__extra__"
 _PRIVATE: Final = "__private__"
+KEYS: Final = (GIVEN, _EXTRA, _PRIVATE)
+"""The keys of ``bookkeeping_of``."""
 _SECRETS: Final = ("SecretStr", "SecretBytes")
 
 
@@ -17,6 +19,23 @@ def is_model(kind: type) -> bool:
     return base in kind.__mro__[1:] and hasattr(base, "model_construct")
 
 
+def is_struct(kind: type) -> bool:
+    """Return whether ``kind`` is a ``Struct`` of msgspec."""
+    return getattr(sys.modules.get("msgspec"), "Struct", None) in kind.__mro__[1:]
+
+
+def struct_fields(kind: Any) -> dict[str, tuple[Any, ...]]:
+    """Return each field of a ``Struct`` with its default and its factory, or with nothing."""
+    defaults = kind.__struct_defaults__
+    given = dict(zip(reversed(kind.__struct_fields__), reversed(defaults), strict=False))
+    missing = sys.modules["msgspec"].NODEFAULT
+    return {
+        name: () if default is missing else (default, getattr(default, "factory", None))
+        for name in kind.__struct_fields__
+        for default in [given.get(name, missing)]
+    }
+
+
 def generic_origin(kind: type) -> type | None:
     """Return ``Page`` for the model ``Page[int]``."""
     return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin")
@@ -24,7 +43,7 @@ def generic_origin(kind: type) -> type | None:
 
 def bookkeeping_of(model: Any) -> dict[str, Any]:
     """Return what a model holds besides its fields."""
-    content: dict[str, Any] = {_GIVEN: sorted(model.__pydantic_fields_set__)}
+    content: dict[str, Any] = {GIVEN: sorted(model.__pydantic_fields_set__)}
     if model.__pydantic_extra__ is not None:
         content[_EXTRA] = model.__pydantic_extra__
     if model.__pydantic_private__ is not None:
@@ -34,7 +53,7 @@ def bookkeeping_of(model: Any) -> dict[str, Any]:
 
 def take_bookkeeping(model: Any, content: dict[str, Any]) -> None:
     """Move the items of ``bookkeeping_of`` from ``content`` to a new model."""
-    object.__setattr__(model, "__pydantic_fields_set__", set(content.pop(_GIVEN, content)))
+    object.__setattr__(model, "__pydantic_fields_set__", set(content.pop(GIVEN, content)))
     if not model.__pydantic_root_model__:
         object.__setattr__(model, "__pydantic_extra__", content.pop(_EXTRA, None))
     if _PRIVATE in content or not model.__pydantic_root_model__:

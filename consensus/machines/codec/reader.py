@@ -17,6 +17,7 @@ from consensus.machines.codec.values import ValueCodec, no_garbage_collection
 
 READ_CHARACTERS: Final = 64 * 1024
 """A container that is longer than this is parsed item by item."""
+_SHARED: Final = '{"$":"shared '
 
 
 def read_steps(
@@ -45,13 +46,21 @@ class _JsonReader:
 
     def read(self) -> Generator[None, None, Any]:
         value = yield from self._value()
-        self._skip_space()
+        while (yield from self._next_character(at_end="")) == "{":  # see ``References.defer``
+            yield from self._deferred()
         while self._next_chunk():
             self._skip_space()
             yield
         if self._text[self._at :] not in map(str.strip, TRAILERS):
             raise self._error("Extra data")
         return value
+
+    def _deferred(self) -> Generator[None, None, None]:
+        while len(self._text) - self._at < len(_SHARED) and self._next_chunk():
+            pass
+        if not self._text.startswith(_SHARED, self._at):
+            raise self._error("Extra data")
+        yield from self._value()
 
     def _object(self, pairs: list[tuple[str, Any]]) -> Any:
         """Create an object whose keys share memory with equal keys of other objects."""
@@ -148,12 +157,14 @@ class _JsonReader:
             raise self._error("Expecting value")
         return found[0]
 
-    def _next_character(self) -> Generator[None, None, str]:
+    def _next_character(self, at_end: str | None = None) -> Generator[None, None, str]:
         while True:
             self._skip_space()
             if self._at < len(self._text):
                 return self._text[self._at]
             if not self._next_chunk():
+                if at_end is not None:
+                    return at_end
                 raise self._error("the text ends inside a value")
             yield
 

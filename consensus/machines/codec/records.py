@@ -43,7 +43,13 @@ class Layout:
     is_frozen: bool
     """Whether instances are immutable and compared by value."""
     runs_own_code: bool
-    """Whether a restore calls a setter or ``__hash__`` that the program defines."""
+    """Whether a restore calls a constructor, setter or ``__hash__`` that the program defines."""
+    stored_names: Mapping[str, str]
+    """The oldest name of each renamed field."""
+    present_names: Mapping[str, str]
+    """The present name for each former one."""
+    accepted: frozenset[str] | None
+    """The names that a content can have; None if an instance can have any attribute."""
 
 
 def is_value_class(kind: Any) -> bool:
@@ -109,6 +115,9 @@ def fields_of(kind: Any) -> dict[str, Default]:
             name: None if field.is_required() else _default(field.default, field.default_factory)
             for name, field in kind.model_fields.items()
         }
+    if models.is_struct(kind):
+        fields = models.struct_fields(kind)
+        return {name: _default(*each) if each else None for name, each in fields.items()}
     return dict.fromkeys(kind._fields) if issubclass(kind, tuple) else {}
 
 
@@ -125,6 +134,7 @@ def _layout_of(kind: Any) -> Layout:
         or getattr(getattr(kind, "__dataclass_params__", None), "frozen", False)
         or getattr(kind.__setattr__, "__name__", "") == "_frozen_setattrs"
         or (is_model and kind.model_config.get("frozen", False))
+        or (models.is_struct(kind) and kind.__struct_config__.frozen)
     )
     slots = {name: slot for name, slot in slots_of(kind).items() if name not in fields}
     members = {name: each for base in reversed(kind.__mro__) for name, each in vars(base).items()}
@@ -138,8 +148,27 @@ def _layout_of(kind: Any) -> Layout:
     is_frozen = frozen and kind.__eq__ is not object.__eq__
     hash_file = getattr(getattr(kind.__hash__, "__code__", None), "co_filename", "<generated>")
     has_setters = not managed.isdisjoint(fields) and not issubclass(kind, tuple)
-    runs_own_code = has_setters or not hash_file.startswith("<")
-    return Layout(fields, slots, caches_of(kind), managed, is_model, is_frozen, runs_own_code)
+    has_constructor = models.is_struct(kind) and hasattr(kind, "__post_init__")
+    present_names = dict(getattr(kind, "__renamed_fields__", {}))
+    for former, present in present_names.items():
+        if former in fields or (fields and present not in fields):
+            raise TypeError(
+                f"{kind.__name__}.__renamed_fields__ maps former names to present ones, and "
+                f"{{{former!r}: {present!r}}} does not"
+            )
+    accepted = frozenset({*fields, *slots, *managed, *present_names, UNSET})
+    return Layout(
+        fields,
+        slots,
+        caches_of(kind),
+        managed,
+        is_model,
+        is_frozen,
+        runs_own_code=has_setters or has_constructor or not hash_file.startswith("<"),
+        stored_names={present: former for former, present in reversed(present_names.items())},
+        present_names=present_names,
+        accepted=None if kind.__dictoffset__ else accepted,
+    )
 
 
 layout_of: Final[Callable[[type], Layout]] = functools.cache(_layout_of)
@@ -160,22 +189,49 @@ def content_of(record: Any) -> dict[str, Any]:
         for name in attributes:
             if name in _NOT_STATE:
                 del content[name]
-            elif name.startswith("__"):
+            elif name.startswith("__") and _is_reserved(type(record), name):
                 raise TypeError(f"the attribute {name} cannot be replicated: it begins with '__'")
     if layout.other_slots:
         content.update(read_slots(record, layout.other_slots))
     if layout.is_model:
         content.update(models.bookkeeping_of(record))
-    return content
+    return _renamed(content, layout.stored_names) if layout.stored_names else content
+
+
+def _is_reserved(kind: type, name: str) -> bool:
+    """Return whether an attribute whose name begins with two underscores must not be stored."""
+    return name in (UNSET, *models.KEYS) or not kind.__dictoffset__ or hasattr(kind, name)
+
+
+def _renamed(content: dict[str, Any], names: Mapping[str, str]) -> dict[str, Any]:
+    """Rename the keys of a content. If it has both names of a field, the new name is used."""
+    renamed = {
+        names.get(name, name): value
+        for name, value in content.items()
+        if names.get(name) not in content
+    }
+    for key in renamed.keys() & {UNSET, models.GIVEN}:
+        renamed[key] = sorted(names.get(name, name) for name in renamed[key])
+    return renamed
 
 
 def instance_of(kind: Any, content: dict[str, Any]) -> Any:
     """Return the record for a result of ``content_of``. Fields that are new get their defaults."""
-    if not issubclass(kind, tuple):
+    if not issubclass(kind, tuple) and not hasattr(kind, "__struct_fields__"):
         # Converters and __post_init__ have run when the original was created.
         return fill(object.__new__(kind), content)
-    fields = layout_of(kind).fields
-    record = kind(**{name: content.pop(name) for name in fields if name in content})
+    layout = layout_of(kind)
+    content = _renamed(content, layout.present_names) if layout.present_names else content
+    given = {name: content.pop(name) for name in layout.fields if name in content}
+    if issubclass(kind, tuple):
+        record = kind(**given)
+    else:
+        for name in layout.fields.keys() - given.keys():
+            if layout.fields[name] is None:
+                raise _no_default(kind, name)
+        record = kind(**given)  # a Struct cannot be created without its __post_init__
+        for name, value in given.items():
+            getattr(kind, name).__set__(record, value)
     for name, value in content.items():
         if name.startswith("__") or not hasattr(record, "__dict__"):
             raise TypeError(f"{kind.__name__} has no field {name!r}")
@@ -187,13 +243,14 @@ def fill(record: Any, content: dict[str, Any]) -> Any:
     """Give an empty record its content, and return it."""
     kind = type(record)
     layout = layout_of(kind)
+    content = _renamed(content, layout.present_names) if layout.present_names else content
     unset = content.pop(UNSET, ())
     if layout.is_model:
         models.take_bookkeeping(record, content)
     elif _HASH_CACHE in getattr(getattr(kind.__hash__, "__code__", None), "co_names", ()):
         object.__setattr__(record, _HASH_CACHE, None)
     for name, value in content.items():
-        if name.startswith("__"):
+        if name.startswith("__") and _is_reserved(kind, name):
             raise TypeError(f"{kind.__name__} has no field {name!r}")
         try:
             if name not in layout.managed:
@@ -203,16 +260,20 @@ def fill(record: Any, content: dict[str, Any]) -> Any:
     for name, default in layout.fields.items():
         if name not in content and name not in unset:
             if default is None:
-                raise TypeError(
-                    f"a stored {kind.__name__} lacks {name!r}: give it a default "
-                    "that is constant or an empty collection"
-                )
+                raise _no_default(kind, name)
             object.__setattr__(record, name, default())
     if layout.managed:
         for name in content:
             if name in layout.managed:
                 _fill_managed(record, name, content[name], name in layout.fields)
     return record
+
+
+def _no_default(kind: type, name: str) -> TypeError:
+    return TypeError(
+        f"a stored {kind.__name__} lacks {name!r}: give it a default that is constant or an empty "
+        "collection"
+    )
 
 
 def _fill_managed(record: Any, name: str, value: Any, is_field: bool) -> None:

@@ -7,8 +7,9 @@ from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
 from consensus.machines.codec.conversions import CONVERSIONS
-from consensus.machines.codec.forms import Form, record_form
-from consensus.machines.codec.records import layout_of
+from consensus.machines.codec.forms import Form, object_form, record_form
+from consensus.machines.codec.models import is_struct
+from consensus.machines.codec.records import is_value_class, layout_of
 
 T = TypeVar("T")
 
@@ -53,10 +54,10 @@ def register_type(
 
     Call it in the machine's module, so that all members and clients run it::
 
+        register_type(SortedDict)   # stored as ``copy.copy`` would copy it
         register_type(Fraction, str, Fraction)
 
-        @register_type          # stored by its attributes
-        class Account: ...
+    Classes that the machine's module defines need no registration.
 
     Args:
         kind: the class. Subclasses are registered separately.
@@ -65,7 +66,7 @@ def register_type(
         name: the name in stored data; by default that of the class.
 
     Raises:
-        TypeError: the class needs both functions, is built in, or its name is taken.
+        TypeError: only one function is given, the class is built in, or its name is taken.
     """
     if not isinstance(kind, type):
         raise TypeError(f"register_type expects a class, not a {type(kind).__name__}")
@@ -77,14 +78,32 @@ def register_type(
     if name in BY_NAME and not _is_same_definition(BY_NAME[name], kind):
         raise TypeError(f"another class is registered as {name}: pass name=...")
     if encode is None and decode is None:
-        layout_of(kind)  # refuses classes that have more than attributes
-        form = record_form(kind, "type", name)
+        form = _own_form(kind, name)
     elif callable(encode) and callable(decode):
         form = Form(_checked(kind, name, encode, decode), decode, "type", name, has_children=True)
     else:
         raise TypeError("register_type needs both functions, encode and decode, or neither")
     BY_TYPE[kind], BY_NAME[name] = form, kind
     return kind
+
+
+def _own_form(kind: type, name: str) -> Form:
+    """Return the form of a class that is registered without functions."""
+    form = object_form(kind, name)
+    try:
+        layout_of(kind)
+    except TypeError:
+        if form.is_record:
+            raise
+        return form
+    by_attributes = record_form(kind, "type", name)
+    if is_struct(kind):
+        return form
+    return (
+        by_attributes
+        if form.is_record or is_value_class(kind)
+        else form._replace(older=by_attributes)
+    )
 
 
 def _is_same_definition(first: type, second: type) -> bool:

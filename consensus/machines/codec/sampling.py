@@ -6,7 +6,7 @@ from collections import defaultdict
 from typing import Any, Final
 
 from consensus.machines.codec.children import CONTAINERS, has_children, sample_of
-from consensus.machines.codec.errors import ENDLESS, at_step, in_state
+from consensus.machines.codec.errors import at_step, in_state
 from consensus.machines.codec.levels import Level
 from consensus.machines.codec.values import SCALARS, ValueCodec
 
@@ -25,16 +25,21 @@ def check_sample(state: Any, codec: ValueCodec, *, attributes: bool = True) -> N
     named = attributes and isinstance(state, dict)
     for name, value in state.items() if named else [("", state)]:
         with in_state(f".{name}" if named else ""):
-            _check(value, codec, [], ())
+            _check(value, codec, {}, ())
 
 
-def _check(value: Any, codec: ValueCodec, seen: list[Any], outer: tuple[int, ...]) -> None:
+def _check(value: Any, codec: ValueCodec, seen: dict[int, Any], outer: tuple[int, ...]) -> None:
     kind = codec.stored_type(type(value))
     if id(value) in outer:
-        raise TypeError(ENDLESS)
-    if kind in _UNCHECKED or len(seen) >= _OBJECTS_MAX or len(outer) > _DEPTH_MAX:
+        codec.empty_text(value)
+    if (
+        kind in _UNCHECKED
+        or id(value) in seen
+        or len(seen) >= _OBJECTS_MAX
+        or len(outer) > _DEPTH_MAX
+    ):
         return
-    seen.append(value)
+    seen[id(value)] = value
     if kind is defaultdict:
         codec.factory_name(value)
     elif kind not in CONTAINERS:

@@ -24,25 +24,27 @@ import attrs
 
 from consensus.errors import SnapshotFailed
 from consensus.machines.codec.batches import ValueBatch, batches_of
+from consensus.machines.codec.children import CONTAINERS
+from consensus.machines.codec.columns import columns_of
 from consensus.machines.codec.copying import survives_pickle
 from consensus.machines.codec.errors import (
     ENDLESS,
     ITEM,
     InvalidValue,
+    NeedsUpgrade,
     at_step,
     in_state,
 )
 from consensus.machines.codec.levels import TRAILERS, Level, level_of
 from consensus.machines.codec.reader import read_steps
+from consensus.machines.codec.references import References, tag_start
 from consensus.machines.codec.sharing import find_shared
 from consensus.machines.codec.values import (
     SCALARS,
     SETS,
-    References,
     ValueCodec,
     dumps_json,
     no_garbage_collection,
-    tag_start,
 )
 from consensus.statemachine import StateSnapshot
 
@@ -52,6 +54,13 @@ SORTED_ITEMS_MAX: Final = 1_000
 CHUNK_CHARACTERS: Final = 128 * 1024
 DEPTH_MAX: Final = 350
 """Deepest nesting of the text. The reader needs two frames of the stack for each level."""
+DEFERRED_DEPTH: Final = 100
+"""A record below this depth is written after the state, where that is possible."""
+JOINED_ITEMS_MIN: Final = 256
+"""A list or dictionary of so many records is written as columns."""
+
+_COLUMN: Final = "column"
+"""The last step of a path whose items are columns."""
 
 _Path = tuple[str, ...]
 
@@ -85,12 +94,19 @@ def _errors_at(path: _Path) -> Iterator[None]:
             raise
 
 
+def _is_hashed_by_identity(kind: Any) -> bool:
+    return kind.__hash__ is None or kind.__hash__ is object.__hash__
+
+
 class _Encoder:
     """Freezes one state and encodes its parts."""
 
     def __init__(self, codec: ValueCodec) -> None:
         self._codec = codec
-        self._references = References({})
+        self._references = References(codec.empty_text)
+        self._is_compact = self._may_defer = False
+        self._converted = 0
+        """The number of objects around the current one whose content a function will read."""
         self.level = Level.PLAIN
         """What the parts that were encoded so far need."""
         self.may_be_unreadable = False
@@ -115,30 +131,58 @@ class _Encoder:
             types: set[type] = set()
             for count in find_shared(state, self._codec, self._references.shared, types):
                 yield _Part(visited=count)
-            self.may_be_unreadable = any(map(self._codec.runs_own_code, types))
+            self.may_be_unreadable = any(map(self._codec.runs_own_code, types)) or any(
+                # Inside itself it is incomplete, and may not be able to compute its hash.
+                not _is_hashed_by_identity(kind)
+                for kind in set(map(type, self._references.shared.values()))
+            )
+        if self._codec.level >= Level.TAGGED_3:
+            self._is_compact = share and self._codec.exact
+            self._may_defer = share or self._codec.exact  # not for a class's own ``restore``
         try:
             yield from self._freeze(state, (), ".{}" if attributes else ITEM)
+            while self._references.deferred:
+                yield _Part("\n")
+                yield from self._freeze_object(self._references.deferred.popleft(), (), ITEM)
         except RecursionError:
             raise TypeError(f"in the state, {ENDLESS}") from None
         finally:
-            self._references = References({})
+            self._references = References(self._codec.empty_text)
 
     def _freeze(self, value: Any, path: _Path, step: str = ITEM) -> Iterator[_Part]:
-        codec, references = self._codec, self._references
-        kind, is_shared = codec.stored_type(type(value)), id(value) in references.shared
+        references = self._references
         with _errors_at(path):
-            if len(path) > DEPTH_MAX:
+            is_deep = len(path) > DEFERRED_DEPTH and id(value) not in references.numbers
+            if is_deep and self._can_defer(type(value)):
+                references.defer(value)
+            elif len(path) > DEPTH_MAX:
+                if self._codec.level < Level.TAGGED_3:
+                    raise NeedsUpgrade("a state that nests too deep")
                 raise TypeError(ENDLESS)
             reference = references.reference(value)
-        if reference:
-            yield _Part(reference)
-            return
+        return iter([_Part(reference)]) if reference else self._freeze_object(value, path, step)
+
+    def _can_defer(self, kind: type) -> bool:
+        """Return whether nothing that is read before an instance depends on its content."""
+        codec = self._codec
+        is_record = codec.is_record(kind) and codec.is_filled(kind)
+        is_possible = is_record and _is_hashed_by_identity(kind) and not self._converted
+        return is_possible and self._may_defer
+
+    def _freeze_object(self, value: Any, path: _Path, step: str) -> Iterator[_Part]:
+        codec, references = self._codec, self._references
+        kind, is_shared = codec.stored_type(type(value)), id(value) in references.shared
+        has_columns = step == ITEM and kind in (list, dict) and self._has_columns(value)
         if is_shared:
             yield _Part(references.begin(value))
             path = (*path, "")
         if kind in SCALARS:
             yield _Part(self._items_text([value], (*path, ""), None))
-        elif kind is list or (kind is dict and (yield from self._has_names(value))):
+        elif kind is list and has_columns:
+            yield from self._freeze_joined(value, path)
+        elif kind is list or (
+            kind is dict and not has_columns and (yield from self._has_names(value))
+        ):
             yield from self._freeze_container(value, path, step)
         else:
             with _errors_at(path):
@@ -146,10 +190,42 @@ class _Encoder:
             yield _Part(tag_start(tag))
             if kind in SETS:
                 content = yield from self._sorted(content, path)
+            is_converted = kind not in CONTAINERS and not codec.is_filled(kind)
+            self._converted += is_converted
             yield from self._freeze(content, (*path, ""), codec.step_into(kind))
+            self._converted -= is_converted
             yield _Part("}")
         if is_shared:
             yield _Part(references.end(value))
+
+    def _has_columns(self, value: Any) -> bool:
+        if not self._is_compact or len(value) < JOINED_ITEMS_MIN:
+            return False
+        first = next(iter(value.values() if isinstance(value, dict) else value))
+        return self._codec.is_record(type(first))
+
+    def _freeze_joined(self, values: list[Any], path: _Path) -> Iterator[_Part]:
+        """Freeze a list in parts, each as columns if its items are records of one class."""
+        comma, shared, path = "", self._references.shared, (*path, "", "")
+        yield _Part(f"{tag_start('joined')}[")
+        for items, batch in batches_of(values, self._codec, self._references.numbers):
+            columns = None
+            if batch and not batch.has_skipped and not batch.contains_any(shared):
+                with _errors_at((*path, ITEM)):
+                    is_record = self._codec.is_record(type(items[0]))
+                    columns = columns_of(items, self._codec.split) if is_record else None
+            if batch is None:
+                yield _Part(f"{comma}[")
+                yield from self._freeze(items[0], (*path, ITEM))
+            elif columns is None:
+                yield _Part(f"{comma}[")
+                yield self._freeze_items(items, batch, (*path, ITEM))
+            else:
+                yield _Part(f"{comma}{tag_start(columns[0])}{{")
+                yield self._freeze_items(columns[1], batch.inside(), (*path, ITEM, _COLUMN))
+            yield _Part("}}" if columns else "]")
+            comma = ","
+        yield _Part("]}")
 
     def _has_names(self, value: dict[Any, Any]) -> Generator[_Part, None, bool]:
         keys = iter(value)
@@ -184,7 +260,7 @@ class _Encoder:
         for start in range(0, len(items), SORTED_ITEMS_MAX):
             run = items[start : start + SORTED_ITEMS_MAX]
             with _errors_at((*path, ITEM)):
-                texts = list(map(self._codec.text, run))
+                texts = list(map(self._codec.order_key, run))
             order = sorted(range(len(run)), key=texts.__getitem__)
             runs.append(zip([texts[at] for at in order], [run[at] for at in order], strict=True))
             yield _Part(visited=sum(map(len, texts)))
@@ -199,13 +275,19 @@ class _Encoder:
         """Freeze some items of a dictionary or list."""
         if batch.has_skipped or batch.contains_any(self._references.shared):
             return _Part(self._items_text(items, path, self._references))
-        if all(map(survives_pickle, batch.types)):
+        if all(survives_pickle(kind, self._codec) for kind in batch.types):
             with contextlib.suppress(Exception):  # such as an instance of a local class
                 data = pickle.dumps(items, pickle.HIGHEST_PROTOCOL)
                 return _Part(items=data, is_plain=batch.is_plain(self._codec), path=path)
         return _Part(self._items_text(items, path, None))
 
     def _items_text(self, items: Any, path: _Path, references: References | None) -> str:
+        if path[-1] == _COLUMN:
+            texts = []
+            for name, column in items.items():
+                text = self._items_text(column, (*path[:-1], f".{name}", ""), None)
+                texts.append(f"{dumps_json(name)}:[{text}]")
+            return ",".join(texts)
         with _errors_at(path[:-1]):
             return self._codec.container_text(items, references, path[-1])[1:-1]
 

@@ -6,25 +6,25 @@ so data is never mistaken for a tag and needs no escaping; texts without tags ke
 
 Equal values have equal texts in every process: sets are sorted, dictionaries keep their order.
 
-In a snapshot, an object that is in several places is written once, as ``{"$":"shared 0","$":[1]}``.
-Later places have ``{"$":"ref","$":0}``.
+Snapshots have further tags: see ``references`` and ``columns``.
 """
 
 from __future__ import annotations
 
 import contextlib
+import copy
 import enum
 import functools
 import gc
 import json
 import marshal
-from collections import defaultdict, deque
+from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterator
 from datetime import timezone
-from itertools import repeat
+from itertools import chain, repeat
 from typing import Any, Final
 
-from consensus.machines.codec import models, records, registry
+from consensus.machines.codec import columns, models, protocol, records, registry
 from consensus.machines.codec.classes import ClassTable
 from consensus.machines.codec.conversions import (
     CONVERSIONS,
@@ -36,11 +36,16 @@ from consensus.machines.codec.errors import (
     ENDLESS,
     ITEM,
     InvalidValue,
+    NeedsUpgrade,
     add_path,
     add_step,
 )
-from consensus.machines.codec.forms import Form, standard_form
+from consensus.machines.codec.forms import BY_TAG, Form, standard_form
 from consensus.machines.codec.levels import TAG, TRAILERS, Level
+from consensus.machines.codec.references import ReadObjects, References, tag_start
+from consensus.runtime.logs import get_logger
+
+log = get_logger("consensus.methods")
 
 SCALARS: Final = frozenset({bool, int, float, str, type(None)})
 SETS: Final = (set, frozenset)
@@ -49,7 +54,9 @@ LARGE_CHARACTERS: Final = 64 * 1024
 
 dumps_json: Final = json.JSONEncoder(separators=(",", ":")).encode
 
-_BY_TAG: Final = {kind.__name__: conversion for kind, conversion in CONVERSIONS.items()}
+_CLASS_FAMILIES: Final = ("class", "record", "type", "object", "copy", "error")
+_FILLED: Final = (list, deque, set, dict, OrderedDict, Counter, defaultdict)
+_NOT_FILLED: Final = "a {} contains itself; refer to the outer object by a key instead"
 _quote: Final = json.encoder.encode_basestring_ascii
 
 
@@ -86,38 +93,6 @@ def _is_small_json(value: Any, depth: int) -> bool:
     return True
 
 
-def tag_start(tag: str) -> str:
-    """Return the text of a tagged value up to its content."""
-    return f'{{"$":{_quote(tag)},"$":'
-
-
-class References:
-    """Numbers the shared objects of one snapshot in the order in which they are written."""
-
-    def __init__(self, shared: dict[int, Any]) -> None:
-        self.shared = shared
-        """The objects by ``id``."""
-        self.numbers: dict[int, int] = {}
-        self._unfinished: set[int] = set()
-
-    def reference(self, value: Any) -> str | None:
-        """Return the text that refers to an object, or None if it has not been written."""
-        if id(value) in self._unfinished:
-            raise TypeError("a value contains itself; refer to the outer object by a key instead")
-        number = self.numbers.get(id(value))
-        return None if number is None else f"{tag_start('ref')}{number}}}"
-
-    def begin(self, value: Any) -> str:
-        """Return the text before the first occurrence of an object."""
-        self._unfinished.add(id(value))
-        return tag_start(f"shared {self.numbers.setdefault(id(value), len(self.numbers))}")
-
-    def end(self, value: Any) -> str:
-        """Return the text after the first occurrence of an object."""
-        self._unfinished.remove(id(value))
-        return "}"
-
-
 class ValueCodec:
     """Encodes and decodes the values of one machine.
 
@@ -128,6 +103,7 @@ class ValueCodec:
         keeps_supported: without ``exact``, only unsupported subclasses become their base types.
         level: writing a value of a higher level raises ``NeedsUpgrade``.
         canonical: for hashes; attributes are sorted, and cached properties are left out.
+        strict: refuse a record with a field that its class lacks, instead of dropping the field.
     """
 
     def __init__(
@@ -138,6 +114,7 @@ class ValueCodec:
         keeps_supported: bool = False,
         level: Level = Level.NEWEST,
         canonical: bool = False,
+        strict: bool = False,
     ) -> None:
         self.classes = classes or ClassTable()
         self.exact = exact
@@ -145,6 +122,7 @@ class ValueCodec:
         self._stored_types: dict[type, type] = {}
         self.level = level
         self.canonical = canonical
+        self.strict = strict
         self._decoder = json.JSONDecoder(object_pairs_hook=self.object_of)
 
     def at_level(self, level: Level) -> ValueCodec:
@@ -169,7 +147,9 @@ class ValueCodec:
         """Return the value of a text or snapshot, or raise ``ValueError`` or ``InvalidValue``."""
         try:
             if text.endswith(TRAILERS[1:]):
-                return json.loads(text.rpartition("\n")[0], object_pairs_hook=self.snapshot_hook())
+                decode = json.JSONDecoder(object_pairs_hook=self.snapshot_hook()).decode
+                state, *_ = map(decode, text.split("\n")[:-1])
+                return state
             if len(text) < LARGE_CHARACTERS:
                 return self._decoder.decode(text)
             with no_garbage_collection():
@@ -181,7 +161,7 @@ class ValueCodec:
         """Return the class of the value in a text of ``dumps``; None if the program lacks it."""
         tag = TAG.match(text)
         with contextlib.suppress(TypeError, InvalidValue):
-            names_class = tag and tag[1].startswith(("class ", "record ", "type "))
+            names_class = tag and tag[1].partition(" ")[0] in _CLASS_FAMILIES
             kind: type = self._class(tag[1]) if tag and names_class else type(self.loads(text))
             return kind
         return None
@@ -232,7 +212,8 @@ class ValueCodec:
 
     def form_of(self, kind: type) -> Form | None:
         """Return the form of a stored type; None if it is unsupported, a scalar or ``list``."""
-        return registry.BY_TYPE.get(kind) or standard_form(kind)
+        form = registry.BY_TYPE.get(kind) or standard_form(kind) or self.classes.form_of(kind)
+        return form if form is None or form.level <= self.level else form.older
 
     def is_record(self, kind: type) -> bool:
         """Return whether instances of ``kind`` are stored by their attributes."""
@@ -240,10 +221,13 @@ class ValueCodec:
 
     def attributes_of(self, record: Any) -> dict[str, Any]:
         """Return the content of a record."""
-        content = records.content_of(record)
+        content, caches = records.content_of(record), records.layout_of(type(record)).caches
         if self.canonical:
-            names = content.keys() - records.layout_of(type(record)).caches
-            return {name: content[name] for name in sorted(names)}
+            return {name: content[name] for name in sorted(content.keys() - caches)}
+        for name in caches.intersection(content) if caches else ():
+            kind = self.stored_type(type(content[name]))
+            if kind not in SCALARS and kind is not list and self.form_of(kind) is None:
+                del content[name]  # it is computed again
         return content
 
     def split(self, value: Any) -> tuple[str, Any]:
@@ -278,13 +262,83 @@ class ValueCodec:
             if kind in SETS and not references:
                 text = f"[{','.join(sorted(map(self.text, content)))}]"
             elif kind in SETS:
-                text = self.container_text(sorted(content, key=self.text), references, ITEM)
+                text = self.container_text(sorted(content, key=self.order_key), references, ITEM)
             elif (step := self.step_into(kind)) == ITEM:
                 text = self.text(content, references)
             else:
                 text = self.container_text(content, references, step)
             text = f"{tag_start(tag)}{text}}}"
         return f"{start}{text}{references.end(value)}" if references and start else text
+
+    def order_key(self, item: Any) -> str:
+        """Return a text by which the items of a set are ordered, also if they refer to the set.
+
+        It begins with "~" if it does not cover everything in the item.
+        """
+        form = None if type(item) in SCALARS else self.form_of(type(item))
+        if form is None or form.family != "object":
+            with contextlib.suppress(RecursionError):
+                return self.text(item)
+        return f"~{self._shallow_text(item) if self.is_record(type(item)) else ''}"
+
+    def is_filled(self, kind: type) -> bool:
+        """Return whether an instance can be created empty and receive its content later."""
+        is_fixed = issubclass(kind, tuple) or models.is_struct(kind)
+        return kind in _FILLED or (self.is_record(kind) and not is_fixed)
+
+    def empty_text(self, value: Any) -> str:
+        """Return the text of the incomplete object that stands for ``value`` in a snapshot."""
+        kind = self.stored_type(type(value))
+        form = self.form_of(kind)
+        if self.is_filled(kind) and kind not in _FILLED:
+            text = self._shallow_text(value)
+        elif self.is_filled(kind):
+            (empty := copy.copy(value)).clear()
+            text = self.text(empty)
+        elif form and form.family == "copy" and (content := form.content_of(value)):
+            if content.get("new") or content.get("call") or "keywords" in content:
+                raise TypeError(_NOT_FILLED.format(kind.__name__))
+            creation = {key: [] for key in ("new", "call") if key in content}
+            text = f"{tag_start(f'copy {form.name}')}{dumps_json(creation)}}}"
+        else:
+            raise TypeError(_NOT_FILLED.format(kind.__name__))
+        self._require(Level.TAGGED_3, "an object that contains itself")
+        return text
+
+    def _shallow_text(self, record: Any) -> str:
+        """Return the text of a record with only the attributes that contain no other objects."""
+
+        def is_leaf(value: Any) -> bool:
+            if type(value) is tuple:
+                return all(map(is_leaf, value))
+            form = self.form_of(kind := self.stored_type(type(value)))
+            is_container = kind in _FILLED or kind in (frozenset, bytearray)
+            return kind in SCALARS or not (is_container or form is None or form.has_children)
+
+        tag, content = self.split(record)
+        layout = records.layout_of(type(record))
+        names = sorted(content.keys() - layout.caches)
+        leaves = {name: content[name] for name in names if is_leaf(content[name])}
+        stored = (layout.stored_names.get(name, name) for name in layout.fields)
+        leaves[records.UNSET] = [name for name in stored if name not in leaves]
+        return f"{tag_start(tag)}{self.container_text(leaves, None, '.{}')}}}"
+
+    def _complete(self, empty: Any, value: Any) -> None:
+        """Give the object for a result of ``empty_text`` the content of ``value``."""
+        if type(value) in _FILLED:
+            empty.clear()
+            (empty.extend if type(value) in (list, deque) else empty.update)(value)
+        elif self.is_record(type(value)):
+            records.fill(empty, records.content_of(value))
+        else:
+            content = protocol.content_of(value)
+            if "items" in content:
+                empty.clear()
+            protocol.fill(empty, content)
+
+    def _require(self, level: Level, what: str) -> None:
+        if self.level < level:
+            raise NeedsUpgrade(what)
 
     def step_into(self, kind: type) -> str:
         """Return how a path names the items in the content of a type: a format for their key."""
@@ -309,14 +363,16 @@ class ValueCodec:
             raise
         return f"{{{','.join(texts)}}}"
 
-    def object_of(self, pairs: list[tuple[str, Any]], shared: dict[int, Any] | None = None) -> Any:
+    def object_of(self, pairs: list[tuple[str, Any]], shared: ReadObjects | None = None) -> Any:
         """Return the value of a JSON object: a dictionary, or a tagged value."""
         if len(pairs) != 2 or not pairs[0][0] == pairs[1][0] == "$":
             return dict(pairs)
         (_, tag), (_, content) = pairs
         try:
-            if tag in _BY_TAG:
-                return _BY_TAG[tag].value_of(content)
+            if tag == "defaultdict" or tag == "factory":
+                self.classes.has_defaults = True
+            if tag in BY_TAG:
+                return BY_TAG[tag](content)
             return self._join(tag, content, shared)
         except MemoryError:
             raise
@@ -328,16 +384,25 @@ class ValueCodec:
     def snapshot_hook(self) -> Callable[[list[tuple[str, Any]]], Any]:
         """Return ``object_of`` for one snapshot. Calls cannot contain references, with which a
         short text could stand for a huge value."""
-        return functools.partial(self.object_of, shared={})
+        return functools.partial(self.object_of, shared=ReadObjects(self._complete))
 
     def _try_reading(self, value: Any, tag: str, content: Any) -> None:
         """Raise ``TypeError`` now if the first value of a class would fail at the next restart."""
         kind = type(value)
-        is_enum = isinstance(value, enum.Enum)
-        key = (kind, value._name_) if is_enum and not isinstance(value, enum.Flag) else kind
-        if key in self.classes.tried or not (is_enum or self.is_record(kind)):
+        is_member = isinstance(value, enum.Enum) and not isinstance(value, enum.Flag)
+        key = (kind, value._name_) if is_member else kind
+        if key in self.classes.tried or (form := self.form_of(kind)) is None:
             return
-        content = self.loads(self.text(content)) if is_enum else dict(content)
+        if form.is_record:
+            content = dict(content)
+        elif form.family in ("class", "copy", "error"):
+            try:
+                content = self.loads(self.text(content))  # code of the class may change it
+            except (TypeError, RecursionError, InvalidValue):  # a value inside it is reported later
+                self.classes.tried.add(key)
+                return
+        else:
+            return
         try:
             self.object_of([("$", tag), ("$", content)])
         except InvalidValue as error:
@@ -349,23 +414,29 @@ class ValueCodec:
 
     def runs_own_code(self, kind: type) -> bool:
         """Return whether reading an instance runs code of its class, which any value may fail."""
-        if not self.is_record(kind):
-            return kind in registry.BY_TYPE
+        if (form := self.form_of(kind)) is None or not form.is_record:
+            return form is not None and form.family in ("type", "copy")
         with contextlib.suppress(TypeError):  # the encoder reports it, with the path
             return records.layout_of(kind).runs_own_code
         return False
 
     def _split(self, value: Any, kind: type) -> tuple[str, Any]:
-        if kind is defaultdict and value.default_factory not in FIRST_FACTORIES.values():
-            if factory := self.factory_name(value):
+        if kind is defaultdict and (factory := self.factory_name(value)) not in FIRST_FACTORIES:
+            if factory:
                 return "factory", [factory, dict(value)]
             kind = dict
         if (form := self.form_of(kind)) is None:
+            if self.at_level(Level.NEWEST).form_of(kind):
+                raise NeedsUpgrade(f"an object of type {kind.__name__}")
             raise TypeError(
-                f"an object of type {kind.__name__} cannot be replicated; use a dataclass, "
-                "an enumeration, a date or a built-in type, or call register_type"
+                f"an object of type {kind.__name__} cannot be replicated; use a built-in type or a "
+                "class of the machine's module, or call register_type"
             )
         content = self.attributes_of(value) if form.is_record else form.content_of(value)
+        if self.level < Level.TAGGED_3 and form.is_record:
+            for name in content.keys() - {records.UNSET, *models.KEYS}:
+                if name.startswith("__"):
+                    raise NeedsUpgrade(f"the attribute {name}")
         if form.family == "timezone" and (name := own_name(value)) is not None:
             return "zone", [content, name]
         if form.family != "class":
@@ -375,10 +446,17 @@ class ValueCodec:
             or records.layout_of(kind).is_model
             or (isinstance(value, tuple) and len(content) > len(value))
         )
-        return f"{'record' if beyond_level_1 else 'class'} {self.classes.name_of(kind)}", content
+        return f"{'record' if beyond_level_1 else 'class'} {self._name_of(kind)}", content
+
+    def _name_of(self, kind: type) -> str:
+        name = self.classes.name_of(kind)
+        if self.level < Level.TAGGED_3 and self.classes.is_ordinary(kind):
+            raise NeedsUpgrade(f"an object of type {name}")
+        return name
 
     def factory_name(self, value: defaultdict[Any, Any]) -> str:
         """Return the stored name of a dictionary's factory; "" if it is stored as a ``dict``."""
+        self.classes.has_defaults = True
         try:
             return self._factory_name(value.default_factory)
         except TypeError:
@@ -392,20 +470,27 @@ class ValueCodec:
                 return name
         if isinstance(factory, type) and factory in registry.BY_TYPE:
             return f"type {registry.BY_TYPE[factory].name}"
-        if records.is_value_class(factory):
-            return f"class {self.classes.name_of(factory)}"
+        if isinstance(factory, type) and (
+            records.is_value_class(factory) or self.classes.form_of(factory)
+        ):
+            return f"class {self._name_of(factory)}"
         raise TypeError(
             "the factory of a defaultdict must be a supported class, such as list or a dataclass"
         )
 
-    def _join(self, tag: str, content: Any, shared: dict[int, Any] | None) -> Any:
+    def _join(self, tag: str, content: Any, shared: ReadObjects | None) -> Any:
         family, _, name = tag.partition(" ")
         match family:
             case "shared" if shared is not None:
-                shared[int(name)] = content  # replaces that of an incomplete attempt of the reader
-                return content
+                return shared.add(int(name), content)
+            case "empty" if shared is not None:
+                return shared.add_empty(int(name), content)
             case "ref" if shared is not None:
-                return shared[content]
+                return shared.by_number[content]
+            case "joined" if shared is not None:
+                return list(chain.from_iterable(content))
+            case "columns" if shared is not None:
+                return columns.values_of(name, content, self.object_of, shared)
             case "zone":
                 return timezone(*content)
             case "factory":
@@ -415,14 +500,34 @@ class ValueCodec:
             case "pydantic":
                 return models.wrap(name, content)
         kind = self._class(tag)
-        form = registry.BY_TYPE[kind] if family == "type" else standard_form(kind)
-        assert form is not None
+        form = registry.BY_TYPE.get(kind) if family != "class" and family != "record" else None
+        form = form or standard_form(kind) or self.classes.form_of(kind)
+        if form is None or (family == "copy" and form.family not in ("copy", "object", "type")):
+            raise TypeError("its class is stored in another way now")
+        if family == "copy":  # also if the class has lost its hooks
+            return protocol.instance_of(kind, content)
+        if form.is_record or form.family == "copy":
+            return records.instance_of(kind, self._without_removed(kind, content))
         return form.value_of(content)
+
+    def _without_removed(self, kind: type, content: dict[str, Any]) -> dict[str, Any]:
+        """Drop the fields that a class with slots has no place for."""
+        accepted = records.layout_of(kind).accepted
+        if accepted is None or self.strict or accepted.issuperset(content):
+            return content
+        for name in content.keys() - accepted:
+            if (kind.__name__, name) not in self.classes.dropped:
+                self.classes.dropped.add((kind.__name__, name))
+                log.warning(f"{kind.__name__} has no field {name!r}, so its values are dropped")
+        return {name: value for name, value in content.items() if name in accepted}
 
     def _class(self, tag: str) -> type:
         family, _, name = tag.partition(" ")
-        if family != "type":
-            return self.classes.find(name if family in ("class", "record") else tag)
-        if name not in registry.BY_NAME:
-            raise TypeError("call register_type for it in the machine's module")
-        return registry.BY_NAME[name]
+        if family not in ("class", "record") and name in registry.BY_NAME:
+            return registry.BY_NAME[name]
+        try:
+            return self.classes.find(name if family in _CLASS_FAMILIES else tag)
+        except TypeError:
+            if family == "type":
+                raise TypeError("call register_type for it in the machine's module") from None
+            raise

@@ -62,7 +62,7 @@ def test_a_history_of_shared_objects_takes_linear_space():
     assert hashes(read(data)) == hashes({"history": history})
 
 
-@pytest.mark.parametrize("wrap", [Box, lambda item: [item], lambda item: {1: item}])
+@pytest.mark.parametrize("wrap", [Sealed, lambda item: [item], lambda item: {1: item}])
 def test_what_is_not_too_deep_to_write_can_be_read(wrap):
     value = "x" * 200_000
     with pytest.raises(TypeError, match="nests too deep"):
@@ -83,11 +83,10 @@ def test_errors_name_the_path_without_keys(check, size):
     users = {**{str(number): Box() for number in range(size)}, "ann": Box([threading.Lock()])}
     with pytest.raises(TypeError, match=r"at 'users'.* lock .*\(path: users\[\*\]\.item\[\*\]\)"):
         check({"users": users}, CODEC)
-    users["ann"].item = users
-    with pytest.raises(TypeError, match=r"contains itself.*users\[\*\]\.item"):
+    users["ann"].item = pair = (Box(),)
+    pair[0].item = pair
+    with pytest.raises(TypeError, match=r"tuple contains itself.*users\[\*\]\.item"):
         check({"users": users}, CODEC)
-    with pytest.raises(TypeError, match="contains itself"):
-        hashes({"users": users})
 
 
 def test_a_text_has_the_lowest_level_that_holds_its_value():
@@ -101,7 +100,6 @@ def test_mistakes_in_registrations_are_reported():
         pass
 
     for arguments, reason in [
-        ((Money,), "its own __new__"),
         ((Money, int), "both functions"),
         ((dict, list, dict), "without registration"),
         ((type("Plain", (), {}),), "another class"),
