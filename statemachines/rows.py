@@ -4,25 +4,45 @@ The head holds counters and the like. Rows are replaced, never changed, so a sna
 references and is encoded while later commands are applied. Rows are written in the order of their
 keys: equal states have equal snapshots. A restore fills a second instance in steps and then
 replaces the state with that of the second.
+
+A subclass may add attributes that ``dump`` does not know. Once they have changed, they follow the
+rows in a snapshot, like the state of any other method machine.
 """
 
 from __future__ import annotations
 
 import abc
+import contextlib
 import copy
+import functools
 import json
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import chain
+from typing import Any, Final, cast
 
 import attrs
 
 from consensus import MethodMachine, Position, StateSnapshot
-from consensus.machines.adapter import ReplaceState
+from consensus.machines.adapter import ReplaceState, adapter_of
+from consensus.machines.codec import (
+    JsonSnapshot,
+    Level,
+    NeedsUpgrade,
+    ValueCodec,
+    check_sample,
+    hash_steps,
+    read_steps,
+)
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.statemachine import Step, Steps
+from consensus.machines.state import take_attributes
+from consensus.runtime.logs import get_logger
+from consensus.statemachine import BytesSnapshot, Hashes, NodeContext, Step, Steps, run_steps
+
+log = get_logger(__name__)
 
 FORMAT: Final = 1
 """Version of the snapshot format, written in the first line."""
+FORMAT_WITH_ATTRIBUTES: Final = 2
 
 CHUNK_BYTES: Final = 64 * 1024
 """Size of a snapshot's chunks; encoding or loading one takes a few milliseconds."""
@@ -63,10 +83,11 @@ class RowsSnapshot(StateSnapshot):
     Args:
         name: name of the machine, compared by a restore.
         rows: the state.
+        version: the version of the format.
     """
 
-    def __init__(self, name: str, rows: Rows) -> None:
-        self._first_line = [name, FORMAT, len(rows.keys), rows.head]
+    def __init__(self, name: str, rows: Rows, version: int = FORMAT) -> None:
+        self._first_line = [name, version, len(rows.keys), rows.head]
         self._rows = rows
 
     def chunks(self) -> Iterator[bytes]:
@@ -96,18 +117,183 @@ def parse_first_line(name: str, line: bytes) -> tuple[int, Any]:
         found, version, count, head = json.loads(line)
     except (ValueError, TypeError):
         found = version = count = head = None
-    if (found, version) != (name, FORMAT) or not isinstance(count, int):
+    if found != name or version not in (FORMAT, FORMAT_WITH_ATTRIBUTES) or type(count) is not int:
         raise ValueError(f"not a snapshot of {name}, format {FORMAT}: {line[:80]!r}")
     return count, head
 
 
+class JoinedSnapshot(StateSnapshot):
+    """Rows, followed by another snapshot."""
+
+    def __init__(self, rows: RowsSnapshot, rest: StateSnapshot) -> None:
+        self._rows = rows
+        self._rest = rest
+
+    def chunks(self) -> Iterator[bytes]:
+        yield from self._rows.chunks()
+        yield from self._rest.chunks()
+
+    def freeze_steps(self) -> Iterator[Step]:
+        return self._rest.freeze_steps()
+
+    def release(self) -> None:
+        self._rows.release()
+        self._rest.release()
+
+
+def read_rows(
+    name: str,
+    chunks: Iterator[bytes],
+    load_head: Callable[[Any], None],
+    load_row: Callable[[Any, Any], None],
+) -> Steps[tuple[int, Iterator[bytes]]]:
+    """Read a ``RowsSnapshot``; return its version and the chunks that follow it.
+
+    Raises:
+        ValueError: it is a snapshot of another machine or format, or incomplete.
+    """
+    missing: int | None = None
+    version, rest = FORMAT, b""
+    for chunk in chunks:
+        rest += chunk
+        if missing is None and b"\n" in rest:
+            line, _, rest = rest.partition(b"\n")
+            missing, head = parse_first_line(name, line)
+            version = json.loads(line)[1]
+            load_head(head)
+        if missing is not None:
+            *lines, rest = rest.split(b"\n", missing)
+            try:
+                rows = list(map(json.loads, lines))
+            except ValueError:
+                raise ValueError(f"not a snapshot of {name}: a row is not JSON") from None
+            for row in rows:
+                load_row(*row)
+            if not (missing := missing - len(lines)):
+                return version, chain([rest], chunks)
+        yield None
+    raise ValueError(f"not a snapshot of {name}: it is incomplete")
+
+
 class RowsAdapter(MethodAdapter):
-    """The adapter of a ``RowsMachine``."""
+    """The adapter of a ``RowsMachine``. It also stores the attributes that a subclass adds."""
 
     json_only = True  # rows are stored as JSON
 
+    _first_text = b""
+    _first_hashes: Mapping[str, bytes] | None = None
+    """The snapshot and the hashes of the added attributes before the first command."""
+
+    @functools.cached_property
+    def _row_attributes(self) -> frozenset[str] | None:
+        """The attributes that ``dump`` stands for; None if it stands for all."""
+        kind = type(self.machine)
+        owner: Any = next(base for base in kind.__mro__ if "dump" in vars(base))
+        is_default = getattr(self.own.snapshot, "__func__", None) is RowsMachine.snapshot
+        if owner is not kind and is_default:
+            vars(blank := copy.copy(self.machine)).clear()
+            with contextlib.suppress(AttributeError):  # it needs what ``__init__`` has assigned
+                owner.reset(blank)
+                return frozenset(vars(blank))
+        return None
+
+    @functools.cached_property
+    def _omitted(self) -> frozenset[str]:
+        """Added attributes that cannot be stored from the start, such as a lock or a logger."""
+        omitted: set[str] = set()
+        rows = self._row_attributes
+        state = {} if rows is None else super().dump_state()
+        for name in state.keys() - (rows or set()) if isinstance(state, dict) else ():
+            try:
+                check_sample({name: state[name]}, self._state_codec())
+            except TypeError as error:
+                omitted.add(name)
+                log.info(f"{type(self.machine).__name__}.{name} is not stored: {error}")
+        return frozenset(omitted)
+
+    def attach(self, context: NodeContext) -> None:
+        is_first = self.context is None
+        super().attach(context)
+        if not is_first or not self.dump_state():
+            return
+        with contextlib.suppress(TypeError):  # the first snapshot reports it
+            self._first_hashes = run_steps(self._added_hashes())
+            self._first_text = b"".join(self._added_snapshot().checked_chunks())
+
+    def dump_state(self) -> Any:
+        """Return the added attributes."""
+        if self._row_attributes is None:
+            return {}
+        state, others = super().dump_state(), self._row_attributes | self._omitted
+        if not isinstance(state, dict):
+            return state
+        return {name: value for name, value in state.items() if name not in others}
+
+    def _state_codec(self) -> ValueCodec:
+        return self.table.lenient_codec if self.own.load_state else self.table.codec
+
+    def _added_snapshot(self) -> JsonSnapshot:
+        name, attributes = type(self.machine).__name__, not self.own.dump_state
+        return JsonSnapshot(name, self.dump_state(), self._state_codec(), attributes=attributes)
+
+    def _added_hashes(self) -> Steps[Mapping[str, bytes]]:
+        attributes = not self.own.dump_state
+        return hash_steps(self.dump_state(), self._state_codec(), attributes=attributes)
+
+    def rows_snapshot(self) -> StateSnapshot:
+        """Do the work of ``RowsMachine.snapshot``."""
+        name, rows = type(self.machine).__name__, self.machine.dump()
+        if self._row_attributes is None:
+            return RowsSnapshot(name, rows)
+        added = self._added_snapshot()
+        steps = added.freeze_steps()
+        while added.is_small and not added.is_frozen:
+            next(steps, None)
+        if added.is_frozen and b"".join(added.checked_chunks()) == (self._first_text or b"{}"):
+            return RowsSnapshot(name, rows)
+        if self.level() < Level.NEWEST:
+            raise NeedsUpgrade(f"the attributes that {name} adds to its base class")
+        self._unfrozen = [other for other in (*self._unfrozen, added) if not other.is_frozen]
+        return JoinedSnapshot(RowsSnapshot(name, rows, FORMAT_WITH_ATTRIBUTES), added)
+
+    def check_state(self) -> None:
+        check_sample(self.dump_state(), self._state_codec(), attributes=not self.own.dump_state)
+        super().check_state()
+
+    def attribute_hashes(self) -> Steps[Hashes]:
+        if self._row_attributes is None or self.own.state_hash:
+            return (yield from super().attribute_hashes())
+        hashes = yield from self._added_hashes()
+        rows = RowsSnapshot(type(self.machine).__name__, self.machine.dump())
+        if hashes == (self._first_hashes or {}):
+            return rows
+        return JoinedSnapshot(rows, BytesSnapshot(repr(hashes).encode()))
+
     def prepare_restore(self, chunks: Iterable[bytes], position: Position) -> Steps[ReplaceState]:
-        return _read_rows(self.machine, chunks)
+        name, loaded = type(self.machine).__name__, copy.copy(self.machine)
+        if self._first_text:  # before the rows, from which a subclass may derive attributes
+            first = self.table.codec.loads(self._first_text.decode())
+            self._load_added(loaded, first, loaded)
+        loaded.reset()
+        version, rest = yield from read_rows(name, iter(chunks), loaded.load_head, loaded.load_row)
+        if version == FORMAT_WITH_ATTRIBUTES:
+            try:
+                state = yield from read_steps(rest, self.table.codec)
+            except ValueError:
+                raise ValueError(f"not a snapshot of {name}: it lacks the attributes") from None
+            return lambda: self._load_added(self.machine, state, loaded)
+        if any(rest):
+            raise ValueError(f"not a snapshot of {name}: it has too many rows")
+        return lambda: self.change_state(take_attributes, self.machine, loaded)
+
+    def _load_added(self, machine: Any, state: Any, others: Any) -> None:
+        """Give a machine the added attributes in ``state``, and the rest from ``others``."""
+        names = self._omitted.union(self._row_attributes or vars(others))
+        kept = {name: value for name, value in vars(others).items() if name in names}
+        adapter = cast(RowsAdapter, adapter_of(machine))
+        adapter.load(state if self.own.load_state else {**kept, **state})
+        if self.own.load_state:
+            vars(machine).update(kept)
 
 
 class RowsMachine(MethodMachine, halt_on_error=True, adapter=RowsAdapter):
@@ -138,7 +324,7 @@ class RowsMachine(MethodMachine, halt_on_error=True, adapter=RowsAdapter):
 
     def snapshot(self) -> StateSnapshot:
         """Return a frozen copy of the state."""
-        return RowsSnapshot(type(self).__name__, self.dump())
+        return cast(RowsAdapter, adapter_of(self)).rows_snapshot()
 
     def restore(self, data: bytes) -> None:
         """Replace the state with that of a snapshot."""
@@ -151,28 +337,5 @@ class RowsMachine(MethodMachine, halt_on_error=True, adapter=RowsAdapter):
         Raises:
             ValueError: it is a snapshot of another machine or format, or incomplete.
         """
-        replace_state = yield from _read_rows(self, chunks)
+        replace_state = yield from adapter_of(self).prepare_restore(chunks, position)
         replace_state()
-
-
-def _read_rows(machine: RowsMachine, chunks: Iterable[bytes]) -> Steps[ReplaceState]:
-    loaded = copy.copy(machine)
-    loaded.reset()
-    name = type(machine).__name__
-    missing: int | None = None
-    rest = b""
-    for chunk in chunks:
-        *lines, rest = (rest + chunk).split(b"\n")
-        if missing is None and lines:
-            missing, head = parse_first_line(name, lines.pop(0))
-            loaded.load_head(head)
-        if missing is not None:
-            missing -= len(lines)
-            if missing < 0:
-                raise ValueError(f"not a snapshot of {name}: it has too many rows")
-        for line in lines:
-            loaded.load_row(*json.loads(line))
-        yield None
-    if missing != 0 or rest:
-        raise ValueError(f"not a snapshot of {name}: it is incomplete")
-    return lambda: vars(machine).update(vars(loaded))
