@@ -18,6 +18,7 @@ import weakref
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
+from consensus.machines.code import usage_of
 from consensus.machines.codec.classes import own_bases
 from consensus.machines.codec.copying import CLASSLESS_CODEC, Copier, is_same
 from consensus.machines.codec.levels import Level
@@ -30,7 +31,6 @@ from consensus.machines.codec.records import (
     slots_of,
 )
 from consensus.machines.codec.sharing import is_mutable, may_be_shared
-from consensus.machines.codec.usage import usage_of
 
 _CLASS_PREFIX: Final = "class."
 _NOT_STATE: Final = ("__", "_raftyard", "_abc_")

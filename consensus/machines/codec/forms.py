@@ -88,7 +88,8 @@ _THIRD_FORMS: Final[dict[type, Form]] = {
     ),
 }
 BY_TAG: Final[dict[str, Callable[[Any], Any]]] = {
-    kind.__name__: each.value_of for kind, each in (*CONVERSIONS.items(), *_THIRD_FORMS.items())
+    **{kind.__name__: each.value_of for kind, each in CONVERSIONS.items()},
+    **{each.family: each.value_of for each in _THIRD_FORMS.values()},
 }
 """The functions that read the tags without a class name."""
 

@@ -25,8 +25,9 @@ def has_hooks(kind: type) -> bool:
 
 def content_of(value: Any) -> dict[str, Any]:
     """Return the result of ``__reduce_ex__`` as data, without the parts that are empty."""
-    kind = type(value)
-    create, arguments, state, items, pairs, set_state = (*value.__reduce_ex__(4), *[None] * 4)[:6]
+    kind: Any = type(value)
+    reduced: Any = (*value.__reduce_ex__(4), None, None, None, None)
+    create, arguments, state, items, pairs, set_state = reduced[:6]
     content: dict[str, Any] = {}
     if create is _NEW and arguments[0] is kind:
         content["new"] = list(arguments[1:])

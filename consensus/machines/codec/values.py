@@ -298,7 +298,7 @@ class ValueCodec:
         elif form and form.family == "copy" and (content := form.content_of(value)):
             if content.get("new") or content.get("call") or "keywords" in content:
                 raise TypeError(_NOT_FILLED.format(kind.__name__))
-            creation = {key: [] for key in ("new", "call") if key in content}
+            creation = {key: content[key] for key in ("new", "call") if key in content}
             text = f"{tag_start(f'copy {form.name}')}{dumps_json(creation)}}}"
         else:
             raise TypeError(_NOT_FILLED.format(kind.__name__))
