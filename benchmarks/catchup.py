@@ -30,7 +30,7 @@ from rich.console import Console
 from rich.table import Table
 
 from benchmarks.interrupts import end_on_signals
-from consensus.launcher.cluster import Cluster, Member
+from consensus.launcher.cluster import Cluster, MemberProcess
 from kvstore.launcher import Program
 from kvstore.pb import etcdserverpb_pb2 as pb
 
@@ -191,7 +191,7 @@ async def measure(
     return Phase(name, seconds, putters.puts - puts, putters.failures - failures, gaps)
 
 
-def snapshots_sent(members: Sequence[Member]) -> int:
+def snapshots_sent(members: Sequence[MemberProcess]) -> int:
     """Count the snapshot transfers in the members' logs."""
     return sum(member.log.read_bytes().count(SENDING) for member in members)
 

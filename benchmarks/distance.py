@@ -29,7 +29,7 @@ from benchmarks.sidebyside import programs_of
 from benchmarks.tables import Sheet
 from chaos.cluster.proxies import Proxies
 from chaos.cluster.proxyserver import ProxyServer
-from consensus.launcher.cluster import Cluster, Member
+from consensus.launcher.cluster import Cluster, MemberProcess
 from kvstore.launcher import Program
 
 LIMIT_S: Final = 60.0
@@ -48,7 +48,7 @@ class DelayedCluster(Cluster):
             for stream in ("upstream", "downstream"):
                 proxies.add_toxic(member.name, "latency", {"latency": delay_ms}, stream)
 
-    def command(self, member: Member) -> list[str]:
+    def command(self, member: MemberProcess) -> list[str]:
         """Return a command line that listens on the member's address and advertises its proxy."""
         command = super().command(member)
         for option in ("--initial-advertise-peer-urls", "--initial-cluster"):

@@ -26,7 +26,7 @@ from rich.console import Console
 from rich.table import Table
 
 from benchmarks.interrupts import end_on_signals
-from consensus.launcher.cluster import Cluster, Member
+from consensus.launcher.cluster import Cluster, MemberProcess
 from kvstore.launcher import Program
 from kvstore.pb import etcdserverpb_pb2 as pb
 
@@ -135,7 +135,7 @@ class Prober:
         self.acknowledged.append((asked, time.monotonic()))
 
 
-async def leader_of(cluster: Cluster, prober: Prober) -> tuple[Member, int]:
+async def leader_of(cluster: Cluster, prober: Prober) -> tuple[MemberProcess, int]:
     """Return the member that leads, and the id of one that does not."""
     async with asyncio.timeout(TRIAL_TIMEOUT_S):
         while True:

@@ -11,6 +11,7 @@ from consensus.runtime.exports import export_lazily
 if TYPE_CHECKING:
     from consensus import context
     from consensus.backup.file import BackupInfo
+    from consensus.backup.restore import restore_backup
     from consensus.backup.show import write_backup_json
     from consensus.calls.callers import MachineCaller
     from consensus.calls.handle import Handle
@@ -51,8 +52,6 @@ if TYPE_CHECKING:
         UnknownMember,
         Unsupported,
     )
-    from consensus.hosting.restore import restore_backup
-    from consensus.hosting.settings import MemberSettings
     from consensus.machines.codec import InvalidValue, register_type
     from consensus.machines.durable import DurableMethodMachine
     from consensus.machines.machine_set import MachineSet
@@ -60,6 +59,7 @@ if TYPE_CHECKING:
     from consensus.node.node import Node
     from consensus.operations import Health
     from consensus.replica import Replica
+    from consensus.settings import MemberSettings
     from consensus.statemachine import BytesSnapshot, StateMachine, StateSnapshot
     from consensus.types import (
         AddMember,
@@ -173,6 +173,7 @@ export_lazily(
     ".types",
     ".statemachine",
     ".engine",
+    ".settings",
     ".machines.codec",
     ".methods",
     ".machines.machine_set",
@@ -185,6 +186,6 @@ export_lazily(
     ".operations",
     ".client",
     ".hosting.replica",
-    ".hosting.restore",
+    ".backup.restore",
     ".backup.show",
 )

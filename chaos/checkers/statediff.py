@@ -10,7 +10,7 @@ from typing import Any, AnyStr, Final
 
 from chaos.checkers.states import Instance, read_state
 from chaos.history.format import MemberState
-from consensus.runtime.prefixes import common_prefix
+from kvstore.prefixes import common_prefix
 
 PARTS_MAX: Final = 20
 EXCERPT_LENGTH: Final = 80

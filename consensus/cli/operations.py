@@ -10,11 +10,11 @@ from typing import Any
 import click
 
 from consensus.backup.file import BackupInfo, open_backup
+from consensus.backup.restore import restore_backup
 from consensus.backup.show import write_backup_json
 from consensus.cli.common import EXIT_FAILED, print_table, timeout_s, with_client
 from consensus.cli.flags import parse_founders
 from consensus.failures import notes
-from consensus.hosting.restore import restore_backup
 from consensus.remote.client import SyncClient
 from consensus.types import Consistency
 

@@ -17,16 +17,16 @@ from consensus.cli.flags import (
     metrics_addresses,
     read_secret,
 )
-from consensus.hosting.launcher import create_launcher
 from consensus.hosting.loading import cluster_token, load_engine_factory, load_machine
 from consensus.hosting.port import ClientPort, MetricsPort
 from consensus.hosting.process import run_process
+from consensus.hosting.provider import create_provider
 from consensus.hosting.runner import Runner
-from consensus.hosting.settings import EngineName, data_directory
 from consensus.runtime import descriptors
 from consensus.runtime.logoutput import open_standard_streams
 from consensus.runtime.logs import log_to_stdout
 from consensus.runtime.secret import secret_contexts
+from consensus.settings import EngineName, data_directory
 
 DEFAULT_PEER_URL: Final = "http://localhost:2380"
 
@@ -147,7 +147,7 @@ def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
             settings = attrs.evolve(settings, engine=load_engine_factory(flags["engine"]))
         runner = Runner(
             loaded,
-            create_launcher(settings),
+            create_provider(settings),
             skip_calls=flags["skip-call"],
             pause_at=flags["pause-at"],
             checking=flags["checking"],

@@ -12,11 +12,11 @@ from typing import Final
 
 from consensus import errors
 from consensus.engines.native import NativeEngine
-from consensus.hosting.record import HostRecord
-from consensus.hosting.settings import MemberSettings
 from consensus.node.node import Node
 from consensus.runtime.addresses import split_address
 from consensus.runtime.sockets import UNSPECIFIED
+from consensus.settings import MemberSettings
+from consensus.storage.host_record import HostRecord
 from consensus.types import UpdateMember
 
 RETRY_S: Final = 0.2

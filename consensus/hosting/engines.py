@@ -13,8 +13,8 @@ from consensus.engines.native import NativeEngine
 from consensus.engines.native.options import EngineOptions
 from consensus.errors import ConfigError
 from consensus.hosting.exposure import check_peer_port
-from consensus.hosting.settings import MemberSettings
 from consensus.runtime.secret import secret_bytes, secret_contexts
+from consensus.settings import MemberSettings
 
 
 class UnknownOption(ConfigError, TypeError):

@@ -10,10 +10,10 @@ from typing import Final
 from consensus import errors
 from consensus.engines.native import NativeEngine
 from consensus.hosting.engines import peer_tls
-from consensus.hosting.settings import MemberSettings
 from consensus.node.node import Node
 from consensus.runtime.addresses import split_address
 from consensus.runtime.sockets import UNSPECIFIED
+from consensus.settings import MemberSettings
 from consensus.transport.handshake import OtherCluster, ask_members
 from consensus.types import AddMember, Member, PromoteMember
 

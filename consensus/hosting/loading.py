@@ -11,8 +11,8 @@ from typing import Any
 
 from consensus.engine import Engine
 from consensus.errors import ConfigError
-from consensus.hosting.settings import EngineFactory
 from consensus.machines.adapter import adapter_of
+from consensus.settings import EngineFactory
 from consensus.statemachine import StateMachine
 from consensus.storage.durable import make_directory
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
+from consensus.backup.file import storage_errors
 from consensus.engines.native.startup.bootstrap import stored_configuration
-from consensus.hosting.backup import storage_errors
 from consensus.hosting.joining import ask
-from consensus.hosting.record import HostRecord
-from consensus.hosting.settings import MemberSettings
 from consensus.runtime.logs import get_logger
+from consensus.settings import MemberSettings
 from consensus.storage.directory import IDENTITY
 from consensus.storage.durable import make_directory
+from consensus.storage.host_record import HostRecord
 
 log = get_logger(__name__)
 

@@ -14,17 +14,8 @@ from consensus.calls.options import CallOptions
 from consensus.calls.proxies import Machine, member_proxy
 from consensus.engines.native.options import MemberOptions
 from consensus.errors import ConfigError, Stopped
-from consensus.hosting.launcher import create_launcher
+from consensus.hosting.provider import create_provider
 from consensus.hosting.runner import Runner
-from consensus.hosting.settings import (
-    EngineFactory,
-    EngineName,
-    Members,
-    MemberSettings,
-    check_address,
-    data_directory,
-    named_members,
-)
 from consensus.hosting.threaded import RunnerThread, ThreadedMember
 from consensus.machines.adapter import adapter_of
 from consensus.machines.machine_set import MachineSet, prefix_of
@@ -35,6 +26,15 @@ from consensus.runtime.clock import Clock
 from consensus.runtime.extras import needs_extra
 from consensus.runtime.secret import secret_contexts
 from consensus.runtime.starvation import check_switch_interval
+from consensus.settings import (
+    EngineFactory,
+    EngineName,
+    Members,
+    MemberSettings,
+    check_address,
+    data_directory,
+    named_members,
+)
 from consensus.statemachine import StateMachine
 from consensus.types import (
     Consistency,
@@ -127,14 +127,14 @@ class Replica(ThreadedMember):
             secret=secret,
             options=engine_options,
         )
-        launcher = create_launcher(settings)
+        provider = create_provider(settings)
         if client_tls is None and secret is not None:
             client_tls = secret_contexts(secret).server
 
         def create_host(machine: StateMachine) -> RunnerThread:
             runner = Runner(
                 machine,
-                launcher,
+                provider,
                 skip_calls=skip_calls,
                 checking=checking,
                 clock=clock,

@@ -32,7 +32,7 @@ REBUILD_PERIOD_S: Final = 600.0
 """A member whose data are damaged more than ``REBUILDS_MAX`` times in this period stays halted."""
 
 
-class Launcher:
+class EngineProvider:
     """Provides the engine for each start of a member.
 
     Args:
@@ -86,7 +86,7 @@ class Runner:
 
     Args:
         machine, skip_calls, checking, clock, pause_at: see ``Node``.
-        launcher: provides the engine.
+        provider: provides the engine.
         node: the first node, if the host has created it.
 
     Attributes:
@@ -97,7 +97,7 @@ class Runner:
     def __init__(
         self,
         machine: StateMachine,
-        launcher: Launcher,
+        provider: EngineProvider,
         *,
         skip_calls: Sequence[str] = (),
         checking: bool = False,
@@ -106,7 +106,7 @@ class Runner:
         node: Node | None = None,
     ) -> None:
         self._machine = machine
-        self._launcher = launcher
+        self._provider = provider
         self._new_node: Callable[..., Node] = partial(
             Node,
             machine,
@@ -117,7 +117,7 @@ class Runner:
             compare=True,
             pause_at=pause_at,
         )
-        self.link = NodeLink(node or self._new_node(launcher.engine))
+        self.link = NodeLink(node or self._new_node(provider.engine))
         self.link.will_restart = self._may_restart
         self.background: dict[str, Work] = {}
         self.ports: list[Port] = []
@@ -136,7 +136,7 @@ class Runner:
     @classmethod
     def of(cls, node: Node) -> Runner:
         """Return the runner of an existing node."""
-        return cls(node.machine, Launcher(node.engine), node=node)
+        return cls(node.machine, EngineProvider(node.engine), node=node)
 
     @property
     def node(self) -> Node:
@@ -182,7 +182,7 @@ class Runner:
         ends_s = time.monotonic() + timeout_s
         while self.is_live and self.is_catching_up:
             if time.monotonic() >= ends_s:
-                reason = "; ".join(self._launcher.problems.values()) or "it is catching up"
+                reason = "; ".join(self._provider.problems.values()) or "it is catching up"
                 raise ReadFailed(f"not ready after {timeout_s:g} s: {reason}")
             await asyncio.sleep(POLL_S)
         if self._failure and self.node.wants_restart:
@@ -192,7 +192,7 @@ class Runner:
     @property
     def is_catching_up(self) -> bool:
         """Whether the member joins or is rebuilt, so that its state may be empty."""
-        return self._launcher.is_joining or self.link.restarting or self.node.wants_restart
+        return self._provider.is_joining or self.link.restarting or self.node.wants_restart
 
     @property
     def is_live(self) -> bool:
@@ -206,7 +206,7 @@ class Runner:
         failing = (*self.tasks.failing, *self._node_tasks.failing)
         problems = (
             *status.problems,
-            *self._launcher.problems.values(),
+            *self._provider.problems.values(),
             *(f"background task failing: {name}" for name in failing),
         )
         return attrs.evolve(status, problems=problems, halted=self._failure or status.halted)
@@ -255,14 +255,14 @@ class Runner:
         self._supervising = asyncio.create_task(self._supervise())
 
     async def _start_node(self, **options: int) -> None:
-        engine = await self._launcher.prepare()
+        engine = await self._provider.prepare()
         node = self.node if engine is self.node.engine else self._new_node(engine, **options)
         if self._supervising is None:  # otherwise callers see the halted node until this one runs
             self.link.node = node
         try:
             await node.start()
             if not node.is_halted():
-                await self._launcher.started(node, self._node_tasks)
+                await self._provider.started(node, self._node_tasks)
                 self._node_tasks.start("timers", partial(propose_due_commands, node))
         except BaseException:
             await self._node_tasks.stop()
@@ -338,7 +338,7 @@ class Runner:
         )
 
     def _can_restart(self) -> bool:
-        can_start = self._launcher.can_restart and not self._stopping.is_set()
+        can_start = self._provider.can_restart and not self._stopping.is_set()
         return can_start and _can_reopen(self._machine)
 
     async def _close(self) -> None:

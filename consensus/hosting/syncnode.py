@@ -14,7 +14,7 @@ from consensus.calls.callers import BlockingCaller
 from consensus.engine import Engine
 from consensus.errors import Stopped
 from consensus.hosting.exposure import check_peer_port
-from consensus.hosting.runner import Launcher, Runner
+from consensus.hosting.runner import EngineProvider, Runner
 from consensus.hosting.threaded import RunnerThread, ThreadedMember
 from consensus.node.node import READ_TIMEOUT_S
 from consensus.runtime.starvation import check_switch_interval
@@ -48,7 +48,9 @@ class SyncNode(ThreadedMember, BlockingCaller):
         create = engine if callable(engine) else None
         first = create() if create else cast(Engine, engine)
         check_peer_port(first)
-        runner = Runner(machine, Launcher(first, create), skip_calls=skip_calls, checking=checking)
+        runner = Runner(
+            machine, EngineProvider(first, create), skip_calls=skip_calls, checking=checking
+        )
         self._host = RunnerThread(runner, f"node {first.node_id}", switch_interval_s)
         # The dispatcher follows the runner to the node of the next start.
         self._caller = runner.node if create is None else self._host.dispatcher

@@ -65,7 +65,7 @@ class Program:
 
 
 @attrs.define(slots=True)
-class Member:
+class MemberProcess:
     """One process of a cluster.
 
     ``client`` and ``peer`` are "host:port". ``prefix`` comes before its command line, for example
@@ -115,18 +115,18 @@ class Cluster:
         self.flags = tuple(flags)
         self.peer_scheme = "http"
         self.tls: ssl.SSLContext | None = None
-        self.members: list[Member] = []
+        self.members: list[MemberProcess] = []
         directory.mkdir(parents=True, exist_ok=True)
         for name in names or [f"{program.name}{number}" for number in range(size)]:
             self.new_member(name, *free_addresses(2))
 
-    def new_member(self, name: str, client: str, peer: str) -> Member:
+    def new_member(self, name: str, client: str, peer: str) -> MemberProcess:
         """Append a member to ``members`` without starting it."""
         data = self.directory / f"{name}{self.program.data_suffix}"
-        self.members.append(Member(name, client, peer, data, self.directory / f"{name}.log"))
+        self.members.append(MemberProcess(name, client, peer, data, self.directory / f"{name}.log"))
         return self.members[-1]
 
-    def named(self, name: str) -> Member:
+    def named(self, name: str) -> MemberProcess:
         """Return the member of this name; raise ``KeyError`` if there is none."""
         return {member.name: member for member in self.members}[name]
 
@@ -135,7 +135,7 @@ class Cluster:
         """Every member's client address, "host:port"."""
         return [member.client for member in self.members]
 
-    def command(self, member: Member) -> list[str]:
+    def command(self, member: MemberProcess) -> list[str]:
         """The member's whole command line, in etcd's flags."""
         peers = ",".join(f"{each.name}={self.peer_scheme}://{each.peer}" for each in self.members)
         client, peer = _url(member.client, self.tls), f"{self.peer_scheme}://{member.peer}"
@@ -154,7 +154,7 @@ class Cluster:
             *member.flags,
         ]
 
-    def launch(self, member: Member) -> None:
+    def launch(self, member: MemberProcess) -> None:
         """Start one member and return at once."""
         program = self.program
         member.process = spawn(
@@ -193,7 +193,7 @@ class Cluster:
             raise
         return self
 
-    def kill(self, member: Member, how: signal.Signals = signal.SIGKILL) -> None:
+    def kill(self, member: MemberProcess, how: signal.Signals = signal.SIGKILL) -> None:
         """Send ``how`` to one member and wait for its end."""
         if member.process is not None:
             member.process.send_signal(how)
@@ -231,7 +231,7 @@ def healthy(client: str, tls: ssl.SSLContext | None = None, path: str = "/health
         connection.close()
 
 
-def tail(member: Member) -> str:
+def tail(member: MemberProcess) -> str:
     """Return the end of a member's log."""
     return log_tail(member.log)
 

@@ -16,7 +16,6 @@ from urllib.parse import urlsplit
 import attrs
 
 from consensus.errors import ConfigError
-from consensus.runtime.ciphers import TlsLimits
 from consensus.runtime.verification import ChainCheck, VerifyingContext
 
 
@@ -25,6 +24,24 @@ class Settings(Protocol):
 
     def __getitem__(self, name: str, /) -> Any:
         """Return a setting."""
+
+
+@attrs.frozen(slots=True, kw_only=True)
+class TlsLimits:
+    """TLS versions and cipher suites (OpenSSL's names) that a port accepts."""
+
+    min_version: ssl.TLSVersion | None = None
+    max_version: ssl.TLSVersion | None = None
+    ciphers: tuple[str, ...] = ()
+
+    def apply(self, context: ssl.SSLContext) -> None:
+        """Apply the limits to a context."""
+        if self.min_version is not None:
+            context.minimum_version = self.min_version
+        if self.max_version is not None:
+            context.maximum_version = self.max_version
+        if self.ciphers:
+            context.set_ciphers(":".join(self.ciphers))
 
 
 @attrs.frozen(slots=True, kw_only=True)

@@ -94,7 +94,7 @@ def commands_of(*numbers: int) -> list[bytes]:
 
 
 @attrs.define(eq=False)
-class Cluster:
+class RunningNodes:
     """The running nodes of a group; ``directory`` is for the state of durable machines."""
 
     group: EngineGroup
@@ -160,10 +160,14 @@ class Cluster:
         )
 
 
+Cluster = RunningNodes
+"""Its name in the annotations of existing subclasses of the suites."""
+
+
 @asynccontextmanager
-async def running(group: EngineGroup, directory: Path) -> AsyncIterator[Cluster]:
+async def running(group: EngineGroup, directory: Path) -> AsyncIterator[RunningNodes]:
     """Provide a cluster, and stop its members at the end."""
-    cluster = Cluster(group, directory)
+    cluster = RunningNodes(group, directory)
     try:
         yield cluster
     finally:
@@ -171,7 +175,7 @@ async def running(group: EngineGroup, directory: Path) -> AsyncIterator[Cluster]
             await cluster.stop(name)
 
 
-Story = Callable[[Cluster], Awaitable[None]]  # a test with a cluster
+Story = Callable[[RunningNodes], Awaitable[None]]  # a test with a cluster
 
 
 def cluster_test(run: Callable[[Any, Path, Story], None]) -> Callable[[Callable[..., Any]], Any]:
@@ -212,7 +216,7 @@ def machine_of(node: Node) -> RecordingMachine:
     return node.machine
 
 
-async def run_durable_follower(cluster: Cluster, count: int) -> str:
+async def run_durable_follower(cluster: RunningNodes, count: int) -> str:
     """Start all members, one with a durable machine, and stop that after ``count`` commands."""
     await cluster.start_all()
     name = await cluster.stop_follower()
@@ -233,7 +237,9 @@ class EngineContract(abc.ABC):
     # -- applying -----------------------------------------------------------------------------
 
     @with_cluster
-    async def test_commands_are_applied_everywhere_in_one_order(self, cluster: Cluster) -> None:
+    async def test_commands_are_applied_everywhere_in_one_order(
+        self, cluster: RunningNodes
+    ) -> None:
         """Every member applies the same commands with the same indexes, one by one."""
         nodes = await cluster.start_all()
         for number in range(30):
@@ -246,7 +252,7 @@ class EngineContract(abc.ABC):
             assert {entry.command for entry in entries} == set(commands_of(*range(30)))
 
     @with_cluster
-    async def test_results_resolve_on_the_member_that_proposed(self, cluster: Cluster) -> None:
+    async def test_results_resolve_on_the_member_that_proposed(self, cluster: RunningNodes) -> None:
         """Callers get the results of their own commands on every member."""
         nodes = await cluster.start_all()
         for node in nodes:
@@ -260,7 +266,7 @@ class EngineContract(abc.ABC):
         assert len({outcome.index for outcome in outcomes}) == 60
 
     @with_cluster
-    async def test_the_clock_never_runs_backwards(self, cluster: Cluster) -> None:
+    async def test_the_clock_never_runs_backwards(self, cluster: RunningNodes) -> None:
         """The clocks of entries do not decrease, whichever member proposed them."""
         nodes = await cluster.start_all()
         for number in range(20):
@@ -272,7 +278,7 @@ class EngineContract(abc.ABC):
     # -- reading ------------------------------------------------------------------------------
 
     @with_cluster
-    async def test_a_read_sees_what_was_acknowledged_anywhere(self, cluster: Cluster) -> None:
+    async def test_a_read_sees_what_was_acknowledged_anywhere(self, cluster: RunningNodes) -> None:
         """A linearizable query on any member sees every write acknowledged before it began."""
         nodes = await cluster.start_all()
         for number in range(15):
@@ -281,7 +287,7 @@ class EngineContract(abc.ABC):
                 assert len(await node.query(None)) == number + 1
 
     @with_cluster
-    async def test_a_serializable_read_needs_nobody(self, cluster: Cluster) -> None:
+    async def test_a_serializable_read_needs_nobody(self, cluster: RunningNodes) -> None:
         """A member without a quorum answers it from its own state."""
         node = await cluster.start(cluster.group.names[0])
         assert await node.query(None, Consistency.SERIALIZABLE) == []
@@ -289,7 +295,7 @@ class EngineContract(abc.ABC):
     # -- leadership ---------------------------------------------------------------------------
 
     @with_cluster
-    async def test_status_names_one_leader(self, cluster: Cluster) -> None:
+    async def test_status_names_one_leader(self, cluster: RunningNodes) -> None:
         """All members have the same leader, term and members."""
         nodes = await cluster.start_all()
         found = [node.status().engine for node in nodes]
@@ -301,7 +307,7 @@ class EngineContract(abc.ABC):
             assert status.has_quorum
 
     @with_cluster
-    async def test_a_lost_leader_is_replaced_and_seen(self, cluster: Cluster) -> None:
+    async def test_a_lost_leader_is_replaced_and_seen(self, cluster: RunningNodes) -> None:
         """The others elect a leader of a later term, ``watch_status`` yields it, writes go on."""
         await cluster.start_all()
         leader, survivor = cluster.leader(), cluster.follower()
@@ -323,7 +329,7 @@ class EngineContract(abc.ABC):
         assert machine_of(survivor).commands == [b"before", b"after"]
 
     @with_cluster
-    async def test_the_leader_answers(self, cluster: Cluster) -> None:
+    async def test_the_leader_answers(self, cluster: RunningNodes) -> None:
         """``ask_leader`` reaches the leader's host from every member."""
         nodes = await cluster.start_all()
         leader = cluster.leader().engine.node_id.encode()
@@ -335,7 +341,7 @@ class EngineContract(abc.ABC):
         assert len(answers) == 90
 
     @with_cluster
-    async def test_without_a_majority_nothing_is_acknowledged(self, cluster: Cluster) -> None:
+    async def test_without_a_majority_nothing_is_acknowledged(self, cluster: RunningNodes) -> None:
         """A member without a majority fails writes and linearizable reads."""
         await cluster.start_all()
         lone = cluster.leader()
@@ -355,7 +361,7 @@ class EngineContract(abc.ABC):
     # -- restarting ---------------------------------------------------------------------------
 
     @with_cluster
-    async def test_a_restarted_member_has_everything(self, cluster: Cluster) -> None:
+    async def test_a_restarted_member_has_everything(self, cluster: RunningNodes) -> None:
         """A machine in memory is rebuilt from the log, with what was committed meanwhile."""
         await cluster.start_all()
         await propose_numbers(cluster.leader(), *range(10))
@@ -366,7 +372,7 @@ class EngineContract(abc.ABC):
         assert machine_of(node).commands == commands_of(*range(20))
 
     @with_cluster
-    async def test_the_whole_group_restarts(self, cluster: Cluster) -> None:
+    async def test_the_whole_group_restarts(self, cluster: RunningNodes) -> None:
         """After all members were stopped, everything acknowledged is there."""
         await cluster.start_all()
         if not cluster.leader().engine.capabilities.persistent:
@@ -381,7 +387,7 @@ class EngineContract(abc.ABC):
             assert machine_of(node).commands == [*commands_of(*range(12)), b"next"]
 
     @with_cluster
-    async def test_a_durable_machine_goes_on_where_it_stood(self, cluster: Cluster) -> None:
+    async def test_a_durable_machine_goes_on_where_it_stood(self, cluster: RunningNodes) -> None:
         """Commands that it has applied are not applied again."""
         name = await run_durable_follower(cluster, 10)
         await propose_numbers(await cluster.agree(), *range(10, 15))
@@ -398,7 +404,9 @@ class EngineContract(abc.ABC):
 
     @pytest.mark.parametrize("case", ["another term", "a shorter log", "another group"])
     @with_cluster
-    async def test_a_machine_of_another_log_is_discarded(self, cluster: Cluster, case: str) -> None:
+    async def test_a_machine_of_another_log_is_discarded(
+        self, cluster: RunningNodes, case: str
+    ) -> None:
         """A position is valid only with the term that the log has there, in the same group."""
         name = await run_durable_follower(cluster, 8)
         machine = RecordingMachine(cluster.directory)
@@ -417,7 +425,7 @@ class EngineContract(abc.ABC):
         assert machine.commands == [*commands_of(*range(8)), b"next"]
 
     @with_cluster
-    async def test_a_member_far_behind_catches_up(self, cluster: Cluster) -> None:
+    async def test_a_member_far_behind_catches_up(self, cluster: RunningNodes) -> None:
         """It gets a snapshot if the log was compacted meanwhile."""
         await cluster.start_all()
         await propose(cluster.leader(), b"first")
@@ -449,7 +457,7 @@ class EngineContract(abc.ABC):
     # -- failing machines ---------------------------------------------------------------------
 
     @with_cluster
-    async def test_a_machine_that_raises_halts_its_node_there(self, cluster: Cluster) -> None:
+    async def test_a_machine_that_raises_halts_its_node_there(self, cluster: RunningNodes) -> None:
         """It applies nothing later, the others go on; once repaired, it continues there."""
         await cluster.start_all()
         name = await cluster.stop_follower()
@@ -479,7 +487,7 @@ class EngineContract(abc.ABC):
     # -- stopping -----------------------------------------------------------------------------
 
     @with_cluster
-    async def test_stopping_twice_is_harmless(self, cluster: Cluster) -> None:
+    async def test_stopping_twice_is_harmless(self, cluster: RunningNodes) -> None:
         """A stopped node fails all requests."""
         node = await cluster.start(cluster.group.names[0])
         await node.stop()

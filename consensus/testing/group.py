@@ -147,7 +147,7 @@ class ReplicaGroup:
                 to a member with a majority, like those of a client.
         """
         self._chosen((member,) if member else ())
-        return proxy(_Caller(self, member), machine, name, timeout_s=self._timeout_s)
+        return proxy(_GroupCaller(self, member), machine, name, timeout_s=self._timeout_s)
 
     def client_address(self, name: str) -> str:
         """Return the "host:port" on which a member serves clients."""
@@ -393,7 +393,7 @@ class ReplicaGroup:
         return replica
 
 
-class _Caller(NamedTuple):
+class _GroupCaller(NamedTuple):
     group: ReplicaGroup
     member: str
 

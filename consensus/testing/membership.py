@@ -14,8 +14,8 @@ from consensus import errors
 from consensus.node.node import Node
 from consensus.testing.engines import (
     WAIT_S,
-    Cluster,
     EngineContract,
+    RunningNodes,
     Story,
     cluster_test,
     eventually,
@@ -75,7 +75,7 @@ class MembershipContract(EngineContract):
         asyncio.run(main())
 
     @with_members
-    async def test_a_group_grows_and_shrinks(self, cluster: Cluster) -> None:
+    async def test_a_group_grows_and_shrinks(self, cluster: RunningNodes) -> None:
         """New members get all commands; changes can be requested from any member."""
         group = cluster.group
         await propose(cluster.follower(), b"before")
@@ -107,7 +107,7 @@ class MembershipContract(EngineContract):
             assert machine_of(node).commands == [b"before", b"five", b"three"]
 
     @with_members
-    async def test_a_learner_is_promoted(self, cluster: Cluster) -> None:
+    async def test_a_learner_is_promoted(self, cluster: RunningNodes) -> None:
         """A learner is promoted once it has caught up, and can lead from then on."""
         asked = cluster.follower()
         await change(asked, AddMember("dan", cluster.group.address("dan"), learner=True))
@@ -128,7 +128,9 @@ class MembershipContract(EngineContract):
         await transfer_leadership(cluster, "dan")
 
     @with_members
-    async def test_a_removed_leader_leaves_and_the_others_go_on(self, cluster: Cluster) -> None:
+    async def test_a_removed_leader_leaves_and_the_others_go_on(
+        self, cluster: RunningNodes
+    ) -> None:
         """It halts as removed, also after a restart, and cannot be added again."""
         leader = await cluster.agree()
         name = leader.engine.node_id
@@ -154,7 +156,7 @@ class MembershipContract(EngineContract):
             await change(asked, RemoveMember(name))
 
     @with_members
-    async def test_what_makes_no_sense_is_refused_by_name(self, cluster: Cluster) -> None:
+    async def test_what_makes_no_sense_is_refused_by_name(self, cluster: RunningNodes) -> None:
         """Each invalid change raises its own error on any member, and changes nothing."""
         first, second, third = cluster.group.names
         address = cluster.group.address
@@ -183,7 +185,7 @@ class MembershipContract(EngineContract):
 
     @with_members
     async def test_a_group_does_not_come_to_depend_on_who_is_not_there(
-        self, cluster: Cluster
+        self, cluster: RunningNodes
     ) -> None:
         """Changes are refused after which members that are not running would be needed."""
         address = cluster.group.address
@@ -199,7 +201,7 @@ class MembershipContract(EngineContract):
         assert set(members_of(leader)) == set(cluster.group.names) - {name}
 
     @with_members
-    async def test_changes_at_once_do_not_undo_each_other(self, cluster: Cluster) -> None:
+    async def test_changes_at_once_do_not_undo_each_other(self, cluster: RunningNodes) -> None:
         """Concurrent changes are applied one after another."""
         nodes = list(cluster.nodes.values())
         first, second, third = cluster.group.names
@@ -215,7 +217,7 @@ class MembershipContract(EngineContract):
         assert found == {first: b"one", second: b"two", third: b"three", "dan": b""}
 
     @with_members
-    async def test_many_members_change_in_one_step(self, cluster: Cluster) -> None:
+    async def test_many_members_change_in_one_step(self, cluster: RunningNodes) -> None:
         """Joint consensus replaces two members by one in a single change."""
         leader = await cluster.agree()
         await cluster.start("dan")
@@ -234,7 +236,7 @@ class MembershipContract(EngineContract):
         await cluster.caught_up(1)
 
     @with_members
-    async def test_the_members_survive_a_restart_of_all(self, cluster: Cluster) -> None:
+    async def test_the_members_survive_a_restart_of_all(self, cluster: RunningNodes) -> None:
         """The members are restored from the log, not from the constructor's arguments."""
         first, *others = cluster.group.names
         await cluster.start("dan")
@@ -255,7 +257,7 @@ class MembershipContract(EngineContract):
             assert machine_of(node).commands == [b"kept"]
 
     @with_members
-    async def test_leadership_is_handed_to_another_voter(self, cluster: Cluster) -> None:
+    async def test_leadership_is_handed_to_another_voter(self, cluster: RunningNodes) -> None:
         """Only the leader can transfer leadership, and only to another voter."""
         with pytest.raises(errors.BadTransferTarget):
             await transfer_leadership(cluster, "nobody")
@@ -264,14 +266,14 @@ class MembershipContract(EngineContract):
         await propose(leader, b"x")
 
 
-async def wait_caught_up(cluster: Cluster, name: str) -> None:
+async def wait_caught_up(cluster: RunningNodes, name: str) -> None:
     """Wait until a new member has applied everything that is committed."""
     index = max(node.status().engine.commit_index for node in cluster.nodes.values())
     node = cluster.nodes[name]
     await eventually(lambda: node.status().applied_index >= index, f"{name} caught up")
 
 
-async def transfer_leadership(cluster: Cluster, name: str) -> None:
+async def transfer_leadership(cluster: RunningNodes, name: str) -> None:
     """Have the current leader transfer leadership until the member ``name`` leads."""
 
     async def transferred() -> bool:
@@ -289,7 +291,7 @@ async def transfer_leadership(cluster: Cluster, name: str) -> None:
     await eventually(transferred, f"{name} leads")
 
 
-async def wait_noticed(cluster: Cluster) -> None:
+async def wait_noticed(cluster: RunningNodes) -> None:
     """Wait until the leader considers a stopped member unreachable: it refuses new ones then."""
     attempts = itertools.count(1)
 
@@ -306,7 +308,7 @@ async def wait_noticed(cluster: Cluster) -> None:
     await eventually(refused, "a learner that is refused while a member is away")
 
 
-async def stop_removed(cluster: Cluster, name: str) -> None:
+async def stop_removed(cluster: RunningNodes, name: str) -> None:
     """Wait until a member halts because it was removed, then stop it."""
     async with asyncio.timeout(WAIT_S):
         await cluster.nodes[name].wait_halted()

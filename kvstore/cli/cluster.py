@@ -18,7 +18,7 @@ from typing import Any, Final
 
 import click
 
-from consensus.launcher.cluster import Cluster, Member
+from consensus.launcher.cluster import Cluster, MemberProcess
 from consensus.launcher.ports import HOST, is_in_use
 from consensus.launcher.processes import stop_all
 from kvstore.launcher import Program
@@ -50,11 +50,11 @@ class LocalCluster(Cluster):
 
     def __init__(self, directory: Path, offset: int) -> None:
         super().__init__(Program.kvstore(engine=""), directory, size=0)
-        self.lines: queue.SimpleQueue[tuple[Member, str | None]] = queue.SimpleQueue()
+        self.lines: queue.SimpleQueue[tuple[MemberProcess, str | None]] = queue.SimpleQueue()
         for number, ports in enumerate(zip(CLIENT_PORTS, PEER_PORTS, strict=True), 1):
             self.new_member(f"node{number}", *(f"{HOST}:{port + offset}" for port in ports))
 
-    def launch(self, member: Member) -> None:
+    def launch(self, member: MemberProcess) -> None:
         member.process = subprocess.Popen(
             self.command(member),
             stdin=subprocess.DEVNULL,
@@ -64,7 +64,7 @@ class LocalCluster(Cluster):
             preexec_fn=_stop_with_parent,
         )
 
-    def follow(self, member: Member) -> None:
+    def follow(self, member: MemberProcess) -> None:
         """Put a member's log into ``lines`` until its process ends."""
         process = member.process
         assert process is not None and process.stdout is not None
@@ -73,7 +73,7 @@ class LocalCluster(Cluster):
                 self.lines.put((member, line.decode(errors="replace").rstrip()))
         self.lines.put((member, None))
 
-    def print(self, member: Member, text: str, color: str | None = None) -> None:
+    def print(self, member: MemberProcess, text: str, color: str | None = None) -> None:
         """Print a line with a member's name."""
         name = click.style(member.name, fg=COLORS[self.members.index(member)])
         click.echo(f"{name} | {click.style(text, fg=color)}")
@@ -157,7 +157,7 @@ def run(cluster: LocalCluster) -> int:
     return 0 if stopping else 1
 
 
-def _report_exit(cluster: LocalCluster, member: Member) -> None:
+def _report_exit(cluster: LocalCluster, member: MemberProcess) -> None:
     process = member.process
     assert process is not None
     code = process.returncode

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
-from consensus.runtime.imports import import_in_thread
 from consensus.runtime.supervisor import TaskSupervisor
 from consensus.types import EngineStatus, NodeId
+from kvstore.imports import import_in_thread
 from kvstore.rpc.context import ServerContext
 from kvstore.rpc.framing import Traffic
 from kvstore.rpc.registry import Registry

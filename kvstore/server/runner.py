@@ -14,13 +14,13 @@ from contextlib import AsyncExitStack
 from functools import partial
 from typing import Any, Final
 
-from consensus.runtime.deferred_http1 import HTTP1_MODULES
-from consensus.runtime.imports import preload
 from consensus.runtime.logs import get_logger
 from kvstore.auth.signed import SignedTokens
 from kvstore.auth.tokens import SimpleTokens
 from kvstore.flags.urls import Url
+from kvstore.http2.deferred_http1 import HTTP1_MODULES
 from kvstore.http2.stream import App
+from kvstore.imports import preload
 from kvstore.server.bootstrap import complete_config
 from kvstore.server.certificates import load_certificates
 from kvstore.server.config import ServerConfig

@@ -8,8 +8,8 @@ import tempfile
 from pathlib import Path
 
 from consensus import MethodMachine, Replica, command, context, events, with_options
-from consensus.hosting.record import HostRecord
 from consensus.launcher.ports import free_addresses
+from consensus.storage.host_record import HostRecord
 from statemachines import Counter
 
 SAMPLE = Path(__file__).parent / "stored" / "machines-1.backup"

@@ -29,7 +29,7 @@ HELD_MESSAGES_MAX: Final = 1_000
 
 
 @attrs.define(slots=True)
-class _Batch:
+class _WriteBatch:
     """Operations in order, the last ``Ready`` among them, and the messages that wait for them."""
 
     operations: list[list[Record] | Job] = attrs.field(factory=list)
@@ -45,8 +45,8 @@ class LogWriter:
         self._wal = wal
         self._core = core
         self._run = run
-        self._next = _Batch()
-        self._current = _Batch()
+        self._next = _WriteBatch()
+        self._current = _WriteBatch()
         self._commit_index = core.commit_index  # the last one that was added to a batch
         self._started_tick = 0
         self.future: Future[None] | None = None
@@ -120,7 +120,7 @@ class LogWriter:
         """Begin the next batch, unless it is empty or another is in flight."""
         if self.future is not None or not self._next.operations:
             return False
-        self._current, self._next = self._next, _Batch()
+        self._current, self._next = self._next, _WriteBatch()
         self._started_tick = self._core.now_ticks
         operations, self._current.operations = self._current.operations, []
         self.future = self._run(partial(self._write, operations))
@@ -142,7 +142,7 @@ class LogWriter:
     def close(self) -> None:
         """Write what is queued, unless a batch has failed, and close the log."""
         self.future = self._run(partial(self._close, self.future, self._next.operations))
-        self._next = _Batch()
+        self._next = _WriteBatch()
 
     def _storable_hard_state(self) -> HardState:
         # Committed entries may be missing on this disk, with others in their place.

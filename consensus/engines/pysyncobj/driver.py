@@ -28,7 +28,7 @@ from consensus.engines.pysyncobj.frames import (
     split_proposals,
 )
 from consensus.engines.pysyncobj.journal import SegmentJournal
-from consensus.engines.pysyncobj.leader_requests import REQUEST, RESPONSE, LeaderRequests
+from consensus.engines.pysyncobj.leader_requests import REQUEST, RESPONSE, LeaderQuestions
 from consensus.engines.pysyncobj.pending import PendingFrames
 from consensus.engines.pysyncobj.poller import EpollPoller
 from consensus.engines.pysyncobj.raft import Raft, error_of
@@ -54,7 +54,7 @@ STALL_S: Final = 0.05
 TICK_FAILURES_MAX: Final = 20  # number of failed ticks in a row after which the engine stops
 
 
-class Driver:
+class PySyncObjDriver:
     """Takes part in the group from construction until ``stop``.
 
     ``changed`` is called when the status may have changed.
@@ -111,7 +111,7 @@ class Driver:
             self._poller.close()
             raise
         self._transport: PeerTransport = self.raft.transport
-        self.leader_requests = LeaderRequests(
+        self.leader_requests = LeaderQuestions(
             self.raft, self._transport, self.commit_barrier, 2 * config.election_max_s, host.answer
         )
         # A member without peers elects itself in the first tick.

@@ -20,7 +20,7 @@ from typing import Final
 from consensus import __version__
 from consensus.engine import Capabilities, Engine, EngineHost, Fault
 from consensus.engines.pysyncobj.config import GROUP_ID, MemberConfig, PeerNode, check_addresses
-from consensus.engines.pysyncobj.driver import Driver
+from consensus.engines.pysyncobj.driver import PySyncObjDriver
 from consensus.engines.pysyncobj.frames import COMMAND_BYTES_MAX
 from consensus.engines.pysyncobj.journal import SegmentJournal
 from consensus.engines.pysyncobj.startup import restore_machine
@@ -136,7 +136,7 @@ class PySyncObjEngine(Engine):
         self._host: EngineHost | None = None
         self._directory: DataDirectory | None = None
         self._journal: SegmentJournal | None = None
-        self._driver: Driver | None = None
+        self._driver: PySyncObjDriver | None = None
         self._stopped = False
         self._status_changed = asyncio.Event()
 
@@ -171,7 +171,7 @@ class PySyncObjEngine(Engine):
             self._directory = DataDirectory(path, identity, data="log-*.seg")
             self._journal = SegmentJournal(path)
             delivery = await restore_machine(host, path, self._journal)
-            self._driver = Driver(
+            self._driver = PySyncObjDriver(
                 self._config, host, path, self._journal, delivery, self._notify_watchers
             )
         except BaseException:
@@ -310,7 +310,7 @@ class PySyncObjEngine(Engine):
         self._status_changed.set()
         self._status_changed = asyncio.Event()
 
-    def _running_driver(self) -> Driver:
+    def _running_driver(self) -> PySyncObjDriver:
         if self._driver is None or not self._driver.running:
             raise Stopped("the engine is not running")
         return self._driver

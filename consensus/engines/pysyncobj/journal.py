@@ -43,7 +43,7 @@ REMEDY: Final = (
 
 
 @attrs.define(slots=True)
-class Segment:
+class JournalSegment:
     """A segment file: the index of its first entry, and its size in bytes."""
 
     path: Path
@@ -78,7 +78,7 @@ class SegmentJournal(Journal):  # type: ignore[misc]
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self._entries: list[LogEntry] = []
-        self._segments: list[Segment] = []
+        self._segments: list[JournalSegment] = []
         self._fd: int | None = None
         self._meta_path = directory / "term.json"
         self._term = 0
@@ -234,11 +234,11 @@ class SegmentJournal(Journal):  # type: ignore[misc]
         path = self._directory / f"log-{first_index:020d}.seg"
         path.touch(0o600)
         path.write_bytes(SEGMENT_MAGIC)
-        segment = Segment(path, first_index, len(SEGMENT_MAGIC))
+        segment = JournalSegment(path, first_index, len(SEGMENT_MAGIC))
         self._segments.append(segment)
         self._open_file(segment)
 
-    def _open_file(self, segment: Segment) -> None:
+    def _open_file(self, segment: JournalSegment) -> None:
         descriptor = os.open(segment.path, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)
         self._fd = forksafety.close_in_children(descriptor)
 
@@ -286,11 +286,11 @@ class SegmentJournal(Journal):  # type: ignore[misc]
         if self._segments:
             self._open_file(self._segments[-1])
 
-    def _load_segment(self, path: Path, *, is_last: bool) -> Segment:
+    def _load_segment(self, path: Path, *, is_last: bool) -> JournalSegment:
         """Read a segment's entries; a torn write at the end of the last segment is cut off."""
         data = path.read_bytes()
         offset = len(SEGMENT_MAGIC)
-        segment = Segment(path, 0, offset)
+        segment = JournalSegment(path, 0, offset)
         if not data.startswith(SEGMENT_MAGIC):
             if is_last and len(data) < offset:
                 return segment

@@ -28,7 +28,7 @@ REQUESTS_MAX: Final = 10_000
 
 
 @attrs.define(eq=False)
-class LeaderRequests:
+class LeaderQuestions:
     """Sends requests to the leader, and answers those of other members.
 
     A leader waits up to ``confirm_timeout_s`` for the barrier that proves its leadership.

@@ -25,9 +25,9 @@ from consensus.engines.pysyncobj.journal import LogEntry, SegmentJournal
 from consensus.engines.pysyncobj.pending import PendingFrames
 from consensus.engines.pysyncobj.snapshot_file import (
     SYNC_BYTES,
-    SnapshotHeader,
+    DumpHeader,
+    DumpWriter,
     SnapshotReader,
-    SnapshotWriter,
     StreamChecksum,
     replace_snapshot,
 )
@@ -143,7 +143,7 @@ class Serializer:
         if frozen is None:
             return
         position, state = frozen
-        header = SnapshotHeader(position, previous, last, self._config.names)
+        header = DumpHeader(position, previous, last, self._config.names)
         keep = min(KEEP_ENTRIES, self._config.snapshot_entries)
         self._compact_to = id - (keep if self._journal.bytes < KEEP_BYTES else 0)
         self._task = asyncio.get_running_loop().create_task(self._write(header, state))
@@ -155,10 +155,10 @@ class Serializer:
         state, self._state = self._state, SERIALIZER_STATE.NOT_SERIALIZING
         return state, self._compact_to
 
-    async def _write(self, header: SnapshotHeader, state: StateSnapshot) -> None:
-        writer: SnapshotWriter | None = None
+    async def _write(self, header: DumpHeader, state: StateSnapshot) -> None:
+        writer: DumpWriter | None = None
         try:
-            writer = SnapshotWriter(self._path.with_suffix(".writing"), header)
+            writer = DumpWriter(self._path.with_suffix(".writing"), header)
             began = time.monotonic()
             for chunk in state.chunks():
                 writer.write(chunk)
@@ -186,7 +186,7 @@ class Serializer:
         self._retry_at = time.monotonic() + RETRY_S
         log.error("snapshot failed; the log keeps growing", error=str(error))
 
-    def _set_last(self, header: SnapshotHeader) -> None:
+    def _set_last(self, header: DumpHeader) -> None:
         size = self._path.stat().st_size
         self.last = LastSnapshot(header.position.index, header.last[1], size)
 

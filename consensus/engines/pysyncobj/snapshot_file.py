@@ -41,7 +41,7 @@ _END: Final = _LENGTH.pack(0)
 
 
 @attrs.frozen(slots=True)
-class SnapshotHeader:
+class DumpHeader:
     """The header of a snapshot file, with the last two log entries that the snapshot covers."""
 
     position: Position
@@ -55,10 +55,10 @@ def _encode_entry(entry: LogEntry) -> bytes:
     return _ENTRY.pack(index, term, len(command)) + command
 
 
-class SnapshotWriter:
+class DumpWriter:
     """Writes a snapshot to ``path``; call ``finish`` or ``abort`` at the end."""
 
-    def __init__(self, path: Path, header: SnapshotHeader) -> None:
+    def __init__(self, path: Path, header: DumpHeader) -> None:
         self._path = path
         self._file = create_private(path)
         self._checksum = 0
@@ -153,14 +153,14 @@ class SnapshotReader:
             raise StorageError(f"{self._path} ends too soon. {REMEDY}")
         return int(_LENGTH.unpack(data)[0])
 
-    def _read_header(self) -> SnapshotHeader:
+    def _read_header(self) -> DumpHeader:
         if self._file.read(len(MAGIC)) != MAGIC:
             raise ValueError("it does not begin like a snapshot of this version")
         header: dict[str, Any] = json.loads(self._file.read(self._read_length()))
         fields = ("index", "term", "clock_ms", "group_id")
         position = Position(*(int(header[name]) for name in fields))
         previous, last = self._read_entry(), self._read_entry()
-        return SnapshotHeader(position, previous, last, tuple(header["members"]))
+        return DumpHeader(position, previous, last, tuple(header["members"]))
 
     def _read_entry(self) -> LogEntry:
         index, term, length = _ENTRY.unpack(self._file.read(_ENTRY.size))
@@ -199,8 +199,8 @@ def write_initial_snapshot(
     empty = bytes([_COMMAND_TYPE.NO_OP])
     # Index 0 would mean that the machine has no state.
     position = Position(index=1, term=0, clock_ms=0, group_id=GROUP_ID)
-    header = SnapshotHeader(position, (empty, 1, 0), (empty, 2, 0), tuple(members))
-    writer = SnapshotWriter(directory / f"{SNAPSHOT_NAME}.writing", header)
+    header = DumpHeader(position, (empty, 1, 0), (empty, 2, 0), tuple(members))
+    writer = DumpWriter(directory / f"{SNAPSHOT_NAME}.writing", header)
     try:
         for chunk in chunks:
             writer.write(chunk)

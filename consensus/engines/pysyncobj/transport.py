@@ -61,7 +61,7 @@ DISCONNECT_BYTES: Final = 64 * 1024 * 1024
 
 
 @attrs.define(slots=True)
-class Link:
+class PeerLink:
     """A connection to a peer after the handshake."""
 
     paused: bool = False
@@ -111,7 +111,7 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
         self._ping_interval_s = config.election_s / 2
         self._next_ping_s = 0.0
         self._next_connect_s = 0.0
-        self._links: dict[PeerNode, Link] = {}
+        self._links: dict[PeerNode, PeerLink] = {}
         self._unreachable = UnreachablePeers()
         self.leader_contact_s = 0.0  # time of the last AppendEntries message (see `Raft.now_s`)
         super().__init__(raft, me, others)
@@ -215,7 +215,7 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
                 self._connections[node].disconnect()
                 return
         self.releases[node.name] = str(message.get("release", ""))
-        self._links[node] = Link()
+        self._links[node] = PeerLink()
         self._unreachable.connected(node)
         self._resume(node)
         log.info("peer connected", peer=node.name, address=node.address)
@@ -265,7 +265,7 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
     def _is_drained(self, node: PeerNode) -> bool:
         return bool(self._connections[node].getSendBufferSize() < PAUSE_BYTES // 4)
 
-    def _pause(self, node: PeerNode, link: Link, resume_at_s: float = 0.0) -> None:
+    def _pause(self, node: PeerNode, link: PeerLink, resume_at_s: float = 0.0) -> None:
         link.paused = True
         link.resume_at_s = resume_at_s
         super()._onNodeDisconnected(node)
@@ -274,7 +274,7 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
         super()._onNodeConnected(node)
         self._raft.request_heartbeat()
 
-    def _limit_entries(self, node: PeerNode, link: Link, message: Message) -> Message:
+    def _limit_entries(self, node: PeerNode, link: PeerLink, message: Message) -> Message:
         """Remove entries beyond the limit from a message; the leader sends them next."""
         entries = message.get("entries")
         if entries:

@@ -9,10 +9,10 @@ from typing import Final
 import attrs
 
 from consensus.errors import ConfigError
-from consensus.runtime.ciphers import TlsLimits, tls_limits
-from consensus.runtime.tls import TlsFiles
+from consensus.runtime.tls import TlsFiles, TlsLimits
 from kvstore.flags.sources import Settings
 from kvstore.flags.urls import Url
+from kvstore.server.tls.ciphers import tls_limits
 
 PREFIXES: Final = {"client": "", "peer": "peer-"}
 """The prefix of most flags of each port."""

@@ -9,7 +9,7 @@ import pytest
 
 from consensus.engines.pysyncobj import PySyncObjEngine
 from consensus.errors import SnapshotFailed
-from consensus.testing.engines import Cluster, commands_of, propose_numbers
+from consensus.testing.engines import RunningNodes, commands_of, propose_numbers
 from consensus.testing.machines import RecordingMachine
 from tests.consensus.testing.test_engines import LocalGroup, LoopbackGroup, NativeGroup
 
@@ -35,7 +35,7 @@ class WaitingMachine(RecordingMachine):
 
 @pytest.fixture(params=GROUPS)
 async def cluster(request, tmp_path):
-    cluster = Cluster(GROUPS[request.param](tmp_path), tmp_path)
+    cluster = RunningNodes(GROUPS[request.param](tmp_path), tmp_path)
     try:
         await cluster.start_all()
         await propose_numbers(cluster.leader(), 1, 2, 3)

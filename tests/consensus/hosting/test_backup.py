@@ -20,10 +20,10 @@ from consensus import (
     proxy,
     with_options,
 )
+from consensus.backup.file import BackupWriter
+from consensus.backup.restore import restore_backup
 from consensus.backup.show import write_backup_json
 from consensus.client import SyncClient
-from consensus.hosting.backup import BackupWriter
-from consensus.hosting.restore import restore_backup
 from consensus.launcher.ports import free_addresses
 from statemachines import Counter, Locks
 from statemachines.sqlite import SqliteMachine

@@ -9,7 +9,7 @@ import pytest
 
 from kvstore.client import AsyncClient
 from kvstore.pb import etcdserverpb_pb2 as pb
-from tests.clusters import Cluster, Member, Program
+from tests.clusters import Cluster, MemberProcess, Program
 from tests.interop import require_program
 from tests.kvstore.auth.member import CHEAP, Raw, add_users, as_user
 from tests.kvstore.interop.conftest import Etcdctl
@@ -79,7 +79,7 @@ def test_etcdctl_prints_the_same_as_with_etcd(cluster: Cluster, tmp_path: Path) 
         assert ours == theirs, command
 
 
-async def leader_of(client: AsyncClient, members: list[Member]) -> Member:
+async def leader_of(client: AsyncClient, members: list[MemberProcess]) -> MemberProcess:
     """Return the leader."""
     for member in members:
         status = await client.status(member.client)
@@ -95,7 +95,7 @@ async def test_token_is_valid_on_every_member(cluster: Cluster) -> None:
     first, *others = cluster.members
     request = pb.RangeRequest(key=b"r", serializable=True)
 
-    async def get(member: Member, token: str) -> str:
+    async def get(member: MemberProcess, token: str) -> str:
         async with Raw(member.client) as raw:
             answer = await raw("KV/Range", request, pb.RangeResponse, token)
             return answer if isinstance(answer, str) else "OK"

@@ -11,7 +11,7 @@ from typing import Any
 import httpx
 
 from tests.certificates import Authority
-from tests.clusters import Cluster, Member, Program
+from tests.clusters import Cluster, MemberProcess, Program
 
 TIMEOUT_S = 60.0
 PASSWORD = "pass wörd"
@@ -37,7 +37,7 @@ class Members(Cluster):
         self.target = self.members[0]
         self.token = ""
 
-    def command(self, member: Member) -> list[str]:
+    def command(self, member: MemberProcess) -> list[str]:
         command = super().command(member)
         if self.scheme == "https":
             cert, key = self.authority.sign(member.name)
@@ -105,6 +105,6 @@ class Members(Cluster):
         members = self.call("cluster/member/list", linearizable=True)["members"]
         return {member.get("name", ""): member["ID"] for member in members}
 
-    def leader(self) -> Member:
+    def leader(self) -> MemberProcess:
         ids, leader = self.ids(), self.call("maintenance/status")["leader"]
         return next(member for member in self.members if ids[member.name] == leader)

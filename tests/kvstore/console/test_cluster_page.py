@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from consensus import __version__
-from tests.clusters import Member
+from tests.clusters import MemberProcess
 from tests.interop import free_ports
 from tests.kvstore.console.members import TIMEOUT_S, Members, b64
 from tests.waiting import wait_until_sync
@@ -146,7 +146,7 @@ def test_member_is_added_promoted_and_removed(cluster, tab, tmp_path):
         cluster.flags += (f"--{name.lower().replace('_', '-')}={value}",)
     tab.confirm("Done")
     tab.see("Not started")
-    new = Member("new", client, peer, tmp_path / "new", tmp_path / "new.log")
+    new = MemberProcess("new", client, peer, tmp_path / "new", tmp_path / "new.log")
     cluster.members.append(new)
     cluster.launch(new)
     tab.see_all("[data-label=Lag]", ["0"] * 4)

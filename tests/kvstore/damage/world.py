@@ -22,7 +22,7 @@ import attrs
 
 from chaos.cluster.lossydisk import LossyDisk
 from kvstore.client import AsyncClient, EtcdError
-from tests.clusters import Cluster, Member, Program, healthy
+from tests.clusters import Cluster, MemberProcess, Program, healthy
 from tests.kvstore.kill_rounds import read_back
 from tests.kvstore.ledger import PREFIX, Ledger, load, more_acknowledged
 from tests.waiting import wait_until
@@ -65,7 +65,7 @@ class World:
     _wanted: bool = True
 
     @property
-    def victim(self) -> Member:
+    def victim(self) -> MemberProcess:
         """The member that is damaged."""
         return self.cluster.members[0]
 

@@ -24,7 +24,7 @@ import pytest
 
 from kvstore.client import Client, Code, EndpointsUnavailable, EtcdError
 from kvstore.pb import etcdserverpb_pb2 as pb
-from tests.clusters import Cluster, Member, Program
+from tests.clusters import Cluster, MemberProcess, Program
 from tests.interop import free_ports
 from tests.kvstore.cli.kvctl import running
 from tests.waiting import wait_until_sync
@@ -372,18 +372,18 @@ def test_all_endpoints_are_down() -> None:
     assert set(down.value.failures) == {one, two}
 
 
-def leader_first(cluster: Cluster) -> list[Member]:
+def leader_first(cluster: Cluster) -> list[MemberProcess]:
     """Return the members, the leader first."""
     with Client(cluster.endpoints) as client:
 
-        def follows(member: Member) -> bool:
+        def follows(member: MemberProcess) -> bool:
             status = client.status(member.client)
             return status.leader != status.header.member_id
 
         return sorted(cluster.members, key=follows)
 
 
-def signal_to(member: Member, number: signal.Signals) -> None:
+def signal_to(member: MemberProcess, number: signal.Signals) -> None:
     """Pause (SIGSTOP) or continue (SIGCONT) a member."""
     assert member.process is not None
     member.process.send_signal(number)

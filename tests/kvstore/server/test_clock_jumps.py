@@ -14,7 +14,7 @@ import pytest
 from consensus.runtime.clock import CLOCK_FILE, CLOCK_FILE_VARIABLE
 from kvstore.client import AsyncClient, LeaseLost
 from kvstore.pb import etcdserverpb_pb2 as pb
-from tests.clusters import Cluster, Member, Program
+from tests.clusters import Cluster, MemberProcess, Program
 from tests.kvstore.auth.member import CHEAP, Raw, add_users
 from tests.waiting import wait_until
 
@@ -33,11 +33,11 @@ PATIENCE_S = 30.0
 class Clocked(Cluster):
     """A cluster in which each member has its own wall clock, set by the test."""
 
-    def clock(self, member: Member) -> Path:
+    def clock(self, member: MemberProcess) -> Path:
         """Return the file that shifts a member's clock and counts its readings."""
         return member.log.with_suffix(".clock")
 
-    def launch(self, member: Member) -> None:
+    def launch(self, member: MemberProcess) -> None:
         """See ``Cluster``."""
         self.clock(member).write_bytes(CLOCK_FILE.pack(0, 0))
         program = self.program
@@ -46,17 +46,17 @@ class Clocked(Cluster):
         super().launch(member)
         self.program = program
 
-    def shift(self, member: Member, by_ms: int) -> None:
+    def shift(self, member: MemberProcess, by_ms: int) -> None:
         """Shift a member's clock."""
         with self.clock(member).open("r+b") as file:
             file.write(struct.pack("<q", by_ms))
 
-    def readings(self, member: Member) -> int:
+    def readings(self, member: MemberProcess) -> int:
         """Return how often a member has read its clock."""
         return int(CLOCK_FILE.unpack(self.clock(member).read_bytes())[1])
 
 
-async def leader_of(cluster: Cluster) -> Member:
+async def leader_of(cluster: Cluster) -> MemberProcess:
     async with AsyncClient(cluster.endpoints, dial_timeout_s=PATIENCE_S) as client:
         statuses = [await client.status(endpoint) for endpoint in cluster.endpoints]
     leader = next(each.leader for each in statuses)
@@ -167,7 +167,7 @@ async def test_tokens_stay_valid_when_a_clock_is_set(tmp_path: Path, kind: str) 
                         answer = await raw("KV/Range", request, pb.RangeResponse, token)
                         assert isinstance(answer, pb.RangeResponse), (member.name, number, answer)
 
-        async def token_of(member: Member) -> str:
+        async def token_of(member: MemberProcess) -> str:
             async with Raw(member.client) as raw:
                 return await raw.token("ann")
 

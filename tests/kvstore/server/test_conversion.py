@@ -13,7 +13,7 @@ import pytest
 
 from kvstore.cli import server
 from kvstore.client import Client, EtcdError
-from tests.clusters import Cluster, Member, Program
+from tests.clusters import Cluster, MemberProcess, Program
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.slow
@@ -38,7 +38,7 @@ def kvstore(words: list[str]) -> tuple[int, str]:
     return status, out.getvalue()
 
 
-def convert(cluster: Cluster, member: Member) -> tuple[int, str]:
+def convert(cluster: Cluster, member: MemberProcess) -> tuple[int, str]:
     """Convert one member with its own flags."""
     flags = cluster.command(member)[len(cluster.program.command) :]
     return kvstore(["convert", "--to", "native", *flags])
@@ -60,7 +60,7 @@ def put_keys(cluster: Cluster, round: int) -> None:
             wait_until_sync(lambda number=number: put(number), 30, "puts are acknowledged")
 
 
-def read_keys(member: Member) -> dict[bytes, tuple[int, bytes]]:
+def read_keys(member: MemberProcess) -> dict[bytes, tuple[int, bytes]]:
     """Return revision and value of each key of a member."""
     with Client(member.client, timeout_s=30, dial_timeout_s=30) as client:
         return {pair.key: (pair.mod_revision, pair.value) for pair in client.get_prefix("/")}

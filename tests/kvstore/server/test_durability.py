@@ -19,7 +19,7 @@ from consensus.engine import Capabilities, Fault
 from consensus.engines.native.capabilities import CAPABILITIES as NATIVE
 from consensus.engines.pysyncobj.engine import CAPABILITIES
 from kvstore.client import AsyncClient, KeyValue
-from tests.clusters import Cluster, Member, Program
+from tests.clusters import Cluster, MemberProcess, Program
 from tests.kvstore.kill_rounds import rounds_of_kills
 from tests.kvstore.ledger import (
     PREFIX,
@@ -81,7 +81,7 @@ async def resumed(ledger: Ledger, since: float) -> float:
     return time.monotonic() - since
 
 
-async def leader_and_followers(cluster: Cluster) -> tuple[Member, list[Member]]:
+async def leader_and_followers(cluster: Cluster) -> tuple[MemberProcess, list[MemberProcess]]:
     """Ask the members who leads."""
     async with AsyncClient(cluster.endpoints) as client:
         statuses = [await client.status(endpoint) for endpoint in cluster.endpoints]

@@ -16,7 +16,7 @@ import pytest
 
 from kvstore.errors import TIMEOUT
 from kvstore.pb import etcdserverpb_pb2 as pb
-from tests.clusters import Cluster, Member, Program
+from tests.clusters import Cluster, MemberProcess, Program
 from tests.interop import require_program
 from tests.kvstore.grpc_api import Api
 from tests.waiting import wait_until
@@ -31,7 +31,7 @@ PATIENCE_S = 60.0
 class Load:
     """Repeats calls to some members, and records errors."""
 
-    def __init__(self, members: list[Member]) -> None:
+    def __init__(self, members: list[MemberProcess]) -> None:
         self.apis = [Api(member.client) for member in members]
         self.done = 0
         self.failed: list[str] = []
@@ -95,9 +95,9 @@ class Load:
             (self.unknown if unknown else self.failed).append(text)
 
 
-async def leader_of(members: list[Member]) -> Member:
+async def leader_of(members: list[MemberProcess]) -> MemberProcess:
     """Return the leader on which these members agree."""
-    found: list[Member] = []
+    found: list[MemberProcess] = []
 
     async def agreed() -> bool:
         said = []

@@ -18,7 +18,7 @@ import pytest
 
 from kvstore.client import AsyncClient, EtcdError, OutcomeUnknown
 from kvstore.errors import Code
-from tests.clusters import Cluster, Member, Program
+from tests.clusters import Cluster, MemberProcess, Program
 from tests.interop import free_ports, require_program
 from tests.waiting import wait_until
 
@@ -42,7 +42,7 @@ class Changing(Cluster):
             each.client for each in self.members if each.running and each.name not in self.learners
         ]
 
-    def command(self, member: Member) -> list[str]:
+    def command(self, member: MemberProcess) -> list[str]:
         """Return the command of an initial member, or of an added one with all members."""
         everybody = self.members
         if member.name not in self.joined:
@@ -53,7 +53,7 @@ class Changing(Cluster):
             words[words.index("new")] = "existing"
         return words
 
-    def make_room(self) -> Member:
+    def make_room(self) -> MemberProcess:
         """Return a new member that is not started, with its own ports."""
         client, peer = free_ports(2)
         number = len(self.members) + len(self.joined)
@@ -62,7 +62,7 @@ class Changing(Cluster):
         self.joined.add(name)
         self.learners.add(name)
         self.members.append(
-            Member(
+            MemberProcess(
                 name=name,
                 client=f"127.0.0.1:{client}",
                 peer=f"127.0.0.1:{peer}",
@@ -187,7 +187,7 @@ async def grow(cluster: Changing) -> None:
     cluster.learners.clear()
 
 
-async def learner_answers(learner: Member) -> None:
+async def learner_answers(learner: MemberProcess) -> None:
     """Check that a learner serves serializable reads, and refuses other requests by name."""
     async with AsyncClient(learner.client, timeout_s=SETTLE_S, dial_timeout_s=SETTLE_S) as client:
         assert (await client.status()).is_learner

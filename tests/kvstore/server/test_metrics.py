@@ -11,7 +11,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.samples import Sample
 
-from tests.clusters import Cluster, Member, Program
+from tests.clusters import Cluster, MemberProcess, Program
 from tests.interop import SETUP_BIN, require_program
 from tests.waiting import wait_until_sync
 
@@ -30,7 +30,7 @@ process_open_fds process_max_fds
 """
 
 
-def samples(member: Member) -> list[Sample]:
+def samples(member: MemberProcess) -> list[Sample]:
     """Return the samples with the names on the page: for counters the parser would change them."""
     lines = httpx.get(f"http://{member.client}/metrics", timeout=30).text.splitlines()
     comments = [line for line in lines if line.startswith("#")]
@@ -39,7 +39,7 @@ def samples(member: Member) -> list[Sample]:
     return [sample for family in text_string_to_metric_families(page) for sample in family.samples]
 
 
-def total(member: Member, name: str) -> float:
+def total(member: MemberProcess, name: str) -> float:
     return sum(sample.value for sample in samples(member) if sample.name == name)
 
 
@@ -73,7 +73,7 @@ def test_peers_and_failures(tmp_path: Path) -> None:
         wait_until_sync(lambda: all(total(each, trips) for each in cluster.members), 60)
         assert total(first, "etcd_network_active_peers") == 1
 
-        def late_after_pause(member: Member) -> bool:
+        def late_after_pause(member: MemberProcess) -> bool:
             member.process.send_signal(signal.SIGSTOP)
             time.sleep(0.3)
             member.process.send_signal(signal.SIGCONT)

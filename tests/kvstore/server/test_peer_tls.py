@@ -9,7 +9,7 @@ import pytest
 
 from kvstore.client import Client, EtcdError
 from tests.certificates import Authority
-from tests.clusters import Cluster, Member, Program, healthy, tail
+from tests.clusters import Cluster, MemberProcess, Program, healthy, tail
 from tests.kvstore.cli.kvctl.running import kvctl
 from tests.waiting import wait_until_sync
 
@@ -29,7 +29,7 @@ class Secure(Cluster):
         self.strangers: set[str] = set()
         self.plain: set[str] = set()
 
-    def command(self, member: Member) -> list[str]:
+    def command(self, member: MemberProcess) -> list[str]:
         """Use https:// peer URLs, and add the member's files."""
         words = super().command(member)
         if member.name in self.plain:
@@ -46,7 +46,7 @@ class Secure(Cluster):
         ]
 
 
-def lines(member: Member, *words: str) -> list[str]:
+def lines(member: MemberProcess, *words: str) -> list[str]:
     """Return the lines of a member's log that contain all these words."""
     text = member.log.read_text(errors="replace")
     return [line for line in text.splitlines() if all(word in line for word in words)]

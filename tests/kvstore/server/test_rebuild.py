@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from kvstore.client import AsyncClient, EtcdError
-from tests.clusters import Cluster, Member, Program
+from tests.clusters import Cluster, MemberProcess, Program
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("durability")]
@@ -53,7 +53,7 @@ def cut_tables(database: Path) -> None:
     database.write_bytes(data.replace(b"lease_keys", b"lease_kkkk"))
 
 
-async def serves_all(member: Member) -> bool:
+async def serves_all(member: MemberProcess) -> bool:
     """Whether a member returns every key from its own state; it must not return wrong values."""
     try:
         async with AsyncClient(member.client, timeout_s=2.0) as client:

@@ -24,7 +24,7 @@ class Driver:
 
     def apply(self, calls, step_ms=0):
         """Apply calls as one batch; return the result or exception of each."""
-        table, outcomes = self.machine._methods, []
+        table, outcomes = self.machine._raftyard_methods, []
         entries = [
             Entry(
                 1, index, CLOCK_MS + index * step_ms, Call(*call, checked=True).encode(table.codec)

@@ -41,7 +41,7 @@ Batch = Sequence[Proposal]
 
 
 @attrs.define(slots=True)
-class _Message:
+class _ProposalMessage:
     """Entries that are appended or forwarded together, by the sequence of their last proposal.
 
     ``term`` and ``tick`` tell when it was forwarded.
@@ -66,11 +66,11 @@ class PendingProposals:
     _request_ids: Iterator[int]
     _appended: list[tuple[int, int, Batch]] = attrs.field(factory=list, init=False)
     """Log index, term and proposals of the entries that this node appended as the leader."""
-    _forwarded: dict[int, _Message] = attrs.field(factory=dict, init=False)
+    _forwarded: dict[int, _ProposalMessage] = attrs.field(factory=dict, init=False)
     _forwarded_bytes: int = attrs.field(default=0, init=False)
     _request_of: dict[int, int] = attrs.field(factory=dict, init=False)
     _proposer: tuple[int, int] = attrs.field(default=(0, 0), init=False)
-    _queue: deque[_Message] = attrs.field(factory=deque, init=False)
+    _queue: deque[_ProposalMessage] = attrs.field(factory=deque, init=False)
     _queue_bytes: int = attrs.field(default=0, init=False)
 
     def append_or_forward(self, proposals: Batch) -> None:
@@ -171,10 +171,10 @@ class PendingProposals:
         for request in list(self._forwarded):
             self._fail_forwarded(request)
 
-    def _encode_or_drop(self, proposals: Batch) -> Iterator[_Message]:
+    def _encode_or_drop(self, proposals: Batch) -> Iterator[_ProposalMessage]:
         """Encode proposals as log entries, grouped by the maximum length of a message."""
         config = self._core.config
-        message = _Message()
+        message = _ProposalMessage()
         for batch in split(proposals):
             data = encode_batch(batch)
             if len(data) > config.entry_bytes_max:
@@ -184,7 +184,7 @@ class PendingProposals:
                 continue
             if message.batches and message.size + len(data) > config.message_bytes_max:
                 yield message
-                message = _Message()
+                message = _ProposalMessage()
             message.batches[batch[-1].id.sequence] = batch
             message.data.append(data)
             message.size += len(data)
@@ -197,7 +197,7 @@ class PendingProposals:
         in_flight = core.uncommitted_bytes if core.is_leader else self._forwarded_bytes
         return not in_flight or in_flight + size <= core.config.inflight_bytes_max
 
-    def _append_or_forward_now(self, message: _Message) -> None:
+    def _append_or_forward_now(self, message: _ProposalMessage) -> None:
         core = self._core
         if core.is_leader:
             try:
@@ -251,7 +251,7 @@ class PendingProposals:
         for message in queue:
             self._drop(message, error)
 
-    def _drop(self, message: _Message, error: ConsensusError) -> None:
+    def _drop(self, message: _ProposalMessage, error: ConsensusError) -> None:
         for batch in message.batches.values():
             self._drop_batch(batch, error)
 

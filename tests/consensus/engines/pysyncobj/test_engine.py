@@ -30,7 +30,7 @@ from consensus import (
 )
 from consensus.engines.pysyncobj import PySyncObjEngine, serializer, unreachable
 from consensus.testing import RecordingMachine
-from tests.consensus.links import Link
+from tests.consensus.links import PeerLink
 from tests.interop import free_ports
 from tests.waiting import wait_until
 
@@ -208,7 +208,7 @@ async def test_an_isolated_leader_steps_down_and_its_proposals_are_dropped(
         for one in NAMES:
             for other in NAMES:
                 if group.members[one] > group.members[other]:  # this one dials
-                    link = await stack.enter_async_context(Link(group.members[other]))
+                    link = await stack.enter_async_context(PeerLink(group.members[other]))
                     links[frozenset((one, other))] = link
         for name in NAMES:
             dial = {
@@ -378,7 +378,7 @@ async def test_after_a_failed_snapshot_the_log_grows(
     async with Node(RecordingMachine(), engine) as node:
         await node.read_index()
         with monkeypatch.context() as patch:
-            patch.setattr(serializer.SnapshotWriter, "finish", full_disk)
+            patch.setattr(serializer.DumpWriter, "finish", full_disk)
             for number in range(5):
                 await node.propose(b"%d" % number)
             engine.compact()

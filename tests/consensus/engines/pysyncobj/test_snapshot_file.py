@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 
 from consensus import Position, StorageError
 from consensus.engines.pysyncobj.snapshot_file import (
-    SnapshotHeader,
+    DumpHeader,
+    DumpWriter,
     SnapshotReader,
-    SnapshotWriter,
     StreamChecksum,
 )
 
@@ -22,9 +22,9 @@ def entry(index: int, term: int = 1) -> tuple[bytes, int, int]:
     return b"command %d" % index, index, term
 
 
-def write_snapshot(path: Path) -> SnapshotHeader:
-    header = SnapshotHeader(Position(40, 3, 1234, 0), entry(9), entry(10, 3), ("ann", "bob"))
-    writer = SnapshotWriter(path, header)
+def write_snapshot(path: Path) -> DumpHeader:
+    header = DumpHeader(Position(40, 3, 1234, 0), entry(9), entry(10, 3), ("ann", "bob"))
+    writer = DumpWriter(path, header)
     for number in range(20):
         writer.write(b"%d" % number * 1000)
     writer.finish(path)

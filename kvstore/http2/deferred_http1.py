@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final, cast
 
-from consensus.runtime.imports import import_in_thread
 from consensus.runtime.logs import get_logger
+from kvstore.imports import import_in_thread
 
 if TYPE_CHECKING:
     from consensus.runtime import http1
@@ -20,7 +20,7 @@ HTTP1_MODULES: Final = (
 )
 
 
-class Http1:
+class DeferredHttp1:
     """Like ``consensus.runtime.http1.Http1``. The first connections wait until that is imported."""
 
     def __init__(self, app: http1.App, *, websockets: bool = False) -> None:

@@ -9,8 +9,8 @@ import attrs
 import pytest
 
 from consensus.errors import ConfigError
-from consensus.runtime.ciphers import OLD_NAMES, SUITES, SUITES_OF_1_3, TlsLimits, tls_limits
-from consensus.runtime.tls import TlsFiles, client_context, server_context
+from consensus.runtime.tls import TlsFiles, TlsLimits, client_context, server_context
+from kvstore.server.tls.ciphers import OLD_NAMES, SUITES, SUITES_OF_1_3, tls_limits
 from tests.certificates import Authority
 from tests.consensus.runtime.test_tls import handshake
 

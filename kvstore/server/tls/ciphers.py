@@ -6,9 +6,8 @@ import ssl
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-import attrs
-
 from consensus.errors import ConfigError
+from consensus.runtime.tls import TlsLimits
 
 VERSIONS: Final[Mapping[str, ssl.TLSVersion]] = {
     "TLS1.2": ssl.TLSVersion.TLSv1_2,
@@ -45,24 +44,6 @@ SUITES_OF_1_3: Final = frozenset(
     {"TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"}
 )
 """Suites of TLS 1.3, which are always enabled, as in Go."""
-
-
-@attrs.frozen(slots=True, kw_only=True)
-class TlsLimits:
-    """TLS versions and cipher suites (OpenSSL's names) that a port accepts."""
-
-    min_version: ssl.TLSVersion | None = None
-    max_version: ssl.TLSVersion | None = None
-    ciphers: tuple[str, ...] = ()
-
-    def apply(self, context: ssl.SSLContext) -> None:
-        """Apply the limits to a context."""
-        if self.min_version is not None:
-            context.minimum_version = self.min_version
-        if self.max_version is not None:
-            context.maximum_version = self.max_version
-        if self.ciphers:
-            context.set_ciphers(":".join(self.ciphers))
 
 
 def tls_limits(min_version: str, max_version: str, suites: Sequence[str]) -> TlsLimits:

@@ -8,21 +8,21 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
+from consensus.backup.restore import restore_once
 from consensus.engine import Engine
 from consensus.engines.native import NativeEngine
 from consensus.errors import ConfigError, Halted, Stopped
 from consensus.hosting import addresses, joining
 from consensus.hosting.engines import create_engine, native_engine
 from consensus.hosting.exposure import check_peer_port
-from consensus.hosting.record import HostRecord
 from consensus.hosting.recovery import record_first_start, should_force
-from consensus.hosting.restore import restore_once
-from consensus.hosting.runner import Launcher
-from consensus.hosting.settings import MemberSettings
+from consensus.hosting.runner import EngineProvider
 from consensus.node.node import Node
 from consensus.runtime.logs import get_logger
 from consensus.runtime.supervisor import TaskSupervisor
+from consensus.settings import MemberSettings
 from consensus.storage.directory import StoredGroup, stored_group
+from consensus.storage.host_record import HostRecord
 from consensus.types import UpdateMember
 
 log = get_logger(__name__)
@@ -31,18 +31,18 @@ QUIET_S: Final = 5.0
 """Seconds that joining or moving may take before the reason is logged."""
 
 
-def create_launcher(settings: MemberSettings) -> Launcher:
-    """Return the launcher of a member; raise ``ConfigError`` for wrong settings."""
+def create_provider(settings: MemberSettings) -> EngineProvider:
+    """Return the provider of a member; raise ``ConfigError`` for wrong settings."""
     engine = create_engine(settings)
     if callable(settings.engine):
-        return Launcher(engine, partial(create_engine, settings))
+        return EngineProvider(engine, partial(create_engine, settings))
     if isinstance(engine, NativeEngine):
         check_peer_port(engine)
-        return _NativeLauncher(settings, engine)
-    return Launcher(engine)
+        return _NativeProvider(settings, engine)
+    return EngineProvider(engine)
 
 
-class _NativeLauncher(Launcher):
+class _NativeProvider(EngineProvider):
     """Restores, joins, recovers and moves a member of the native engine."""
 
     engine: NativeEngine

@@ -7,6 +7,7 @@ import shutil
 from pathlib import Path
 from typing import Final
 
+from consensus.backup.file import BackupInfo, BackupReader, open_backup, storage_errors
 from consensus.engines.native.membership.limits import check_founders
 from consensus.engines.native.startup.bootstrap import (
     DIGEST_DIGITS,
@@ -15,13 +16,11 @@ from consensus.engines.native.startup.bootstrap import (
 )
 from consensus.errors import ConfigError, StorageError
 from consensus.group.durable import MACHINES_DIRECTORY
-from consensus.hosting.backup import BackupInfo, BackupReader, open_backup, storage_errors
-from consensus.hosting.record import HostRecord
-from consensus.hosting.settings import Members, MemberSettings, data_directory, named_members
 from consensus.machines.machine_record import FILE_NAME
 from consensus.raft.configuration import Configuration
 from consensus.raft.messages import SnapshotMeta
 from consensus.runtime.logs import get_logger
+from consensus.settings import Members, MemberSettings, data_directory, named_members
 from consensus.storage.directory import IDENTITY, RESTORED_ORIGIN, RESTORING, stored_group
 from consensus.storage.durable import (
     lock_file,
@@ -30,6 +29,7 @@ from consensus.storage.durable import (
     sync_directory,
     unlock_file,
 )
+from consensus.storage.host_record import HostRecord
 from consensus.storage.snapshots import StoredMeta
 
 log = get_logger(__name__)

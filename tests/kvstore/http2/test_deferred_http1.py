@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from consensus.runtime import deferred_http1
-from consensus.runtime.deferred_http1 import Http1
+from kvstore.http2 import deferred_http1
+from kvstore.http2.deferred_http1 import DeferredHttp1
 from tests.waiting import wait_until
 
 Imports = asyncio.Queue[Exception | None]
@@ -37,7 +37,7 @@ def imports(monkeypatch: pytest.MonkeyPatch) -> Imports:
 
 @asynccontextmanager
 async def waiting_request(
-    http1: Http1, start: bytes = b"GET /path HTTP/1.0\r\n\r\n", rest: bytes = b""
+    http1: DeferredHttp1, start: bytes = b"GET /path HTTP/1.0\r\n\r\n", rest: bytes = b""
 ) -> AsyncIterator[asyncio.StreamReader]:
     """Send the start of a request, and the rest when the server has stopped reading."""
     ours, theirs = socket.socketpair()
@@ -54,7 +54,7 @@ async def waiting_request(
 
 
 async def test_waiting_requests_are_answered(imports: Imports) -> None:
-    http1 = Http1(echo_path)
+    http1 = DeferredHttp1(echo_path)
     async with (
         waiting_request(http1) as whole,
         waiting_request(http1, b"GET /two-", b"parts HTTP/1.0\r\n\r\n") as split,
@@ -65,7 +65,7 @@ async def test_waiting_requests_are_answered(imports: Imports) -> None:
 
 
 async def test_a_failed_import_is_repeated(imports: Imports) -> None:
-    http1 = Http1(echo_path)
+    http1 = DeferredHttp1(echo_path)
     async with waiting_request(http1) as response:
         imports.put_nowait(OSError("too many open files"))
         assert await response.read() == b""
@@ -76,7 +76,7 @@ async def test_a_failed_import_is_repeated(imports: Imports) -> None:
 
 @pytest.mark.usefixtures("imports")
 async def test_drain_closes_waiting_connections() -> None:
-    http1 = Http1(echo_path)
+    http1 = DeferredHttp1(echo_path)
     async with waiting_request(http1) as response:
         await http1.drain(60)
         assert await response.read() == b""

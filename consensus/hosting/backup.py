@@ -1,3 +1,0 @@
-"""Former location of ``consensus.backup.file``."""
-
-from consensus.backup.file import *  # noqa: F403
