@@ -56,6 +56,8 @@ class StoreMethods(NamedTuple):
 class DurableAdapter(MethodAdapter):
     """Runs the commands of a ``DurableMethodMachine`` in one thread, and its queries in others."""
 
+    always_atomic = True
+
     def __init__(self, machine: Any, create: Callable[[], Any]) -> None:
         super().__init__(machine, create)
         self._writer = ThreadPool("commands", 1)
@@ -154,8 +156,8 @@ class DurableAdapter(MethodAdapter):
                 wait([done])
         return done.result()
 
-    def invoke(
-        self, machine: Any, function: Callable[..., Any], arguments: dict[str, Any], atomic: bool
+    def invoke_atomically(
+        self, machine: Any, function: Callable[..., Any], arguments: dict[str, Any]
     ) -> Any:
         with self.store.command_scope():
             return function(machine, **arguments)

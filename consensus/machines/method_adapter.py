@@ -114,6 +114,8 @@ class MethodAdapter(Adapter):
         create: creates another machine with the same arguments.
     """
 
+    always_atomic: ClassVar[bool] = False
+    """Whether an exception undoes every command, not only those that are declared as atomic."""
     json_only: ClassVar[bool] = False
     """Whether arguments are limited to the types of JSON."""
 
@@ -267,7 +269,10 @@ class MethodAdapter(Adapter):
         RUNNING.set(running)
         events, running.is_atomic = len(running.events), method.atomic
         try:
-            result = self.invoke(running.machine, method.body, arguments, call.atomic)
+            if call.atomic or self.always_atomic:
+                result = self.invoke_atomically(running.machine, method.body, arguments)
+            else:
+                result = method.body(running.machine, **arguments)
             if call.encode_result:
                 return encoded_result(result, self.table.codec)
             return result if type(result) in SCALARS else copy_result(result)
@@ -287,12 +292,10 @@ class MethodAdapter(Adapter):
                     raise self._uncertain_failure(error, call) from None
             return self._exception_result(error, call)
 
-    def invoke(
-        self, machine: Any, function: Callable[..., Any], arguments: dict[str, Any], atomic: bool
+    def invoke_atomically(
+        self, machine: Any, function: Callable[..., Any], arguments: dict[str, Any]
     ) -> Any:
-        """Call the function of a command; if ``atomic``, an exception undoes its changes."""
-        if not atomic:
-            return function(machine, **arguments)
+        """Call the function of a command; an exception undoes its changes."""
         saved = copy_state(machine)
         try:
             return function(machine, **arguments)
@@ -303,7 +306,9 @@ class MethodAdapter(Adapter):
     def invoke_directly(self, function: Callable[..., Any], atomic: bool) -> Any:
         """Call the function of a command of a machine that belongs to no node."""
         self.freeze_snapshots()
-        return self.invoke(self.machine, function, {}, atomic)
+        if not (atomic or self.always_atomic):
+            return function(self.machine)
+        return self.invoke_atomically(self.machine, function, {})
 
     def _uncertain_failure(self, error: BaseException, call: Call) -> UncertainFailure:
         error = error.__cause__ or error if isinstance(error, UncertainError) else error
