@@ -14,7 +14,6 @@ id, the sequence number, and the lowest sequence number whose result the client 
 
 from __future__ import annotations
 
-import itertools
 import json
 import struct
 from collections.abc import Iterable, Iterator
@@ -27,7 +26,7 @@ from consensus.machines.adapter import adapter_of
 from consensus.machines.results import is_failure, refusal_result, without_message
 from consensus.statemachine import Hashes, MachineIdentity, NodeContext, Step, Steps
 from statemachines.checks import TTL_MS_MAX, check_integer
-from statemachines.rows import Rows, RowsSnapshot, parse_first_line
+from statemachines.rows import JoinedSnapshot, Rows, RowsSnapshot, read_rows
 from statemachines.timed import Deadlines
 
 SESSIONS_MAX: Final = 10_000
@@ -101,25 +100,6 @@ class _Session:
         """Keep a result until it is acknowledged."""
         self.answers[sequence] = answer
         self.size += len(answer)
-
-
-class _SessionSnapshot(StateSnapshot):
-    """One line for each session, followed by the snapshot of the wrapped machine."""
-
-    def __init__(self, sessions: StateSnapshot, inner: StateSnapshot) -> None:
-        self._sessions = sessions
-        self._inner = inner
-
-    def chunks(self) -> Iterator[bytes]:
-        yield from self._sessions.chunks()
-        yield from self._inner.chunks()
-
-    def freeze_steps(self) -> Iterator[Step]:
-        return self._inner.freeze_steps()
-
-    def release(self) -> None:
-        self._sessions.release()
-        self._inner.release()
 
 
 class SessionMachine(StateMachine):
@@ -199,7 +179,7 @@ class SessionMachine(StateMachine):
             for session, each in self._sessions.items()
         }
         sessions = RowsSnapshot(type(self).__name__, Rows.of(None, table))
-        return _SessionSnapshot(sessions, adapter_of(self.inner).snapshot())
+        return JoinedSnapshot(sessions, adapter_of(self.inner).snapshot())
 
     def restore(self, data: bytes) -> None:
         """Replace the state with that of a snapshot."""
@@ -212,23 +192,11 @@ class SessionMachine(StateMachine):
         Raises:
             ValueError: it is not a snapshot of a session machine.
         """
-        source = iter(chunks)
-        lines: list[bytes] = []
-        rest = b""
-        count = 1  # the first line contains the number of lines that follow
-        while len(lines) < count:
-            *more, rest = rest.split(b"\n", count - len(lines))
-            lines += more
-            if count == 1 and lines:
-                count += parse_first_line(type(self).__name__, lines[0])[0]
-            elif len(lines) < count:
-                chunk = next(source, None)
-                if chunk is None:
-                    raise ValueError("the snapshot ends inside its table of sessions")
-                rest += chunk
-                yield None
-        rows = [json.loads(line) for line in lines[1:]]
-        yield from adapter_of(self.inner).restore_steps(itertools.chain([rest], source), position)
+        rows: list[Any] = []
+        _, rest = yield from read_rows(
+            type(self).__name__, iter(chunks), lambda head: None, lambda *row: rows.append(row)
+        )
+        yield from adapter_of(self.inner).restore_steps(rest, position)
         self._load(rows)
 
     def hash_steps(self) -> Steps[Hashes]:

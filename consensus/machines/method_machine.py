@@ -27,11 +27,6 @@ class _RunningEntry:
         return running.entry
 
 
-class _FormerName:
-    def __get__(self, machine: object, owner: type[MethodMachine]) -> MethodTable:
-        return owner._raftyard_methods
-
-
 def _adapter(machine: MethodMachine) -> MethodAdapter:
     return cast(MethodAdapter, adapter_of(machine))
 
@@ -67,7 +62,6 @@ class MethodMachine(StateMachine, adapter=MethodAdapter):
     __slots__ = ("_raftyard_adapter",)
 
     _raftyard_methods: ClassVar[MethodTable] = MethodTable(object)
-    _methods = _FormerName()
 
     #: The log entry of the running command, like ``context.entry()``.
     entry = _RunningEntry()
