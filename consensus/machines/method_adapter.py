@@ -32,6 +32,7 @@ from consensus.machines.codec import (
 )
 from consensus.machines.exceptions import Origin, UncertainFailure, origin_of
 from consensus.machines.frames import read_sections
+from consensus.machines.lookups import default_sizes, undo_defaults
 from consensus.machines.results import (
     ErrorResult,
     copy_result,
@@ -338,9 +339,12 @@ class MethodAdapter(Adapter):
         run = functools.partial(method.body, self.machine, **arguments)
         if self.observer.run_query:
             run = functools.partial(self.observer.run_query, method, run)
+        codec = self.table.codec
+        may_add_keys = codec.classes.has_defaults and not self.is_durable
+        sizes = default_sizes(self.machine, codec, arguments) if may_add_keys else []
         try:
             if call.encode_result:
-                return self.run_query(lambda: encoded_result(run(), self.table.codec))
+                return self.run_query(lambda: encoded_result(run(), codec))
             return self.run_query(lambda: copy_result(run()))
         except SystemExit as error:  # it would end the member's event loop
             raise RuntimeError("a query called sys.exit()") from error
@@ -352,6 +356,9 @@ class MethodAdapter(Adapter):
             if isinstance(error, Refused) or (call.encode_result and call.encode_exception):
                 return self._exception_result(error, call)
             raise
+        finally:
+            if sizes:
+                undo_defaults(sizes)
 
     def run_query(self, run: Callable[[], Any]) -> Any:
         """Call a function that only reads the state."""

@@ -48,7 +48,11 @@ class Orders(MethodMachine):
 
     @query
     def look(self):
-        return self.orders["secret"]
+        self.orders = {**self.orders, "secret": []}
+
+    @query
+    def look_up(self, name):
+        return self.orders[name]
 
 
 def has_problem(text, *nodes):
@@ -258,3 +262,9 @@ async def test_a_plain_machine_keeps_its_log_and_its_difference_is_a_warning(sta
     c = await start("c", Steps(2), compare=True)
     await wait_until(has_problem("Steps on c is not as on a, b", a, c))
     assert all(each.startswith("warning: ") for each in c.status().problems)
+
+
+async def test_a_key_that_a_query_looks_up_in_a_defaultdict_does_not_stay(start):
+    node = await start("a", orders := Orders())
+    assert await proxy(node, Orders).look_up.aio("missing") == []
+    assert not orders.orders
