@@ -82,6 +82,8 @@ def sql(statements: tuple[str, ...], endpoints: str, format: str, **given: Any) 
     options = {name: value for name, value in given.items() if value is not None}
     if not options.keys() - {"name", "timeout"} and "?" not in endpoints:
         options["secret"] = os.environ.get("RAFTYARD_SECRET")
+    if not statements and sys.stdin is None:
+        _fail("the standard input is closed: pass the SQL as an argument")
     interactive = not statements and sys.stdin.isatty()
     if interactive:
         options["lease_s"] = LEASE_S
@@ -107,3 +109,8 @@ def sql(statements: tuple[str, ...], endpoints: str, format: str, **given: Any) 
         _fail(error)
     except UnicodeError as error:
         _fail(f"the input and the output must be UTF-8: {error}")
+    except BrokenPipeError:
+        raise  # click exits without a message, as other programs do before `head`
+    except OSError as error:
+        sys.stdout = sys.stderr  # Python would otherwise fail again to flush it at the exit
+        _fail(f"cannot read the input or write the output: {error}")

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import re
+import sqlite3
 
 import pytest
 
@@ -50,6 +51,15 @@ def test_sqlalchemy_and_the_shell(reader, tmp_path):
         assert reader.run("python program.py").split() == re.findall(r"  # (\d+)", program)
     assert [reader.type(*blocks("The shell"))] == blocks("The shell", "text")
     assert (tmp_path / "notes.csv").read_text() == "text,size\nhello,5\n"
+
+
+def test_a_database_of_django_is_moved(reader, tmp_path):
+    with contextlib.closing(sqlite3.connect(tmp_path / "db.sqlite3")) as file:
+        file.create_function("MD5", 1, str, deterministic=True)
+        file.executescript("CREATE TABLE t (a); CREATE INDEX needs_django ON t (MD5(a))")
+    reader.type(*blocks("Move an existing database"))
+    assert (tmp_path / "start.backup").exists()
+    assert (tmp_path / "shell.out").read_text() == ""
 
 
 class Admin:

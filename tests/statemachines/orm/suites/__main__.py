@@ -1,7 +1,7 @@
 """Compare the outcomes of SQLAlchemy's and Django's tests on a group with those on ``sqlite3``.
 
-The exit code is 1 if a test passes only with ``sqlite3`` and ``exceptions.py`` does not explain it,
-or if a test that it explains passes. Django's tests come from its source distribution.
+The exit code is 1 if a test does worse than with ``sqlite3`` and ``exceptions.py`` does not explain
+it, or if a test that it explains passes. Django's tests come from its source distribution.
 """
 
 import argparse
@@ -140,13 +140,13 @@ def outcomes_of(suite, replicated, tests, logs):
 def compare(plain, replicated, exceptions):
     """Return a line for each difference that ``exceptions`` does not describe."""
     explained = {test for tests in exceptions.values() for test in tests}
-    passed = [test for test, outcome in plain.items() if outcome == "passed"]
-    problems = [] if passed else ["no test has passed with sqlite3"]
-    for test in passed:
-        outcome = replicated.get(test, "not run")
+    problems = [] if "passed" in plain.values() else ["no test has passed with sqlite3"]
+    for test in plain | replicated:
+        expected, outcome = plain.get(test, "skipped"), replicated.get(test, "not run")
+        differs = outcome != "passed" if expected == "passed" else outcome == "failed" != expected
         if outcome == "passed" and test in explained:
             problems.append(f"passed, but is listed as an exception: {test}")
-        elif outcome != "passed" and test not in explained:
+        elif differs and test not in explained:
             problems.append(f"{outcome}: {test}")
     return problems
 

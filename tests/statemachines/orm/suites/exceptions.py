@@ -1,4 +1,4 @@
-"""The tests that pass with ``sqlite3`` and not on the replicated database, by their reason."""
+"""The tests that fail only on the replicated database, by their reason."""
 
 EXCEPTIONS = {
     "Their foreign keys refer to columns that are not unique. SQLite accepts rows in such a table "
@@ -7,5 +7,15 @@ EXCEPTIONS = {
         "UnicodeSchemaTest.test_insert",
         "UnicodeSchemaTest.test_reflect",
         "UnicodeSchemaTest.test_repr",
+    ],
+    "They recognize a streaming cursor only if the driver is one of SQLAlchemy's own. They run "
+    "only with asyncio.": [
+        "ServerSideCursorsTest.test_conn_option",
+        "ServerSideCursorsTest.test_ss_cursor_status[for_update_expr]",
+        "ServerSideCursorsTest.test_ss_cursor_status[global_expr]",
+        "ServerSideCursorsTest.test_ss_cursor_status[global_string]",
+        "ServerSideCursorsTest.test_ss_cursor_status[global_text]",
+        "ServerSideCursorsTest.test_ss_cursor_status[stmt_option]",
+        "ServerSideCursorsTest.test_ss_cursor_status[text_ss_option]",
     ],
 }
