@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import functools
 import re
 
 
+@functools.lru_cache(maxsize=64)
 def is_at_least(release: str, wanted: str) -> bool:
     """Return whether ``release`` is ``wanted`` or a later one. An empty name is the oldest."""
     return _numbers(release) >= _numbers(wanted)

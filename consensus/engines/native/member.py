@@ -24,17 +24,13 @@ from consensus.engines.native.config import EngineConfig, Services, Storage
 from consensus.engines.native.driver import Driver
 from consensus.engines.native.long_transfers import LongTransfers
 from consensus.engines.native.membership.changes import MemberChanges
-from consensus.engines.native.membership.directory_ids import (
-    ChangingDirectoryIds,
-    DirectoryIds,
-    lost_data_reason,
-)
+from consensus.engines.native.membership.directory_ids import ChangingDirectoryIds, DirectoryIds
 from consensus.engines.native.membership.peers import Peers
 from consensus.engines.native.policy import MemberPolicy
 from consensus.engines.native.proposals.batcher import DELAY_S
 from consensus.engines.native.reads import LeaderRequests, Reads
 from consensus.engines.native.snapshots.streams import SnapshotStreams
-from consensus.engines.native.startup.identity import check_directory
+from consensus.engines.native.startup.identity import check_directory, lost_data_reason
 from consensus.engines.native.startup.repair import repair_instructions
 from consensus.errors import ConsensusError, DataDamaged, Removed, Stopped, StorageError
 from consensus.raft.configuration import InvalidConfiguration

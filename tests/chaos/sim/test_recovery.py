@@ -93,3 +93,7 @@ def test_profile_option_is_refused_for_pysyncobj() -> None:
     assert result.exit_code == 0 and "crash of all" in result.output
     result = CliRunner().invoke(main, [*arguments, "--engine", "pysyncobj"])
     assert result.exit_code == 2 and "--profile requires --engine native" in result.output
+
+
+def test_regression_seed_with_a_rebuild_before_a_snapshot_has_replaced_the_log() -> None:
+    assert run_seed(756).error == ""

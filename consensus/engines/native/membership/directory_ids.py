@@ -11,7 +11,6 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 from typing import Final
 
 from consensus.storage.directory import DataDirectory
@@ -69,18 +68,6 @@ class DirectoryIds:
             self._ids[sender] = sender_id
             self._store(partial(self._data.set_directory_id, sender, sender_id))
         return ""
-
-
-def lost_data_reason(node_id: NodeId, peer: NodeId, directory: Path) -> str:
-    """Return why a member stops that ``peer`` knows with another directory."""
-    return (
-        f"{node_id} restarted with a different data directory than the one that {peer} knows, so "
-        f"it has lost the data of its group, and {directory} is not used. Start it with its "
-        "original data; if they are lost, remove it from the group while a majority is running, "
-        "and add it again as a new member with a new name and an empty directory. If instead "
-        f"{peer} is left over from an abandoned group, stop {peer}, and start this member once "
-        "with force_new_cluster (--force-new-cluster)"
-    )
 
 
 class ChangingDirectoryIds(DirectoryIds):

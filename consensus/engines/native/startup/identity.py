@@ -2,10 +2,24 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from consensus.engines.native.config import EngineConfig
-from consensus.engines.native.membership.directory_ids import lost_data_reason
 from consensus.errors import StorageError
 from consensus.storage.directory import DataDirectory
+from consensus.types import NodeId
+
+
+def lost_data_reason(node_id: NodeId, peer: NodeId, directory: Path) -> str:
+    """Return why a member stops that ``peer`` knows with another directory."""
+    return (
+        f"{node_id} restarted with a different data directory than the one that {peer} knows, so "
+        f"it has lost the data of its group, and {directory} is not used. Start it with its "
+        "original data; if they are lost, remove it from the group while a majority is running, "
+        "and add it again as a new member with a new name and an empty directory. If instead "
+        f"{peer} is left over from an abandoned group, stop {peer}, and start this member once "
+        "with force_new_cluster (--force-new-cluster)"
+    )
 
 
 def check_directory(config: EngineConfig, data: DataDirectory) -> str:

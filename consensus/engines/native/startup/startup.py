@@ -110,11 +110,9 @@ class StartUp:
     def _await_state(self, recovered: RecoveredLog, reason: str) -> SnapshotMeta:
         """Empty the machine, and keep all other files; return the base of the log."""
         self._host.discard(reason)
+        stored, unusable = self._settle_log(recovered)
         base = recovered.base
-        self.index_map = IndexMap(base.index, base.command_index)
-        self.index_map.append(recovered.entries)
         self.position = Position(base.command_index, base.term)
-        stored, unusable = self._newest_snapshot(recovered)
         if unusable:  # its name could hide the snapshot that arrives
             self._snapshots.clear()
         self.wanted_index = max(
@@ -158,17 +156,8 @@ class StartUp:
             recovered.base = SnapshotRecord(0, 0, 0, self._bootstrap.encode())
             self._wal.append([recovered.base])
         position = self._host.position()
+        stored, unusable = self._settle_log(recovered)
         base = recovered.base
-        stored, unusable = self._newest_snapshot(recovered)
-        if stored is not None and not _joins(stored.raft, recovered):
-            # The process ended after it received a snapshot and before it replaced the log, whose
-            # entries at that index were never committed.
-            base = base_of(stored.raft, stored.command_index)
-            self._wal.reset(base, recovered.hard_state)
-            recovered.entries.clear()
-            recovered.base = base
-        self.index_map = IndexMap(base.index, base.command_index)
-        self.index_map.append(recovered.entries)
         if position.index and not self._confirmed(position, recovered):
             self._check_end(position, recovered)
             self._host.discard(
@@ -193,6 +182,24 @@ class StartUp:
                 position = self._begin_restore(stored)
         self.position = position
         return SnapshotMeta(base.index, base.term, Configuration.decode(base.configuration))
+
+    def _settle_log(self, recovered: RecoveredLog) -> tuple[StoredMeta | None, str]:
+        """Let the log continue from the newest snapshot, and set the index map.
+
+        Returns that snapshot, or why it is unusable.
+        """
+        base = recovered.base
+        stored, unusable = self._newest_snapshot(recovered)
+        if stored is not None and not _joins(stored.raft, recovered):
+            # The process ended after it received a snapshot and before it replaced the log, whose
+            # entries at that index were never committed.
+            base = base_of(stored.raft, stored.command_index)
+            self._wal.reset(base, recovered.hard_state)
+            recovered.entries.clear()
+            recovered.base = base
+        self.index_map = IndexMap(base.index, base.command_index)
+        self.index_map.append(recovered.entries)
+        return stored, unusable
 
     def _begin_restore(self, stored: StoredMeta) -> Position:
         """Restore the machine until a step yields a future; leave the rest in ``restore``."""

@@ -44,7 +44,7 @@ ENGINE_BUGS = (
     ),
     Mutant(
         "a log that contradicts a received snapshot is kept",
-        StartUp._settle,
+        StartUp._settle_log,
         "not _joins(stored.raft, recovered)",
         "stored.raft.index > recovered.last_index",
         test_recovery.test_start_with_a_snapshot_that_contradicts_the_log,
