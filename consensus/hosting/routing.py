@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
 from consensus.errors import ConsensusError, QueueFull
+from consensus.machines.codec.values import no_garbage_collection
 from consensus.remote.wire import REQUEST_BYTES_MAX, BadRequest, encode_error
 from consensus.runtime.logs import get_logger, without_message
 from consensus.runtime.request_limits import TOO_MANY_BYTES, UnfinishedRequest, request_memory
@@ -227,7 +228,8 @@ async def _read_body(receive: Receive) -> bytearray | None:
 
 def _parse_object(body: bytearray) -> dict[str, Any]:
     try:
-        fields = json.loads(body)
+        with no_garbage_collection():  # it would take longer than the parser for a large body
+            fields = json.loads(body)
     except (ValueError, RecursionError) as error:
         raise BadRequest(f"the body is not JSON: {error}") from None
     if not isinstance(fields, dict):
