@@ -15,6 +15,7 @@ from typing import Any
 from consensus import context
 from consensus.machines.adapter import adapter_of
 from consensus.machines.calls import decode_call
+from consensus.machines.exceptions import UncertainFailure
 from consensus.machines.results import ErrorResult, decode_result
 from consensus.machines.running import running_command
 from consensus.statemachine import StateMachine, StateSnapshot, digest_steps, freeze, run_steps
@@ -74,7 +75,7 @@ class Model:
         try:
             (result,) = adapter_of(self.machine).apply_batch([entry])
         except Exception as error:
-            return Answer.of_error(error)
+            return Answer.of_error(error.error if isinstance(error, UncertainFailure) else error)
         if self.subject.is_plain:
             return Answer.of(result)
         emitted = _EMITTED.pop(id(self.machine), [])

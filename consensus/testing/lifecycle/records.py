@@ -25,6 +25,9 @@ class Answer(NamedTuple):
     exact: Hashable
     json: Hashable | None = None
     """The result after JSON; None for an error, and for a result that JSON cannot encode."""
+    is_error: bool = False
+    alternative: Hashable = None
+    """Another ``exact`` that a caller may receive."""
 
     @classmethod
     def of(cls, value: Any) -> Answer:
@@ -34,12 +37,12 @@ class Answer(NamedTuple):
     def of_error(cls, error: BaseException) -> Answer:
         name = error.error if isinstance(error, CommandFailed) else type(error).__name__
         name = "Refused" if isinstance(error, Refused) else name
-        return cls(f"{name} ({str(error)[:100]!a})", ("raised", name))
+        return cls(f"{name} ({str(error)[:100]!a})", ("raised", name), is_error=True)
 
     def matches(self, expected: Answer) -> bool:
         """Compare a received answer with the model's. Callers that use JSON have no ``exact``."""
         if self.exact is not None:
-            return self.exact == expected.exact
+            return self.exact in (expected.exact, expected.alternative)
         return self.json is None or expected.json is None or self.json == expected.json
 
 
@@ -109,6 +112,8 @@ class Records:
     last_index: int = 0
     upgraded_after: int | None = None
     """The last index that only earlier releases have applied; None until the upgrade."""
+    skipped: set[int] = attrs.Factory(set)
+    """The indexes of failed commands that the members could not decide about."""
     calls: list[Call] = attrs.Factory(list)
     subscriptions: list[Subscription] = attrs.Factory(list)
     backups: list[Backup] = attrs.Factory(list)

@@ -8,6 +8,7 @@ from collections.abc import Callable, Hashable, Iterable, Sequence
 from datetime import datetime
 from typing import NamedTuple, TypeVar
 
+from consensus.errors import Refused
 from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.model import Model
 from consensus.testing.lifecycle.records import Answer, Call, Outcome, Records
@@ -67,6 +68,8 @@ class Replay:
             if entry is None:
                 return
             first, answer = entry.index, model.apply(entry)
+            if first in self.records.skipped and answer.is_error:
+                answer = answer._replace(alternative=Answer.of_error(Refused()).exact)
             method, arguments = model.call_in(entry)
             if first > self.records.first_index and method in model.subject.examples:
                 text = f"{model.subject.name}.{method}({short(arguments)}) at index {first}"

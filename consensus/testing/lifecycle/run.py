@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import tempfile
 import threading
 import time
@@ -23,7 +24,7 @@ from consensus.testing.group import Machines, ReplicaGroup
 from consensus.testing.lifecycle.callers import CALLERS, Target
 from consensus.testing.lifecycle.history import Setup, Violation
 from consensus.testing.lifecycle.records import Moment, Records
-from consensus.testing.lifecycle.subject import OBSERVERS, Subject, create, observed
+from consensus.testing.lifecycle.subject import OBSERVERS, Subject, create_observed
 from consensus.types import Consistency, Entry
 
 OPTIONS: Final = {"election_timeout_ms": 250, "heartbeat_interval_ms": 50, "checking": False}
@@ -67,13 +68,13 @@ class _Observer:
     records: Records
     has_applied: bool = False
 
-    def applying(self, machine: StateMachine, entries: Sequence[Entry]) -> None:
+    def applying(self, entries: Sequence[Entry]) -> None:
         self.has_applied = True
         self.records.add_entries(self.name, entries)
 
-    def discarding(self, machine: StateMachine) -> None:
+    def discarding(self) -> None:
         for member in list(self.run.members.values()):
-            is_own = member.machines.get(self.name) is machine
+            is_own = member.machines.get(self.name) is self.machine
             if is_own and self.has_applied and not (member.was_rebuilt or member.is_leaving):
                 details = f"{member.name} has discarded the state of {self.name}"
                 self.records.violations.append(Violation(3, "discarded state", details))
@@ -106,6 +107,7 @@ class Run:
         self._options = {**OPTIONS, **options}
         self._threads: list[threading.Thread] = []
         self._observers: list[_Observer] = []
+        self._removed: list[str] = []
         self._used_names = setup.founders
 
     def __enter__(self) -> Self:
@@ -159,7 +161,7 @@ class Run:
     def _machines(self, member: Member | None) -> Machines:
         def new_machine(subject: Subject) -> StateMachine:
             earlier = member.earlier if member else self.earlier
-            machine: StateMachine = create(subject.release(earlier), observed)
+            machine = create_observed(subject.release(earlier))
             records = Records() if member and member.has_lost_disk else self.records
             self._observers.append(_Observer(self, subject.name, machine, records))
             OBSERVERS[id(machine)] = self._observers[-1]
@@ -218,18 +220,25 @@ class Run:
         """Replace the group with a new one."""
         self.close_streams()
         self.group.stop(crash=True)
-        self.records = self.records.restored(index)
+        self.count_outcomes()
+        self.records, self._removed = self.records.restored(index), []
         try:
             self.group.restore(path, size=size, machines=self._machines(None))
         except ConsensusError as error:
             raise Violation(6, "failed restore", str(error)) from None
         self._adopt_founders()
 
+    def count_outcomes(self) -> None:
+        commands = [call for call in self.records.calls if call.is_command]
+        self.counts.update(f"outcome {call.outcome.value}" for call in commands)
+        self.counts["outcome skipped by an operator"] += len(self.records.skipped)
+
     def forget_removed(self) -> None:
         """Stop the members whose removal has succeeded."""
         for member in [each for each in self.members.values() if each.is_removed]:
             self.group.forget(member.name)
             del self.members[member.name]
+            self._removed.append(member.name)
             self.faults.pop(member.name, None)
 
     # -- time ----------------------------------------------------------------------------------
@@ -271,6 +280,7 @@ class Run:
         pause_s = RETRY_S / 4
         while True:
             self.check_members()
+            self._skip_undecided()
             try:
                 if not (reason := obstacle()):
                     return
@@ -294,6 +304,22 @@ class Run:
                 raise Violation(2, "halted member", f"{name}: {halted}")
             self.group.stop(name)  # such a machine is rebuilt when its program restarts
             self.start(member)
+
+    def _skip_undecided(self) -> None:
+        """Skip a failed command if the members cannot decide about it, as an operator would."""
+        leaving = [name for name, member in self.members.items() if member.is_leaving]
+        gone = [*leaving, *self._removed]
+        for name, replica in self.group.replicas.items():
+            status = replica.status()
+            if not (index := status.paused_index) or name in leaving:
+                continue
+            text = " ".join(status.problems)
+            silent = re.search(r"and (.*) may have applied it and did not answer", text)
+            is_final = "before a restart" in text or (gone and "cannot vote" in text)
+            if is_final or (silent and set(silent[1].split(", ")) & set(gone)):
+                self.records.skipped.add(index)
+                with contextlib.suppress(ConsensusError):
+                    replica.skip_entry(index)
 
     def settle(self) -> None:
         """End all faults, and wait until the operations have ended and all members are ready."""

@@ -132,9 +132,7 @@ class Lifecycle:
         run.counts.update(f"machine {subject.name}" for subject in subjects)
         run.counts.update([f"setup snapshot_entries={setup.snapshot_entries}"])
         run.counts.update([f"setup size={setup.size} founders={setup.founders}"])
-        run.counts.update(
-            f"outcome {it.outcome.value}" for it in run.records.calls if it.is_command
-        )
+        run.count_outcomes()
         return Result(History(setup, done), run.counts, violation)
 
     def shrink(self, failure: Result, time_limit_s: float) -> Result:

@@ -1,4 +1,4 @@
-"""A machine under test, and the subclass that reports the entries which a member gives to it."""
+"""A machine under test, whose instances report the entries that they receive."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, Protocol
 
 from consensus.errors import ConfigError
+from consensus.machines.adapter import adapter_of
 from consensus.methods import MethodMachine
 from consensus.statemachine import StateMachine
 from consensus.testing.lifecycle.arguments import Examples, SearchStrategy, Strategies, of_argument
@@ -24,9 +25,9 @@ Release = type[StateMachine] | functools.partial[Any]
 class Observer(Protocol):
     """Is told what a member does with a machine."""
 
-    def applying(self, machine: StateMachine, entries: Sequence[Entry]) -> None: ...
+    def applying(self, entries: Sequence[Entry]) -> None: ...
 
-    def discarding(self, machine: StateMachine) -> None: ...
+    def discarding(self) -> None: ...
 
 
 OBSERVERS: Final[dict[int, Observer]] = {}
@@ -121,21 +122,36 @@ def derive(kind: Any, *methods: Callable[..., Any]) -> Any:
     return types.new_class(kind.__name__, (kind,), {}, lambda body: body.update(namespace))
 
 
-@functools.cache
-def observed(kind: Any) -> Any:
-    """Return a subclass whose instances report to their ``OBSERVERS``."""
+def create_observed(release: Release) -> StateMachine:
+    """Return a new machine that reports to its entry in ``OBSERVERS``."""
+    machine: StateMachine
+    if not issubclass(class_of(release), MethodMachine):  # it has no adapter of its own
+        machine = create(release, _observed_class)
+        return machine
+    machine = release()
+    adapter = adapter_of(machine)
+    for function in _reporting(type(adapter), lambda _: id(machine)):
+        setattr(adapter, function.__name__, types.MethodType(function, adapter))
+    return machine
 
+
+@functools.cache
+def _observed_class(kind: Any) -> Any:
+    return derive(kind, *_reporting(kind, id))
+
+
+def _reporting(kind: Any, key: Callable[[Any], int]) -> list[Callable[..., Any]]:
     def apply_steps(self: StateMachine, entries: Sequence[Entry]) -> Any:
-        if observer := OBSERVERS.get(id(self)):
-            observer.applying(self, entries)
+        if observer := OBSERVERS.get(key(self)):
+            observer.applying(entries)
         return kind.apply_steps(self, entries)
 
     def discard(self: StateMachine) -> None:
-        if observer := OBSERVERS.get(id(self)):
-            observer.discarding(self)
+        if observer := OBSERVERS.get(key(self)):
+            observer.discarding()
         kind.discard(self)
 
-    return derive(kind, apply_steps, discard)
+    return [apply_steps, discard]
 
 
 def _kind_of(machine: Any, name: str) -> str | None:
