@@ -178,3 +178,21 @@ def _read_rows(raw: sqlite3.Cursor, connection: Connection, factory: Any) -> Ite
             raise
         raw.close()
         session.fail(error)
+
+
+def bound(parameters: Any) -> Parameters:
+    """Return the parameters that a caller has sent, if they have a type for parameters."""
+    if parameters is None:
+        return ()
+    if not isinstance(parameters, list | tuple | dict):
+        raise TypeError(
+            f"parameters must be a list, tuple or dictionary, not {type(parameters).__name__}"
+        )
+    return parameters
+
+
+def in_order(items: Any, name: str) -> Sequence[Any]:
+    """Refuse text, and sets, whose order differs between members."""
+    if not isinstance(items, list | tuple):
+        raise TypeError(f"{name} must be a list or tuple, not {type(items).__name__}")
+    return items

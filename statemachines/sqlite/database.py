@@ -8,7 +8,7 @@ from typing import Any, ClassVar, Final, TypedDict, cast
 from consensus import command
 from consensus import query as _query
 from statemachines.sqlite import leases, transactions
-from statemachines.sqlite.connection import Cursor, Parameters
+from statemachines.sqlite.connection import Cursor, Parameters, bound, in_order
 from statemachines.sqlite.json_values import JsonResult, decode_parameters, encode_result
 from statemachines.sqlite.machine import SqliteMachine, scope_of
 from statemachines.sqlite.scopes import CommandScope
@@ -26,16 +26,6 @@ class Result(TypedDict):
 
 def _result(cursor: Cursor) -> Result:
     return {"rowcount": cursor.rowcount, "lastrowid": cursor.lastrowid, "rows": cursor.fetchall()}
-
-
-def _bound(parameters: Any) -> Parameters:
-    if parameters is None:
-        return ()
-    if not isinstance(parameters, list | tuple | dict):
-        raise TypeError(
-            f"parameters must be a list, tuple or dictionary, not {type(parameters).__name__}"
-        )
-    return parameters
 
 
 class Database(SqliteMachine):
@@ -56,23 +46,23 @@ class Database(SqliteMachine):
     @command
     def execute(self, sql: str, parameters: Parameters | None = None) -> Result:
         """Run one statement."""
-        return _result(self.db.execute(sql, _bound(parameters)))
+        return _result(self.db.execute(sql, bound(parameters)))
 
     @command
     def executemany(self, sql: str, parameters: Sequence[Parameters]) -> Result:
         """Run one statement once for each item of ``parameters``."""
-        return _result(self.db.executemany(sql, map(_bound, _in_order(parameters, "parameters"))))
+        return _result(self.db.executemany(sql, map(bound, in_order(parameters, "parameters"))))
 
     @command
     def batch(self, statements: Sequence[str | Sequence[Any]]) -> list[Result]:
         """Run all statements or none. Each is SQL, or a pair of SQL and its parameters."""
         results = []
-        for statement in _in_order(statements, "statements"):
+        for statement in in_order(statements, "statements"):
             match statement:
                 case str(sql) | [str(sql)]:
                     results.append(_result(self.db.execute(sql)))
                 case [str(sql), parameters]:
-                    results.append(_result(self.db.execute(sql, _bound(parameters))))
+                    results.append(_result(self.db.execute(sql, bound(parameters))))
                 case _:
                     raise TypeError("a statement must be SQL, or a pair of SQL and its parameters")
         return results
@@ -82,7 +72,7 @@ class Database(SqliteMachine):
         self, sql: str, parameters: Parameters | None = None, named: bool = False
     ) -> list[Any]:
         """Return the rows of a statement that only reads: tuples, or dictionaries if ``named``."""
-        cursor = self.db.execute(sql, _bound(parameters))
+        cursor = self.db.execute(sql, bound(parameters))
         if not named:
             return cursor.fetchall()
         names = [column[0] for column in cursor.description or ()]
@@ -93,12 +83,12 @@ class Database(SqliteMachine):
     @command
     def execute_json(self, sql: str, parameters: Parameters | None = None) -> JsonResult:
         """Run one statement. The result names its columns, and a BLOB is ``{"base64": ...}``."""
-        return encode_result(self.db.execute(sql, decode_parameters(_bound(parameters))))
+        return encode_result(self.db.execute(sql, decode_parameters(bound(parameters))))
 
     @_query
     def query_json(self, sql: str, parameters: Parameters | None = None) -> JsonResult:
         """Like ``execute_json``, for a statement that only reads."""
-        return encode_result(self.db.execute(sql, decode_parameters(_bound(parameters))))
+        return encode_result(self.db.execute(sql, decode_parameters(bound(parameters))))
 
     @command
     def vacuum(self) -> None:
@@ -187,10 +177,3 @@ class Database(SqliteMachine):
 
 def _command(database: Database) -> CommandScope:
     return cast(CommandScope, scope_of(database))
-
-
-def _in_order(items: Any, name: str) -> Sequence[Any]:
-    """Refuse text, and sets, whose order differs between members."""
-    if not isinstance(items, list | tuple):
-        raise TypeError(f"{name} must be a list or tuple, not {type(items).__name__}")
-    return items

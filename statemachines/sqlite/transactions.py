@@ -29,7 +29,7 @@ from typing import Any, Final
 from consensus import context
 from consensus.errors import StorageError, UncertainError
 from statemachines.sqlite import leases
-from statemachines.sqlite.connection import Connection
+from statemachines.sqlite.connection import Connection, Cursor, bound, in_order
 from statemachines.sqlite.readers import OpenRead
 from statemachines.sqlite.scopes import CommandScope, Scope
 from statemachines.sqlite.session import Session
@@ -243,10 +243,11 @@ def _repeat(
     offset: int,
 ) -> None:
     """Run writes again. One that has failed is included, because it may have changed rows."""
-    for number, (sql, parameters, many, has_failed) in enumerate(writes, offset):
+    for number, write in enumerate(writes, offset):
+        has_failed = write[3]
         writer.fix_context(time_ms, f"{ticket} {number}")
         try:
-            (connection.executemany if many else connection.execute)(sql, parameters).fetchall()
+            _begin(connection, write).fetchall()
         except sqlite3.Error:
             if not has_failed or writer.failure is not None:
                 raise
@@ -258,14 +259,20 @@ def _repeat(
                 )
 
 
-def _run(session: Session, connection: Connection, statement: Statement, types: bool) -> Answer:
+def _begin(connection: Connection, statement: Statement) -> Cursor:
     sql, parameters, many = statement[:3]
-    cursor = (connection.executemany if many else connection.execute)(sql, parameters)
+    if many:
+        return connection.executemany(sql, map(bound, in_order(parameters, "parameters")))
+    return connection.execute(sql, bound(parameters))
+
+
+def _run(session: Session, connection: Connection, statement: Statement, types: bool) -> Answer:
+    cursor = _begin(connection, statement)
     result = {"rows": cursor.fetchall(), "rowcount": cursor.rowcount, "lastrowid": cursor.lastrowid}
     if cursor.description is not None:
         result["columns"] = [column[0] for column in cursor.description]
         if types and result["rows"]:
-            result["types"] = session.declared_types(sql)
+            result["types"] = session.declared_types(statement[0])
     return result
 
 

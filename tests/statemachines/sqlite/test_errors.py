@@ -39,7 +39,7 @@ def test_a_search_in_an_outdated_index_fails_only_for_its_caller(drive):
 
 def test_an_index_that_does_not_match_its_table_is_no_confirmed_damage(drive):
     driver = drive()
-    driver.execute("CREATE TABLE t (a)", "CREATE INDEX i ON t (lower(a))")
+    driver.execute("CREATE TABLE t (a)", "CREATE INDEX i ON t (a) WHERE lower(a) = a")
     change_file(driver, "INSERT INTO t VALUES ('Ä')")
     with pytest.raises(UncertainError) as raised:
         driver.machine.execute("DELETE FROM t WHERE rowid = 1")

@@ -1,0 +1,83 @@
+"""A database in a group of which one member still runs 0.2.0."""
+
+import inspect
+import os
+import subprocess
+import sys
+
+import pytest
+
+from consensus import command
+from statemachines import SqliteMachine
+from statemachines.sqlite import Database, dbapi
+from tests.statemachines.sqlite.members import TIMEOUT_S
+from tests.upgrade.releases import previous_release
+from tests.waiting import wait_until_sync
+
+pytestmark = pytest.mark.slow
+
+
+class Places(SqliteMachine):
+    migrations = (
+        """CREATE VIRTUAL TABLE r USING rtree (id, a, b); INSERT INTO r VALUES (1, 2, 3);
+           CREATE VIRTUAL TABLE f USING fts5 (a, content = ''); INSERT INTO f VALUES ('word');
+           CREATE TABLE control (a)""",
+    )
+
+    @command
+    def differ(self):
+        self.db.execute("INSERT INTO control VALUES (?)", [os.getpid()])
+
+
+OLD_MEMBER = f"""
+import os, sys
+from consensus import Replica, command
+from statemachines import Database, SqliteMachine
+
+{inspect.getsource(Places)}
+
+replica = Replica("c", eval(sys.argv[1]), "c")
+replica.replicate(Database()), replica.replicate(Places())
+with replica:
+    for _ in sys.stdin:
+        print(list(replica.status().problems), flush=True)
+"""
+
+
+def test_transactions_wait_for_the_last_member_and_hashes_raise_no_false_alarm(members, tmp_path):
+    (tmp_path / "old.py").write_text(OLD_MEMBER)
+    program = [sys.executable, "old.py", repr(members.addresses)]
+    environment = {**os.environ, "PYTHONPATH": str(previous_release().tree)}
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+
+    def all_problems():
+        places.differ()
+        print(file=old.stdin, flush=True)
+        return [str(members.replicas["a"].status().problems), old.stdout.readline()]
+
+    def is_committed():
+        try:
+            with connection:
+                return bool(connection.execute("INSERT INTO t VALUES (1)"))
+        except dbapi.OperationalError as error:
+            assert not isinstance(error, dbapi.CommitUnknown)
+            return False
+
+    with subprocess.Popen(program, cwd=tmp_path, env=environment, text=True, **pipes) as old:
+        try:
+            (database, places), _ = (members.start(name, Database(), Places()) for name in "ab")
+            members.wait_for_reports()
+            database.execute("CREATE TABLE t (a)")
+            connection = dbapi.connect(database, timeout=TIMEOUT_S)
+            with pytest.raises(dbapi.OperationalError, match="has no command"):
+                connection.execute("INSERT INTO t VALUES (1)")
+            assert connection.execute("SELECT * FROM t").fetchall() == []
+            connection.rollback()
+            wait_until_sync(lambda: all("Places.control" in each for each in all_problems()), 120)
+            assert [each.count("differs between") for each in all_problems()] == [1, 1]
+            old.communicate(timeout=TIMEOUT_S)
+        finally:
+            old.kill()
+    upgraded, _ = members.start("c", Database(), Places())
+    wait_until_sync(is_committed, TIMEOUT_S)
+    assert upgraded.query("SELECT * FROM t") == [(1,)]
