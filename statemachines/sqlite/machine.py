@@ -263,7 +263,7 @@ def _open(machine: SqliteMachine, path: Path, *, temporary: bool) -> Directory:
         )
     SqliteMachine.close(machine)
     parts = machine._raftyard_sqlite
-    settings = Settings.of(machine)
+    settings = Settings(machine)
     parts.migrations, parts.sizes = Migrations(type(machine)), _sizes(machine)
     parts.directory = Directory(path, settings, context_time=temporary)
     parts.directory.open()

@@ -39,6 +39,7 @@ _QUERY_PRAGMAS: Final = frozenset(
         "module_list",
     }
 )
+_PRAGMA_REMEDY: Final = ": the members configure their files themselves, so remove the statement"
 _LOCAL_TABLES: Final = ("dbstat", "sqlite_dbpage", "sqlite_stmt", "sqlite_memstat")
 _CREATIONS: Final = (
     *(sqlite3.SQLITE_CREATE_TABLE, sqlite3.SQLITE_CREATE_TEMP_TABLE, sqlite3.SQLITE_CREATE_VTABLE),
@@ -64,7 +65,12 @@ def refusal(action: int, first: str, second: str, database: str | None, *, write
             or (writes and first in WRITABLE_PRAGMAS)
         ):
             return ""
-        return f"this use of PRAGMA {first} is not allowed in a {'command' if writes else 'query'}"
+        if first in _QUERY_PRAGMAS and not second:
+            return f"this use of PRAGMA {first} is not allowed in a command: use it in a query"
+        return (
+            f"this use of PRAGMA {first} is not allowed in a {'command' if writes else 'query'}"
+            + ("" if first in WRITABLE_PRAGMAS else _PRAGMA_REMEDY)
+        )
     if action in _CREATIONS and database == "temp":
         return "temporary objects are not allowed: they are not replicated; use an ordinary table"
     if action == sqlite3.SQLITE_DROP_TEMP_TRIGGER:

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from pathlib import Path
 from random import Random
-from typing import Any, ClassVar, Final, NamedTuple, NoReturn
+from typing import Any, ClassVar, Final, NoReturn
 
 from consensus import context
 from consensus.errors import ReadFailed
@@ -45,18 +45,18 @@ _OWN: Final = f" /* {secrets.token_hex(8)} */"
 cache of compiled statements, without being authorized."""
 
 
-class Settings(NamedTuple):
-    """The class attributes of a ``SqliteMachine`` with these names."""
+class Settings:
+    """The attributes of a ``SqliteMachine``, or of its class, that connections need.
 
-    foreign_keys: bool
-    query_timeout_s: float
-    result_bytes_max: int
-    statement_steps_max: int
-    define_functions: Define
+    It is no record, because records in the modules of a machine count as types of its values.
+    """
 
-    @classmethod
-    def of(cls, machine: object) -> Settings:
-        return cls(*(getattr(machine, name) for name in cls._fields))
+    def __init__(self, machine: Any) -> None:
+        self.foreign_keys: bool = machine.foreign_keys
+        self.query_timeout_s: float = machine.query_timeout_s
+        self.result_bytes_max: int = machine.result_bytes_max
+        self.statement_steps_max: int = machine.statement_steps_max
+        self.define_functions: Define = machine.define_functions
 
     def connect(self, path: Path, random: Callable[[], Random] = Random) -> sqlite3.Connection:
         """Return a connection that has the machine's functions and collations."""

@@ -63,7 +63,7 @@ def import_database(
     """
     source = Path(source)
     with _work_file(Path(backup)) as copy:
-        settings = Settings.of(machine)
+        settings = Settings(machine)
         try:
             _copy(source, copy, settings)
             problems = _prepare(source, copy, machine, schema_version)
@@ -135,7 +135,7 @@ def _prepare(
     source: Path, path: Path, machine: type[SqliteMachine], schema_version: int | None
 ) -> str:
     """Check the file and record the migrations; return a text about what will fail, or ""."""
-    settings, count = Settings.of(machine), len(machine.migrations)
+    settings, count = Settings(machine), len(machine.migrations)
     with closing(Writer(path, settings)) as writer:
         problems = "".join(f"\n- {problem}" for problem in find_problems(writer))
         if problems:
@@ -203,7 +203,7 @@ def export_database(
         if not copy.exists() or (name is None and len(names) > 1):
             raise StorageError(f"name one of the databases in {backup}: {', '.join(names)}")
         result = copy.with_name("result")
-        with closing(Settings.of(machine).connect(copy)) as connection:
+        with closing(Settings(machine).connect(copy)) as connection:
             connection.execute("PRAGMA journal_mode = DELETE")
             connection.execute("PRAGMA secure_delete = ON")
             connection.execute(f"DROP TABLE {tables.BATCHES}")

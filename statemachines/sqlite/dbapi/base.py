@@ -33,7 +33,7 @@ class BaseConnection:
     def __init__(self, target: Any, keywords: Keywords) -> None:
         database, options = resolve(target, keywords, self)
         self.row_factory: RowFactory | None = None
-        self._calls = Calls(database)
+        self._calls = Calls(database, options.name)
         self._session = Session(options)
 
     @property

@@ -52,7 +52,8 @@ Steps = Generator[Call | Wait, Any, T]
 class Calls:
     """Makes the calls of one connection."""
 
-    def __init__(self, database: Database) -> None:
+    def __init__(self, database: Database, name: str | None) -> None:
+        self._name = name
         self._proxies: dict[tuple[bool, float | None], Database] = {(False, None): database}
 
     def run(self, steps: Steps[T]) -> T:
@@ -72,7 +73,7 @@ class Calls:
                     else:
                         resume, value = steps.send, self._method(request)(*request.arguments)
                 except (ConsensusError, Refused) as error:
-                    resume, value = steps.throw, _translated(error, request)
+                    resume, value = steps.throw, self._translated(error, request)
 
     async def run_async(self, steps: Steps[T]) -> T:
         """Like ``run``, without blocking the event loop."""
@@ -92,7 +93,7 @@ class Calls:
                         method = self._method(request).aio
                         resume, value = steps.send, await method(*request.arguments)
                 except (ConsensusError, Refused) as error:
-                    resume, value = steps.throw, _translated(error, request)
+                    resume, value = steps.throw, self._translated(error, request)
 
     def _method(self, call: Call) -> Any:
         if (kind := (call.is_local, call.timeout_s)) not in self._proxies:
@@ -126,7 +127,6 @@ class Calls:
                 status = await stream.get_async(max(0.0, ends_s - time.monotonic()))
         return status
 
-
-def _translated(error: ConsensusError | Refused, request: Call | Wait) -> Exception:
-    commits = isinstance(request, Call) and request.method in ("commit", "autocommit")
-    return translated(error, commits=commits)
+    def _translated(self, error: ConsensusError | Refused, request: Call | Wait) -> Exception:
+        commits = isinstance(request, Call) and request.method in ("commit", "autocommit")
+        return translated(error, self._name, commits=commits)

@@ -49,16 +49,24 @@ def statement_error(name: str, message: str, codes: Mapping[str, Any]) -> sqlite
     return error
 
 
-def translated(error: ConsensusError | Refused, *, commits: bool) -> sqlite3.Error:
-    """Return the driver's exception for a failed call; ``commits`` says whether it writes."""
+def translated(
+    error: ConsensusError | Refused, name: str | None, *, commits: bool
+) -> sqlite3.Error:
+    """Return the driver's exception for a failed call.
+
+    Args:
+        name: the machine's name, if the user has given one.
+        commits: the call writes to the database.
+    """
     if isinstance(error, CommandFailed):
         return statement_error(error.error, error.message, vars(error))
     if isinstance(error, CommandTooLarge):
         return sqlite3.DataError(f"the transaction is too large, so divide it: {error}")
     if isinstance(error, InvalidCommand | Refused):
+        machine = f"a machine named {name!r}" if name else "a machine"
         return sqlite3.OperationalError(
-            f"{error} (the driver needs statemachines.Database or a subclass, and Raftyard 0.3 or "
-            "later on all members)"
+            f"the group has refused the driver's call. It needs {machine} of the class "
+            f"statemachines.Database or a subclass, and Raftyard 0.3 on all members: {error}"
         )
     if commits and isinstance(error, OutcomeUnknown):
         return CommitUnknown(f"the transaction may have been committed: {error}")

@@ -43,7 +43,8 @@ class Lease:
         try:
             while True:
                 self.ticket = ticket = secrets.token_hex(12)
-                _WAITING[ticket] = has_waited = Future()
+                has_waited: Future[None] = Future()
+                _WAITING[ticket] = has_waited
                 try:
                     if (yield from self._wait(ticket, ends_s, shared)):
                         return

@@ -367,3 +367,11 @@ async def test_tasks_take_turns_and_a_cancelled_one_leaves_the_queue(replica):
 def test_a_wrong_url_is_explained(url, reason):
     with pytest.raises(dbapi.InterfaceError, match=reason):
         dbapi.connect(url)
+
+
+def test_errors_name_a_wrong_machine_and_the_remedy_for_a_pragma(replica, connect):
+    for name in "Missing", "Counter":
+        with pytest.raises(dbapi.OperationalError, match=f"a machine named '{name}'"):
+            dbapi.connect(replica, name=name).execute("SELECT 1")
+    with pytest.raises(dbapi.NotSupportedError, match="remove the statement"):
+        connect().execute("PRAGMA journal_mode = WAL")

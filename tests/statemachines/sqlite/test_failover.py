@@ -2,12 +2,14 @@
 
 import subprocess
 import sys
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from consensus import SyncClient, proxy
 from statemachines.sqlite import Database, dbapi
+from statemachines.sqlite.writer import Writer
 from tests.interop import free_ports
 from tests.statemachines.sqlite.members import TIMEOUT_S
 from tests.waiting import wait_until_sync
@@ -111,3 +113,19 @@ def test_a_transaction_outlasts_the_loss_of_the_majority(group, monkeypatch):
     group.restart("b")
     writer.commit()
     assert dbapi.connect(group.url).execute("SELECT * FROM t").fetchall() == [(1,)]
+
+
+def test_a_commit_without_an_answer_is_not_reported_as_failed(group, monkeypatch):
+    for module in "options", "lease":
+        monkeypatch.setattr(f"statemachines.sqlite.dbapi.{module}.CALL_TIMEOUT_S_MIN", 0.5)
+    may_apply, vacuum = threading.Event(), Writer.vacuum
+    monkeypatch.setattr(Writer, "vacuum", lambda self: may_apply.wait(TIMEOUT_S) and vacuum(self))
+    database = group.databases[0]
+    database.batch(["INSERT INTO log VALUES (zeroblob(99999))", "DELETE FROM log"])
+    assert database.query("PRAGMA freelist_count") != [(0,)]
+    try:
+        with pytest.raises(dbapi.CommitUnknown):
+            dbapi.connect(database, timeout=0).execute("VACUUM")
+    finally:
+        may_apply.set()
+    wait_until_sync(lambda: database.query("PRAGMA freelist_count") == [(0,)], TIMEOUT_S)

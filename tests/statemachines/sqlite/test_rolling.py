@@ -31,11 +31,13 @@ class Places(SqliteMachine):
 
 OLD_MEMBER = f"""
 import os, sys
+import consensus.group.hashing
 from consensus import Replica, command
 from statemachines import Database, SqliteMachine
 
 {inspect.getsource(Places)}
 
+consensus.group.hashing.INTERVAL_MS_MAX = 1024
 replica = Replica("c", eval(sys.argv[1]), "c")
 replica.replicate(Database()), replica.replicate(Places())
 with replica:
@@ -44,7 +46,10 @@ with replica:
 """
 
 
-def test_transactions_wait_for_the_last_member_and_hashes_raise_no_false_alarm(members, tmp_path):
+def test_transactions_wait_for_the_last_member_and_hashes_raise_no_false_alarm(
+    members, tmp_path, monkeypatch
+):
+    monkeypatch.setattr("consensus.checks.hashing.INTERVAL_MS_MAX", 1024)
     (tmp_path / "old.py").write_text(OLD_MEMBER)
     program = [sys.executable, "old.py", repr(members.addresses)]
     environment = {**os.environ, "PYTHONPATH": str(previous_release().tree)}
@@ -73,7 +78,9 @@ def test_transactions_wait_for_the_last_member_and_hashes_raise_no_false_alarm(m
                 connection.execute("INSERT INTO t VALUES (1)")
             assert connection.execute("SELECT * FROM t").fetchall() == []
             connection.rollback()
-            wait_until_sync(lambda: all("Places.control" in each for each in all_problems()), 120)
+            wait_until_sync(
+                lambda: all("Places.control" in each for each in all_problems()), TIMEOUT_S
+            )
             assert [each.count("differs between") for each in all_problems()] == [1, 1]
             old.communicate(timeout=TIMEOUT_S)
         finally:
