@@ -130,7 +130,7 @@ class NodeContext:
         members_are_current: whether all members can read the newest formats of this release.
         clock_ms: the member's clock, for queries.
         publish: receives the index of a command and its encoded events.
-        observe: receives the adapter of a ``MethodMachine``; returns its ``Observer``, or None.
+        observe: receives the adapter of a ``MethodMachine``; returns its observer, or None.
         in_set: whether the machine is one of a ``MachineSet``, as in a ``Replica``.
         stores_results: results become part of the state, so they must be equal on all members.
     """

@@ -13,7 +13,7 @@ from consensus.checks.problems import ReportProblem
 from consensus.errors import SnapshotFailed
 from consensus.machines.calls import Call
 from consensus.machines.codec import NeedsUpgrade, snapshot_error
-from consensus.machines.method_adapter import MethodAdapter, Observer
+from consensus.machines.method_adapter import AdapterObserver, MethodAdapter
 from consensus.machines.results import ErrorResult, failure_result
 from consensus.machines.signatures import Method
 from consensus.machines.state import lost_slots, renamed_attributes
@@ -55,7 +55,7 @@ class _WatchedSnapshot(StateSnapshot):
         self._snapshot.release()
 
 
-class MachineObserver(Observer):
+class MachineObserver(AdapterObserver):
     """The checks of one attached machine. ``trace`` switches the checking mode on."""
 
     def __init__(

@@ -84,10 +84,10 @@ class CommandStats:
     failures: int = 0
     seconds: float = 0.0
     observe_at: int = 1
-    """The number of calls from which ``Observer.command`` is called. The observer raises it."""
+    """The observer is called from this number of calls on, and increases it."""
 
 
-class Observer:
+class AdapterObserver:
     """Receives the events of one method machine. ``consensus.checks`` has the implementation."""
 
     run_command: RunCommand | None = None
@@ -124,7 +124,7 @@ class MethodAdapter(Adapter):
         super().__init__(machine)
         self.create = create
         self.table: MethodTable = type(machine)._raftyard_methods
-        self.observer = Observer()
+        self.observer = AdapterObserver()
         self.stats: defaultdict[str, CommandStats] = defaultdict(CommandStats)
         self._apply_one = self._run_own_apply if self.own.apply else self.apply_call
         self.ordinary_errors: tuple[type[Exception], ...] = ()
@@ -162,7 +162,7 @@ class MethodAdapter(Adapter):
         if self.context is None:
             isolate_class_attributes(self.machine)
         super().attach(context)
-        self.observer = context.observe(self) or Observer()
+        self.observer = context.observe(self) or AdapterObserver()
 
     def level(self) -> Level:
         """Return the newest format of values that all members can read."""
@@ -180,8 +180,10 @@ class MethodAdapter(Adapter):
 
     def prepare_call(self, command: bytes) -> bytes:
         """Do the work of ``MethodMachine.prepare_command``."""
+        # Asking for the level takes time, and plain JSON is the same at every level.
+        level = Level.NEWEST if command.startswith(b'{"args":') else self.level()
         try:
-            return self.table.prepare(command, self.level())
+            return self.table.prepare(command, level)
         except InvalidCommand:
             if self.takes_only_calls:
                 raise

@@ -8,8 +8,9 @@ writes one layout and reads both, so a program can add machines to its first one
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 from consensus.errors import InvalidCommand, StorageError
 from consensus.machines.adapter import Adapter, ReplaceState
@@ -20,6 +21,10 @@ from consensus.machines.results import refusal_result
 from consensus.machines.unknown_calls import UnknownCall
 from consensus.statemachine import MachineIdentity, StateSnapshot, Steps
 from consensus.types import Entry, Position
+
+_LARGE_CALL_BYTES: Final = 100_000
+_PLAIN_METHOD_AT_END: Final = re.compile(rb',"method":"\w+"\}\Z')
+"""The end of a call whose method names no machine. A large call is not parsed to find that out."""
 
 SectionReader = Callable[[Iterable[bytes]], Steps[None]]
 
@@ -123,7 +128,8 @@ class Router:
             return name, inner
         if self.single:
             return self.unnamed, request
-        if request.startswith(b"{"):
+        is_plain = len(request) > _LARGE_CALL_BYTES and _PLAIN_METHOD_AT_END.search(request[-300:])
+        if request.startswith(b"{") and not is_plain:
             call = decode_call(request)
             name, _, method = call.method.rpartition(".")
             # Only plain JSON can be encoded again without the machine's classes.

@@ -52,3 +52,10 @@ def test_state_of_an_unknown_machine_is_discarded_only_on_request():
     assert "refused" in machines.apply(entry) and kept.value == "b"
     with pytest.raises(ValueError, match="not a complete snapshot"):
         machines.restore(data[:-4])
+
+
+def test_a_large_call_reaches_its_machine_with_and_without_a_name():
+    machines = MachineSet(box=Box())
+    for method in "put", "box.put":
+        command = machines.prepare_command(encode_call(method, {"value": "x" * 200_000}))
+        assert command.startswith(b'box {"args"') and command.endswith(b'"method":"put"}')

@@ -101,7 +101,7 @@ async def test_a_copy_of_a_machine_belongs_to_no_node(clone):
 def test_a_class_attribute_can_be_named_like_the_table_of_methods():
     class Till(MethodMachine):
         _methods = ("card", "cash")
-        accepts = query(lambda self, method: method in self._raftyard_methods)
+        accepts = query(lambda self, method: method in self._methods)
 
     assert Till().query(Till.encode("accepts", method="card")) is True
 
