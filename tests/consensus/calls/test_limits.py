@@ -136,3 +136,16 @@ def test_a_secret_needs_no_temporary_directory(tmp_path, monkeypatch):
     monkeypatch.delattr(os, "memfd_create")
     with pytest.raises(ConfigError, match="TMPDIR"):
         derive_contexts(os.urandom(16), b"salt", "test")
+
+
+def test_silent_connections_do_not_keep_clients_from_a_handshake(
+    start_members, connect, monkeypatch
+):
+    secret = "the secret of this test group"
+    (member,) = start_members(secret=secret)
+    monkeypatch.setattr("consensus.runtime.descriptors.HANDSHAKES_MAX", 70)
+    silent = [connect(member.address) for _ in range(71)]
+    silent[0].settimeout(25)  # shorter than the timeout of a handshake
+    assert silent[0].recv(1) == b""
+    with SyncClient(member.address, secret=secret) as client:
+        assert proxy(client, Ledger, timeout_s=60).book("a") == 1
