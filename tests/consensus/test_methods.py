@@ -198,7 +198,7 @@ async def test_a_state_of_unsupported_types_gets_no_snapshot(tmp_path: Path) -> 
     failures = [line["error"] for line in logs if line["log_level"] == "error"]
     assert failures == [
         "Seats.snapshot: TypeError: in the state at 'taken', an object of type complex cannot be "
-        "replicated; use a dataclass, an enumeration, a date or a built-in type, or call "
+        "replicated; use a built-in type or a class of the machine's module, or call "
         "register_type (path: taken[*])"
     ]
     async with Node(Seats(), engine()) as node:

@@ -1,0 +1,32 @@
+"""The records of keyed calls in snapshots: 0.2.0 wrote them without a checksum of the types."""
+
+import pytest
+
+from consensus.group import headers
+from consensus.group.records import CallRecords
+from consensus.statemachine import run_steps
+
+WITHOUT_TYPES = b"""\
+["evicted",[-4611686018427387904,-4611686018427387904]]
+["keys",[["8254c329a92850f6d539dd376f4816ee",[7,1000,2441188479]]]]
+["results",[[7,""]]]
+"""
+WITH_TYPES = b"""\
+["evicted",[-4611686018427387904,-4611686018427387904]]
+["keys",[["8254c329a92850f6d539dd376f4816ee",[7,1000,2441188479]]]]
+["types",[["8254c329a92850f6d539dd376f4816ee",520708115]]]
+["results",[[7,""]]]
+"""
+REFUSED = {"refused": "the idempotency key was used for another call"}
+
+
+@pytest.mark.parametrize(("stored", "other_type"), [(WITHOUT_TYPES, 7), (WITH_TYPES, REFUSED)])
+def test_a_stored_key_is_never_applied_again(stored, other_type):
+    def repeat(kind):
+        call = b'{"values":{"item":{"$":"%s","$":[1]}},"method":"put"}' % kind
+        return records.admit(headers.keyed("k", b""), 8, 2000, "shelf", call)
+
+    records = CallRecords()
+    run_steps(records.load_steps([stored]))
+    assert (repeat(b"set"), repeat(b"frozenset")) == (7, other_type)
+    assert b"".join(records.snapshot().chunks()) == stored
