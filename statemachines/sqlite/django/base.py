@@ -43,6 +43,8 @@ class _Cursor(dbapi.Cursor):
 
 
 class DatabaseFeatures(features.DatabaseFeatures):
+    supports_uuid7_function = False  # it reads the clock of the member
+
     @property
     def can_clone_databases(self) -> bool:
         return bool(self.connection.creation.tests_in_memory())

@@ -5,10 +5,17 @@ from __future__ import annotations
 import contextlib
 import sqlite3
 from typing import Any
+from uuid import UUID
+from zoneinfo import ZoneInfo
 
-from django.db.backends.sqlite3._functions import register
+import django
+from django.db.backends.sqlite3 import _functions
 
 from statemachines.sqlite import Database, Functions
+
+if django.VERSION < (5,):
+    # Django 4.2 reads the settings to choose between zoneinfo and pytz, and a member has none.
+    _functions.timezone_constructor = ZoneInfo
 
 
 class _Registrar:
@@ -35,5 +42,12 @@ class DjangoDatabase(Database):
     def define_functions(cls, functions: Functions) -> None:
         super().define_functions(functions)
         with contextlib.closing(sqlite3.connect(":memory:")) as probe:
-            register(_Registrar(functions, probe))
+            _functions.register(_Registrar(functions, probe))
         functions.create_function("RAND", 0, lambda: functions.random().random())
+        functions.create_function(
+            "UUIDV4", 0, lambda: UUID(int=functions.random().getrandbits(128), version=4).hex
+        )
+
+    def environment(self) -> str:
+        """Let the status report members with different feature releases of Django."""
+        return f"{super().environment()}, Django {django.VERSION[0]}.{django.VERSION[1]}"

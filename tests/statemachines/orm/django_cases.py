@@ -1,10 +1,11 @@
 """Tests for Django's own runner, which ``test_django.py`` starts."""
 
 from datetime import UTC, date, datetime
+from uuid import UUID
 
 from django.db import IntegrityError, connection, transaction
 from django.db.migrations.executor import MigrationExecutor
-from django.db.models import F, StdDev
+from django.db.models import F, Func, StdDev
 from django.db.models.functions import MD5, Random, TruncDate
 from django.test import TransactionTestCase
 
@@ -43,6 +44,11 @@ class Cases(TransactionTestCase):
             seen = Note.objects.get().title
         self.assertEqual(Note.objects.get().title, seen)
         self.assertTrue(0 <= float(seen) < 1)
+        if not connection.is_in_memory_db():  # older releases of Django lack the function
+            with transaction.atomic():
+                Note.objects.update(title=Func(function="UUIDV4"))
+                seen = Note.objects.get().title
+            self.assertEqual((Note.objects.get().title, UUID(seen).version), (seen, 4))
 
     def test_introspection_omits_internal_tables(self):
         names = connection.introspection.table_names()

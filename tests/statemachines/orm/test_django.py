@@ -5,6 +5,7 @@ import os
 import subprocess
 import sys
 
+import django
 import pytest
 
 from statemachines.sqlite import dbapi
@@ -41,6 +42,12 @@ def manage(tmp_path):
 
 def nowhere():
     return f"raftyard://127.0.0.1:{free_ports(1)[0]}"
+
+
+def test_members_compare_their_releases_of_django(monkeypatch):
+    installed = DjangoDatabase().environment()
+    monkeypatch.setattr(django, "VERSION", (99, 1, 0, "final", 0))
+    assert DjangoDatabase().environment() != installed
 
 
 def test_the_backend_on_a_group(manage, serve):

@@ -2,6 +2,7 @@
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
+from decimal import Decimal
 
 import pytest
 import sqlalchemy as sa
@@ -131,7 +132,7 @@ def test_savepoints_and_schema_changes_are_rolled_back(engine):
 def test_the_functions_that_sqlalchemy_expects(engine):
     with engine.begin() as connection:
         matches = items.c.name.regexp_match("^t.a$")
-        connection.execute(items.update().where(matches).values(amount=sa.literal(7.5) // 2))
+        connection.execute(items.update().where(matches).values(amount=sa.literal(7) // Decimal(2)))
         assert connection.scalar(AMOUNT) == 3
 
 
