@@ -230,7 +230,8 @@ class RowsAdapter(MethodAdapter):
         return {name: value for name, value in state.items() if name not in others}
 
     def _state_codec(self) -> ValueCodec:
-        return self.table.lenient_codec if self.own.load_state else self.table.codec
+        codec = self.table.lenient_codec if self.own.load_state else self.table.codec
+        return codec.for_state_of(self.machine)
 
     def _added_snapshot(self) -> JsonSnapshot:
         name, attributes = type(self.machine).__name__, not self.own.dump_state
@@ -272,13 +273,13 @@ class RowsAdapter(MethodAdapter):
     def prepare_restore(self, chunks: Iterable[bytes], position: Position) -> Steps[ReplaceState]:
         name, loaded = type(self.machine).__name__, copy.copy(self.machine)
         if self._first_text:  # before the rows, from which a subclass may derive attributes
-            first = self.table.codec.loads(self._first_text.decode())
+            first = self._state_codec().loads(self._first_text.decode())
             self._load_added(loaded, first, loaded)
         loaded.reset()
         version, rest = yield from read_rows(name, iter(chunks), loaded.load_head, loaded.load_row)
         if version == FORMAT_WITH_ATTRIBUTES:
             try:
-                state = yield from read_steps(rest, self.table.codec)
+                state = yield from read_steps(rest, self._state_codec())
             except ValueError:
                 raise ValueError(f"not a snapshot of {name}: it lacks the attributes") from None
             return lambda: self._load_added(self.machine, state, loaded)

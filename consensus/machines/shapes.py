@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import builtins
+import contextlib
 import enum
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any, NotRequired, TypedDict
 
-from consensus.machines.codec import ClassTable, registry
+from consensus.machines.codec import ClassTable, ValueCodec, hash_steps, registry
 from consensus.machines.codec.models import is_struct
 from consensus.machines.codec.records import UNSET, fields_of, is_value_class
+from consensus.statemachine import run_steps
 
 
 class Shape(TypedDict):
@@ -69,6 +71,31 @@ def changed_meaning(name: str, before: Shape, after: Shape) -> str:
             "defaults of new fields: if a field was renamed, declare it in __renamed_fields__"
         )
     return ""
+
+
+def initial_values(state: Any, codec: ValueCodec) -> dict[str, str]:
+    """Return the type and a short hash of each attribute of a new machine."""
+    values = {}
+    for name, value in state.items() if isinstance(state, dict) else ():
+        with contextlib.suppress(TypeError):  # it is reported elsewhere
+            for digest in run_steps(hash_steps({name: value}, codec)).values():
+                values[name] = f"{type(value).__name__} {digest[:4].hex()}"
+    return values
+
+
+def changed_initial_values(
+    machine: str, before: Mapping[str, str], after: Mapping[str, str]
+) -> Iterator[str]:
+    """Yield a warning for each difference between two results of ``initial_values``."""
+    for name in sorted(before.keys() & after.keys()):
+        old, new = before[name].split()[0], after[name].split()[0]
+        if before[name] != after[name]:
+            change = "another value than" if old == new else f"the type {new}, and had {old}"
+            yield (
+                f"{machine}.{name} of a new machine has {change} at the last start. A stored state "
+                "keeps its own value, so change that with a migration: see 'Changing the "
+                "attributes of a machine' in docs/TYPES.md"
+            )
 
 
 def missing_shape(text: str, shapes: Mapping[str, Shape]) -> str:

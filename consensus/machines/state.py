@@ -15,6 +15,7 @@ import contextlib
 import copy
 import functools
 import weakref
+from collections import defaultdict
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
@@ -96,7 +97,9 @@ def isolate_class_attributes(machine: Any) -> None:
     Call it before ``__init__``, which may change them, and again before the first command.
     """
     _copy_class_attributes(machine)
-    _note_initial_names(machine, _own_attributes(machine))
+    _note_initial_names(machine, attributes := _own_attributes(machine))
+    if defaultdict in map(type, attributes.values()):
+        type(machine)._raftyard_methods.codec.classes.has_defaults = True
 
 
 def get_state(machine: Any) -> dict[str, Any]:
@@ -181,10 +184,13 @@ def lost_slots(machine: Any, state: Any) -> list[str]:
     return sorted(slots)
 
 
-def copy_state(machine: Any) -> StateCopy:
-    """Return a deep copy of a machine's attributes. Objects such as locks are not copied."""
+def copy_state(machine: Any, receiver: Any = None) -> StateCopy:
+    """Return a deep copy of a machine's attributes. Objects such as locks are not copied.
+
+    References to the machine become references to ``receiver``, if there is one.
+    """
     kind, copier = type(machine), Copier(_copy_if_possible)
-    copier.copies[id(machine)] = machine
+    copier.copies[id(machine)] = machine if receiver is None else receiver
     in_class = {name: getattr(kind, name) for name in changed_class_attributes(machine)}
     # Unsupported objects in class attributes are kept, or the attributes would count as changed.
     inherited = {name: getattr(machine, name) for name in _places_of(kind).copied}

@@ -1,14 +1,33 @@
 """Stored values of each level stay readable, and their hashes stay the same.
 
 ``values-2.txt`` is a snapshot of ``every_type()``. ``values-1.txt`` holds those of its values that
-commit 5603f06 supports, as that release wrote them.
+commit 5603f06 supports, as that release wrote them. ``values-3.txt`` is a snapshot of
+``ordinary.state()``, and ``rows-2.txt`` one of a queue with added attributes.
 """
 
 from pathlib import Path
 
-from tests.consensus.machines.states import describe, every_type, hashes, read, written
+from consensus.machines.codec import hash_steps
+from tests.consensus.machines import ordinary
+from tests.consensus.machines.states import describe, every_type, finish, hashes, read, written
+from tests.statemachines.test_subclasses import Jobs
 
 STORED = Path(__file__).parent / "stored"
+
+
+def test_level_3_is_read_and_keeps_its_hashes():
+    state = ordinary.CODEC.loads((STORED / "values-3.txt").read_text())
+    digests = finish(hash_steps({"a": state, "b": ordinary.values()}, ordinary.CODEC))
+    assert [each.hex()[:16] for each in digests.values()] == [
+        "8f443ac64eef6bfa",
+        "2987d67be7d4a9ce",
+    ]
+    ordinary.check_state(state)
+
+
+def test_rows_with_added_attributes_are_read():
+    (jobs := Jobs()).restore((STORED / "rows-2.txt").read_bytes())
+    assert (jobs.notes, jobs.peek()) == ([("a",)], {"id": 1, "item": "job"})
 
 
 def test_level_2_is_read():

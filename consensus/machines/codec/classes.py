@@ -56,13 +56,22 @@ class ClassTable:
         self._classes: dict[str, type] = {}
         self._ordinary: dict[str, type] = {}
         """The classes that need level 3. Those inside a class have names like ``Order.Status``."""
+        self.full_names: dict[type, str] = {}
+        """The names of classes inside classes, if their short names are ambiguous."""
         self._forms: dict[type, Form | None] = {}
 
     def by_name(self) -> dict[str, type]:
         """Search the classes again, because one may be defined after its machine."""
         self._classes = self._collect()
         self._ordinary = self._collect_ordinary()
-        return {**self._ordinary, **self._classes}
+        classes = {**self._ordinary, **self._classes}
+        counts = Counter(kind.__name__ for kind in set(classes.values()))
+        self.full_names = {
+            kind: name
+            for name, kind in self._ordinary.items()
+            if counts[kind.__name__] > 1 and name == _full_name(kind)
+        }
+        return classes
 
     def find(self, name: str) -> type:
         """Return a class by its name.

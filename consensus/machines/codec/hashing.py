@@ -59,7 +59,7 @@ def hash_steps(
         if len(parts) > _ATTRIBUTES_MAX:
             parts = {WHOLE_STATE: parts}
     options: dict[str, Any] = {"exact": codec.exact, "keeps_supported": codec.keeps_supported}
-    hasher = _StateHasher(ValueCodec(codec.classes, canonical=True, **options))
+    hasher = _StateHasher(ValueCodec(codec.classes, canonical=True, **options), codec.owner)
     hashes = {}
     for name, value in parts.items():
         with in_state(f".{name}"):
@@ -68,8 +68,9 @@ def hash_steps(
 
 
 class _StateHasher:
-    def __init__(self, codec: ValueCodec) -> None:
+    def __init__(self, codec: ValueCodec, owner: dict[int, Any]) -> None:
         self._codec = codec
+        self._owner = owner
         self._large: dict[int, tuple[Any, bytes]] = {}
         """Large values by ``id``, each with its digest, which is empty while it is computed."""
 
@@ -98,7 +99,7 @@ class _StateHasher:
     def _graph_digest(self, value: Any) -> Generator[None, None, bytes]:
         """Return the digest of a value with cycles. Each mutable object is visited once."""
         digest, codec = hashlib.sha256(b"graph"), self._codec
-        seen: dict[int, tuple[int, Any]] = {}
+        seen = {key: (-1, machine) for key, machine in self._owner.items()}
         pending = deque([iter([value])])
         while pending:
             objects = list(islice(pending[0], _GRAPH_OBJECTS))
@@ -145,7 +146,7 @@ class _StateHasher:
 
     def _sequence(self, start: bytes, values: Iterable[Any]) -> _Work:
         digest = hashlib.sha256(start)
-        for items, batch in batches_of(values, self._codec, {}):
+        for items, batch in batches_of(values, self._codec, self._owner):
             if batch is None:
                 digest.update(b"#" + (yield items))
             else:

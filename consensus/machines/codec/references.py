@@ -6,6 +6,8 @@ Such an object is written once, as ``{"$":"shared 0","$":[1]}``. Later places ha
 The first place inside the object itself has ``{"$":"empty 0","$":[]}``: an incomplete object that
 the reader completes when it has read ``shared 0``. A record that nests too deep is written as
 ``empty`` too, and its ``shared`` follows the state on a line of its own.
+
+The machine itself has the number -1. Its first place is ``empty``, and it has no ``shared``.
 """
 
 from __future__ import annotations
@@ -13,7 +15,9 @@ from __future__ import annotations
 import json
 from collections import deque
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
+
+MACHINE: Final = -1
 
 
 def tag_start(tag: str) -> str:
@@ -26,17 +30,23 @@ class References:
 
     Args:
         empty_text: returns the text of the incomplete object that stands for an object.
+        owner: the machine, by its ``id``.
     """
 
-    def __init__(self, empty_text: Callable[[Any], str]) -> None:
+    def __init__(self, empty_text: Callable[[Any], str], owner: dict[int, Any]) -> None:
         self._empty_text = empty_text
+        self._owner = owner
         self.shared: dict[int, Any] = {}
         """The objects by ``id``."""
-        self.numbers: dict[int, int] = {}
+        self.numbers = dict.fromkeys(owner, MACHINE)
         self.deferred: deque[Any] = deque()
         """Objects that were written as ``empty`` only, so far."""
-        self._unknown: set[int] = set()
+        self._unknown = set(owner)
         """Objects that have a number, but do not exist yet for the reader."""
+
+    def has(self, value: Any) -> bool:
+        """Return whether an object is written with a number."""
+        return id(value) in self.shared or id(value) in self._owner
 
     def reference(self, value: Any) -> str | None:
         """Return the text that refers to an object, or None if it has no number yet."""
@@ -49,7 +59,7 @@ class References:
     def begin(self, value: Any) -> str:
         """Return the text before the only complete occurrence of an object."""
         if id(value) not in self.numbers:
-            self.numbers[id(value)] = len(self.numbers)
+            self.numbers[id(value)] = len(self.numbers) - len(self._owner)
             self._unknown.add(id(value))
         return tag_start(f"shared {self.numbers[id(value)]}")
 
@@ -72,15 +82,18 @@ class ReadObjects:
 
     Args:
         complete: gives an incomplete object the content of another object.
+        owner: the machine, by its ``id``.
     """
 
-    def __init__(self, complete: Callable[[Any, Any], None]) -> None:
+    def __init__(self, complete: Callable[[Any, Any], None], owner: dict[int, Any]) -> None:
         self._complete = complete
         self.by_number: dict[int, Any] = {}
-        self._empty: dict[int, Any] = {}
+        self._empty: dict[int, Any] = dict(zip([MACHINE], owner.values(), strict=False))
 
     def add_empty(self, number: int, value: Any) -> Any:
         """Return the object for ``empty``."""
+        if number == MACHINE and number not in self._empty:
+            raise TypeError("only a machine can read a state that refers to the machine")
         self.by_number[number] = self._empty.setdefault(number, value)
         return self.by_number[number]
 

@@ -25,7 +25,7 @@ def check_sample(state: Any, codec: ValueCodec, *, attributes: bool = True) -> N
     named = attributes and isinstance(state, dict)
     for name, value in state.items() if named else [("", state)]:
         with in_state(f".{name}" if named else ""):
-            _check(value, codec, {}, ())
+            _check(value, codec, dict(codec.owner), ())
 
 
 def _check(value: Any, codec: ValueCodec, seen: dict[int, Any], outer: tuple[int, ...]) -> None:

@@ -81,6 +81,8 @@ def find_shared(
         types.update(stored.values())
         wanted = {kind for kind in stored if kind is bytearray or has_children(stored[kind], codec)}
         objects = [each for each in objects if type(each) in wanted] if wanted else []
+        if codec.classes.machine in wanted:
+            objects = [each for each in objects if id(each) not in codec.owner]
         new = []
         for count, each in zip(_reference_counts(objects), objects, strict=True):
             if count <= _ONE_PLACE:

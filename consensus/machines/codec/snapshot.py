@@ -103,7 +103,7 @@ class _Encoder:
 
     def __init__(self, codec: ValueCodec) -> None:
         self._codec = codec
-        self._references = References(codec.empty_text)
+        self._references = References(codec.empty_text, codec.owner)
         self._is_compact = self._may_defer = False
         self._converted = 0
         """The number of objects around the current one whose content a function will read."""
@@ -147,7 +147,7 @@ class _Encoder:
         except RecursionError:
             raise TypeError(f"in the state, {ENDLESS}") from None
         finally:
-            self._references = References(self._codec.empty_text)
+            self._references = References(self._codec.empty_text, {})
 
     def _freeze(self, value: Any, path: _Path, step: str = ITEM) -> Iterator[_Part]:
         references = self._references

@@ -123,15 +123,25 @@ class ValueCodec:
         self.level = level
         self.canonical = canonical
         self.strict = strict
+        self.owner: dict[int, Any] = {}
+        """The machine of ``for_state_of``, by its ``id``."""
         self._decoder = json.JSONDecoder(object_pairs_hook=self.object_of)
 
     def at_level(self, level: Level) -> ValueCodec:
         """Return the codec for a group whose oldest member reads ``level``."""
         if level == self.level:
             return self
-        return ValueCodec(
+        codec = ValueCodec(
             self.classes, exact=self.exact, keeps_supported=self.keeps_supported, level=level
         )
+        codec.owner = self.owner
+        return codec
+
+    def for_state_of(self, machine: Any) -> ValueCodec:
+        """Return the codec for the state of one machine, whose objects may refer to the machine."""
+        codec = copy.copy(self)
+        codec.owner = {id(machine): machine}
+        return codec
 
     def dumps(self, value: Any) -> str:
         """Return the text of a value.
@@ -251,7 +261,7 @@ class ValueCodec:
             except ValueError:  # an integer with too many digits
                 pass
         start = ""
-        if references and id(value) in references.shared:
+        if references and references.has(value):
             if reference := references.reference(value):
                 return reference
             start = references.begin(value)
@@ -290,7 +300,9 @@ class ValueCodec:
         """Return the text of the incomplete object that stands for ``value`` in a snapshot."""
         kind = self.stored_type(type(value))
         form = self.form_of(kind)
-        if self.is_filled(kind) and kind not in _FILLED:
+        if id(value) in self.owner:
+            text = "null"
+        elif self.is_filled(kind) and kind not in _FILLED:
             text = self._shallow_text(value)
         elif self.is_filled(kind):
             (empty := copy.copy(value)).clear()
@@ -384,7 +396,7 @@ class ValueCodec:
     def snapshot_hook(self) -> Callable[[list[tuple[str, Any]]], Any]:
         """Return ``object_of`` for one snapshot. Calls cannot contain references, with which a
         short text could stand for a huge value."""
-        return functools.partial(self.object_of, shared=ReadObjects(self._complete))
+        return functools.partial(self.object_of, shared=ReadObjects(self._complete, self.owner))
 
     def _try_reading(self, value: Any, tag: str, content: Any) -> None:
         """Raise ``TypeError`` now if the first value of a class would fail at the next restart."""
@@ -450,7 +462,9 @@ class ValueCodec:
 
     def _name_of(self, kind: type) -> str:
         name = self.classes.name_of(kind)
-        if self.level < Level.TAGGED_3 and self.classes.is_ordinary(kind):
+        if self.level >= Level.TAGGED_3:
+            return self.classes.full_names.get(kind, name)
+        if self.classes.is_ordinary(kind):
             raise NeedsUpgrade(f"an object of type {name}")
         return name
 

@@ -152,8 +152,8 @@ def state():
     bob.friends.add(ann)
     index.rows.append(index)
     inside["a"] += [inside, inside["a"]]
-    orders = {number: Order(number) for number in range(260)}
-    return {**values(), "chain": chain_of(60), "ann": ann, "own": [index, inside], "orders": orders}
+    orders = {number: Order(number) for number in range(800)}
+    return {**values(), "chain": chain_of(40), "ann": ann, "own": [index, inside], "orders": orders}
 
 
 def check_state(found):
@@ -162,10 +162,10 @@ def check_state(found):
     while node.children:
         assert node.children[0].parent is node
         node = node.children[0]
-    assert node.name == 59
+    assert node.name == 39
     (bob,) = found["ann"].friends
     assert Person("ann") in bob.friends and next(iter(bob.friends)) is found["ann"]
     index, inside = found["own"]
     assert index.rows == [index]
     assert inside["a"][0] is inside and inside["a"][1] is inside["a"]
-    assert found["orders"] == {number: Order(number) for number in range(260)}
+    assert found["orders"] == {number: Order(number) for number in range(800)}

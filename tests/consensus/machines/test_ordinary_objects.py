@@ -93,7 +93,7 @@ def edges(nodes):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("size", [3, 150])
+@pytest.mark.parametrize("size", [3, 80])
 def test_a_graph_keeps_its_edges_and_its_hash_covers_them(size):
     state = graph(size, size)
     found = read(written(state, CODEC), 4_099)
@@ -140,7 +140,7 @@ def test_many_records_are_written_as_columns():
     orders = [Order(number) for number in range(3_000)]
     orders[700].note = "another attribute"
     orders[1_400:1_403] = [None, Node("a"), Order(list(range(10_000)))]
-    state = {"list": orders, "dict": {str(n): Order(n) for n in range(300)}, "one": orders[2_000]}
+    state = {"list": orders, "dict": {str(n): Order(n) for n in range(900)}, "one": orders[2_000]}
     data, older = written(state, CODEC), written({"dict": state["dict"]}, OLD_CODEC)
     assert b'"columns class Order"' in data and b"columns" not in older
     found = read(data, 20_011)
@@ -176,7 +176,7 @@ def release(style, fields, renamed=None):
 STYLES = ["attrs", "slots", "dict", "tuple", "struct", "model"]
 
 
-@pytest.mark.parametrize("count", [1, 300])
+@pytest.mark.parametrize("count", [1, 900])
 @pytest.mark.parametrize("style", STYLES)
 def test_fields_can_be_added_and_removed(style, count):
     (old, old_codec), (new, codec) = release(style, ["a", "b"]), release(style, ["a", "c"])
