@@ -265,12 +265,14 @@ class ReplicaGroup:
         self._members[name].has_lost_disk = True
         self._members[name].client_address = None
 
-    def join(self, name: str, *, machines: Machines = (), wait: bool = True) -> None:
-        """Start a new member, which adds itself to the group; see ``start`` for the arguments."""
+    def join(
+        self, name: str, *, through: str = "", machines: Machines = (), wait: bool = True
+    ) -> None:
+        """Start a new member, which asks the member ``through`` to add it; see ``start``."""
         self._reserved("join")
         if name in self._members:
             raise ConfigError(f"the group has or had a member {name!r}: use a new name")
-        known = self._replica("").name
+        known = self._replica(through).name
         self._members[name] = _Member(self._members[known].machines, (name,), join=known)
         self.names += (name,)
         self.start(name, machines=machines, wait=wait)

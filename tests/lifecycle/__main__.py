@@ -120,7 +120,7 @@ def main() -> int:
     add("--seeds", type=seed_range, default=range(0), metavar="A..B", help="both included")
     add("--from-commit", metavar="SHA", help="then run up to 1,000 seeds derived from this text")
     add("--steps", type=int, default=50)
-    add("--jobs", type=int, default=4 * (os.cpu_count() or 1), help="histories at once")
+    add("--jobs", type=int, default=3 * (os.cpu_count() or 1), help="histories at once")
     add("--time-limit", type=float, default=float("inf"), metavar="S", help="for new histories")
     add("--shrink", type=float, default=60, metavar="S", help="time for shrinking each failure")
     add("--patience", type=float, default=PATIENCE_S, metavar="S", help="time for a recovery")

@@ -43,13 +43,13 @@ def transfer_leadership(run: Run, member: int = 0) -> Work:
     return _may_fail(replica.transfer_leadership, replica.name)
 
 
-@operation(1.5)
-def join(run: Run) -> Work:
+@operation(1.5, through=Choices.member)
+def join(run: Run, through: int = 0) -> Work:
     """Start a new member with ``join=``."""
-    voters = [each for each in run.members.values() if each.is_voter and not each.is_leaving]
-    if len(run.members) >= MEMBERS_MAX or not any(run.group.is_live(it.name) for it in voters):
+    known = run.member(through)
+    if len(run.members) >= MEMBERS_MAX or known.is_leaving or not known.is_voter:
         raise Skip
-    member = run.join()
+    member = run.join(run.replica(known).name)
     replica = run.group.replicas[member.name]
 
     def wait() -> None:

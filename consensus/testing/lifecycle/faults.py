@@ -93,9 +93,11 @@ def lose_disk(run: Run, member: int = 0) -> None:
     """
     if sum(not each.is_leaving for each in run.members.values()) < 3:
         raise Skip
-    if run.is_changing or run.faults or any(each.is_leaving for each in run.members.values()):
+    if run.is_changing or any(each.is_leaving for each in run.members.values()):
         run.settle()
     chosen = run.member(member)
+    if not any(run.group.is_live(name) for name in run.members if name != chosen.name):
+        raise Skip  # a member with ``join`` would wait for them in its start
     chosen.has_lost_disk = True
     run.group.lose_disk(chosen.name)
     run.start(chosen)

@@ -103,6 +103,8 @@ class Run:
         """Whether a join, removal or rebuild may not have ended."""
         self.faults: dict[str, str] = {}
         """The operation that has caused each lasting fault, by member; "" is the network."""
+        self.overlapping: set[str] = set()
+        """The operations during which the current step takes effect."""
         self.counts: Counter[str] = Counter()
         self._options = {**OPTIONS, **options}
         self._threads: list[threading.Thread] = []
@@ -133,7 +135,7 @@ class Run:
             self.times = [self.group.clock.now()]
             self._adopt_founders()
             for _ in range(setup.size - setup.founders):
-                self.join()
+                self.join(self.group.names[0])
                 self.settle()
             self._cleanup = cleanup.pop_all()
         return self
@@ -207,13 +209,13 @@ class Run:
             if not member.is_leaving:
                 raise Violation(6, "failed start", f"{member.name}: {error}") from None
 
-    def join(self) -> Member:
-        """Start a new member."""
+    def join(self, through: str) -> Member:
+        """Start a new member, which knows the address of another."""
         name = f"m{self._used_names + 1}"
         self._used_names += 1
         member = Member(name, self.earlier, bool(self.records.last_index), is_voter=False)
         self.members[name], self.is_changing = member, True
-        self.group.join(name, machines=self._machines(member), wait=False)
+        self.group.join(name, through=through, machines=self._machines(member), wait=False)
         return member
 
     def restore(self, path: Path, index: int, size: int) -> None:
@@ -343,6 +345,7 @@ class Run:
             self.until(4, "group does not recover", partial(self._wait_ready, member))
             member.is_voter = True
         self.is_changing = False
+        self.overlapping = self.in_progress()
 
     def _wait_ready(self, member: Member) -> None:
         self.group.replicas[member.name].wait_ready(TIMEOUT_S)

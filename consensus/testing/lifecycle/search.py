@@ -31,6 +31,17 @@ MACHINES_MAX: Final = 3
 BLOCKED_S: Final = 0.01
 """How long a step waits for its operation while no majority can answer."""
 WAIT_S: Final = TIMEOUT_S / 2
+FAVOURED: Final = (
+    (),
+    (),
+    (),
+    ("join", "remove", "rebuild"),
+    ("rebuild", "remove", "transfer_leadership"),
+    ("snapshot", "lose_power", "crash"),
+    ("backup", "restore", "snapshot"),
+    ("upgrade_member", "roll_back", "watch", "subscribe"),
+)
+"""Operations that are four times as frequent in some histories."""
 _LAST: Final = "diverge"
 
 
@@ -96,6 +107,8 @@ class Lifecycle:
             for name, each in OPERATIONS.items()
             if name not in self._without
         }
+        if favoured := set(random.choice(FAVOURED)) & weights.keys():
+            weights.update({name: 4 * OPERATIONS[name].weight for name in favoured})
         overlap_share = random.choice([0.1, 0.4, 0.8])
         while True:
             (name,) = random.choices(list(weights), list(weights.values()))
@@ -179,13 +192,13 @@ def _perform(run: Run, step: Step) -> bool:
     """Begin a step and wait for it; return False if it is not possible now."""
     run.forget_removed()
     run.check_members()
-    in_progress = run.in_progress()
+    run.overlapping = run.in_progress()
     try:
         work = OPERATIONS[step.operation].function(run, **step.arguments)
     except Skip:
         return False
     run.counts.update([f"operation {step.operation}"])
-    run.counts.update(f"pair {step.operation} during {other}" for other in in_progress)
+    run.counts.update(f"pair {step.operation} during {other}" for other in run.overlapping)
     if work is None:
         step.overlap_ms = None
         return True
