@@ -289,8 +289,13 @@ class EngineContract(abc.ABC):
     @with_cluster
     async def test_a_serializable_read_needs_nobody(self, cluster: RunningNodes) -> None:
         """A member without a quorum answers it from its own state."""
-        node = await cluster.start(cluster.group.names[0])
-        assert await node.query(None, Consistency.SERIALIZABLE) == []
+        await cluster.start_all()
+        lone = cluster.leader()
+        await propose(lone, b"together")
+        for name in cluster.group.names:
+            if name != lone.engine.node_id:
+                await cluster.stop(name)
+        assert await lone.query(None, Consistency.SERIALIZABLE) == [b"together"]
 
     # -- leadership ---------------------------------------------------------------------------
 
