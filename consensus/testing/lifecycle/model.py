@@ -18,7 +18,14 @@ from consensus.machines.calls import decode_call
 from consensus.machines.exceptions import UncertainFailure
 from consensus.machines.results import ErrorResult, decode_result
 from consensus.machines.running import running_command
-from consensus.statemachine import StateMachine, StateSnapshot, digest_steps, freeze, run_steps
+from consensus.statemachine import (
+    NodeContext,
+    StateMachine,
+    StateSnapshot,
+    digest_steps,
+    freeze,
+    run_steps,
+)
 from consensus.testing.lifecycle.records import Answer, Call
 from consensus.testing.lifecycle.subject import Subject, create, derive
 from consensus.testing.lifecycle.values import canonical
@@ -122,8 +129,12 @@ class Model:
     def _create(self, earlier: bool) -> Any:
         subclass = (lambda kind: kind) if self.subject.is_plain else _emitting
         machine = create(self.subject.release(earlier), subclass)
-        if adapter_of(machine).is_durable:
-            adapter_of(machine).open_storage(Path(tempfile.mkdtemp(dir=self._directory)))
+        adapter = adapter_of(machine)
+        if adapter.is_durable:
+            adapter.open_storage(Path(tempfile.mkdtemp(dir=self._directory)))
+        else:  # hashes may depend on the state that the adapter sees when it is attached
+            adapter.attach(NodeContext())
+            adapter.context = None
         return machine
 
 
