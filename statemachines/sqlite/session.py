@@ -88,7 +88,7 @@ class Session:
         """The error with which the running call ends, even if its code catches it."""
         self.is_interrupted = False
         self._refusal = ""
-        self._is_own = False
+        self._is_own = self._has_error = False
         self._times: TimeFunctions | None = None
         self._types: dict[tuple[int, str], list[str] | None] = {}
         self._raw = settings.connect(path, self._random)
@@ -110,11 +110,15 @@ class Session:
     def execute(self, sql: str, parameters: Any, many: bool) -> sqlite3.Cursor:
         """Begin a statement of the user. Pass its errors to ``fail``."""
         self._refusal = ""
+        if self._has_error:  # some versions raise it again for a cached statement that is empty
+            self._has_error = False
+            self.run("SELECT 1")
         return (self._raw.executemany if many else self._raw.execute)(sql, parameters)
 
     def explain(self, error: sqlite3.Error | MemoryError) -> Exception:
         """Return what to raise for the error of a user's statement."""
         reason, self._refusal = self._refusal, ""
+        self._has_error = True
         if isinstance(error, MemoryError) or not is_statement_error(error):
             self.failure = self._fault(error)
             return self.failure

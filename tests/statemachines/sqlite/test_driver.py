@@ -90,7 +90,12 @@ def test_random_statements_have_the_results_of_sqlite3(connect, seed):
         "WITH x(n) AS (SELECT {n}) DELETE FROM t WHERE id IN x",
         "WITH x AS (SELECT {n}) SELECT * FROM t WHERE id NOT IN x",
         *("SELECT * FROM t", "SELECT * FROM u", "CREATE TABLE u (a)", "DROP TABLE u", "SELEC"),
-        *("PRAGMA user_version = {n}", "PRAGMA user_version", "PRAGMA table_info(u)", "-- none"),
+        *(
+            "PRAGMA user_version = {n}",
+            "PRAGMA user_version",
+            "PRAGMA table_info(u)",
+            "/* a */ SELECT 1",
+        ),
     ]
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as theirs:
         for connection in ours, theirs:
@@ -375,3 +380,11 @@ def test_errors_name_a_wrong_machine_and_the_remedy_for_a_pragma(replica, connec
             dbapi.connect(replica, name=name).execute("SELECT 1")
     with pytest.raises(dbapi.NotSupportedError, match="remove the statement"):
         connect().execute("PRAGMA journal_mode = WAL")
+
+
+def test_an_empty_statement_does_not_repeat_the_last_error(connect, table):
+    connection = connect(isolation_level="IMMEDIATE")
+    for _ in range(2):
+        with pytest.raises(dbapi.IntegrityError):
+            connection.execute("INSERT INTO t VALUES (1, 0)")
+        assert rows(connection, "-- nothing") == []

@@ -129,3 +129,15 @@ def test_a_commit_without_an_answer_is_not_reported_as_failed(group, monkeypatch
     finally:
         may_apply.set()
     wait_until_sync(lambda: database.query("PRAGMA freelist_count") == [(0,)], TIMEOUT_S)
+
+
+@pytest.mark.parametrize("level", [None, "DEFERRED"])
+def test_an_error_that_only_looks_like_a_full_disk_reaches_the_caller(group, level):
+    group.databases[0].execute("CREATE TABLE u (id INTEGER PRIMARY KEY AUTOINCREMENT, a UNIQUE)")
+    connection = dbapi.connect(group.url, isolation_level=level)
+    with pytest.raises(dbapi.OperationalError, match=r"^database or disk is full"):
+        connection.execute(f"INSERT OR IGNORE INTO u VALUES (1, 1), ({2**63 - 1}, 1), (NULL, 2)")
+    connection.rollback()
+    with connection:
+        connection.execute("INSERT INTO u (a) VALUES (3)")
+    assert [each.query("SELECT * FROM u") for each in group.databases] == [[(1, 3)]] * 3
