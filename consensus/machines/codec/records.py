@@ -239,6 +239,19 @@ def instance_of(kind: Any, content: dict[str, Any]) -> Any:
     return record
 
 
+def is_simple(kind: type) -> bool:
+    """Return whether ``instance_of`` only assigns the fields, for a content with exactly these."""
+    layout = layout_of(kind)
+    is_special = layout.is_model or layout.present_names or layout.managed & layout.fields.keys()
+    return not (
+        is_special or issubclass(kind, tuple) or models.is_struct(kind) or _caches_hash(kind)
+    )
+
+
+def _caches_hash(kind: type) -> bool:
+    return _HASH_CACHE in getattr(getattr(kind.__hash__, "__code__", None), "co_names", ())
+
+
 def fill(record: Any, content: dict[str, Any]) -> Any:
     """Give an empty record its content, and return it."""
     kind = type(record)
@@ -247,7 +260,7 @@ def fill(record: Any, content: dict[str, Any]) -> Any:
     unset = content.pop(UNSET, ())
     if layout.is_model:
         models.take_bookkeeping(record, content)
-    elif _HASH_CACHE in getattr(getattr(kind.__hash__, "__code__", None), "co_names", ()):
+    elif _caches_hash(kind):
         object.__setattr__(record, _HASH_CACHE, None)
     for name, value in content.items():
         if name.startswith("__") and _is_reserved(kind, name):

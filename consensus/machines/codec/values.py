@@ -57,6 +57,7 @@ dumps_json: Final = json.JSONEncoder(separators=(",", ":")).encode
 _CLASS_FAMILIES: Final = ("class", "record", "type", "object", "copy", "error")
 _FILLED: Final = (list, deque, set, dict, OrderedDict, Counter, defaultdict)
 _NOT_FILLED: Final = "a {} contains itself; refer to the outer object by a key instead"
+_set_attribute: Final = object.__setattr__
 _quote: Final = json.encoder.encode_basestring_ascii
 
 
@@ -123,6 +124,8 @@ class ValueCodec:
         self.level = level
         self.canonical = canonical
         self.strict = strict
+        self._simple: dict[str, tuple[type, frozenset[str]]] = {}
+        """By tag, the classes whose instances need nothing but their fields, and those fields."""
         self.owner: dict[int, Any] = {}
         """The machine of ``for_state_of``, by its ``id``."""
         self._decoder = json.JSONDecoder(object_pairs_hook=self.object_of)
@@ -381,6 +384,11 @@ class ValueCodec:
             return dict(pairs)
         (_, tag), (_, content) = pairs
         try:
+            if (simple := self._simple.get(tag)) and content.keys() == simple[1]:
+                record: Any = object.__new__(simple[0])
+                for name in content:
+                    _set_attribute(record, name, content[name])
+                return record
             if tag == "defaultdict" or tag == "factory":
                 self.classes.has_defaults = True
             if tag in BY_TAG:
@@ -520,6 +528,8 @@ class ValueCodec:
             raise TypeError("its class is stored in another way now")
         if family == "copy":  # also if the class has lost its hooks
             return protocol.instance_of(kind, content)
+        if family == "class" and form.is_record and records.is_simple(kind):
+            self._simple[tag] = kind, frozenset(records.layout_of(kind).fields)
         if form.is_record or form.family == "copy":
             return records.instance_of(kind, self._without_removed(kind, content))
         return form.value_of(content)
