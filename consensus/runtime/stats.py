@@ -1,4 +1,4 @@
-"""Counters of an engine, for metrics (see ``Engine.stats``)."""
+"""Counters of an engine (see ``Engine.stats``) and of a member's calls, for metrics."""
 
 from __future__ import annotations
 
@@ -26,9 +26,18 @@ class Durations:
         self.counts = [0] * (len(bounds_s) + 1)
         self.sum_s = 0.0
 
-    def observe(self, seconds: float) -> None:
-        self.counts[bisect.bisect_left(self.bounds_s, seconds)] += 1
-        self.sum_s += seconds
+    def observe(self, seconds: float, count: int = 1) -> None:
+        """Add ``count`` events, of which each took so long."""
+        self.counts[bisect.bisect_left(self.bounds_s, seconds)] += count
+        self.sum_s += seconds * count
+
+
+@attrs.frozen(slots=True)
+class CallStats:
+    """How long the calls took that one member has received, whatever their outcome."""
+
+    commands: Durations = attrs.field(factory=lambda: Durations(ROUND_TRIP_BOUNDS_S))
+    queries: Durations = attrs.field(factory=lambda: Durations(ROUND_TRIP_BOUNDS_S))
 
 
 @attrs.define(slots=True)

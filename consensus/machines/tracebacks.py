@@ -1,0 +1,31 @@
+"""The traceback of a failed call as text, which its caller receives as a note of the exception.
+
+The text has files, lines and source code, and neither messages nor values of variables. It differs
+between members, so it is never stored in a snapshot or hashed.
+"""
+
+from __future__ import annotations
+
+import traceback
+from itertools import dropwhile
+from typing import Final
+
+FRAMES_MAX: Final = 20
+CAUSES_MAX: Final = 3
+CHARACTERS_MAX: Final = 8000
+
+
+def traceback_text(error: BaseException) -> str:
+    """Return the last frames of an exception and of its causes; "" if it was never raised."""
+    parts: list[str] = []
+    cause: BaseException | None = error
+    while cause is not None and cause.__traceback__ is not None and len(parts) <= CAUSES_MAX:
+        frames = dropwhile(
+            lambda each: each[0].f_globals.get("__package__") == __package__,
+            traceback.walk_tb(cause.__traceback__),
+        )
+        lines = traceback.StackSummary.extract(frames, limit=-FRAMES_MAX).format()
+        title = f"Caused by {type(cause).__name__}" if parts else "Traceback on the member"
+        parts.append(f"{title} (most recent call last):\n{''.join(lines)}")
+        cause = cause.__cause__ or (None if cause.__suppress_context__ else cause.__context__)
+    return "".join(parts).rstrip()[:CHARACTERS_MAX]
