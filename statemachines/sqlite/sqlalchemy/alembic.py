@@ -12,9 +12,9 @@ import re
 from typing import Any, Final
 
 from alembic.ddl.impl import DefaultImpl
+from alembic.ddl.sqlite import SQLiteImpl
 from alembic.util import CommandError
-from sqlalchemy import Connection, Engine, Table, event, exc
-from sqlalchemy.dialects import sqlite
+from sqlalchemy import Connection, Dialect, Engine, Table, event, exc
 from sqlalchemy.pool import ConnectionPoolEntry
 
 from statemachines.sqlite import dbapi
@@ -24,11 +24,19 @@ _WROTE: Final = "raftyard_wrote"
 _READ: Final = re.compile(r"\s*(SELECT|PRAGMA)\b", re.IGNORECASE)
 
 
-def watch_pool(engine: Engine) -> None:
-    """Enforce foreign keys again when a connection returns from a migration to the pool."""
+def register(dialect: Dialect) -> None:
+    """Extend Alembic's implementation for SQLite, which an application may have replaced."""
+    current = DefaultImpl.get_by_dialect(dialect)
+    if not issubclass(current, _ReplicatedImpl):
+        type("RaftyardImpl", (_ReplicatedImpl, current), {"__dialect__": "sqlite"})
+
+
+def watch(engine: Engine) -> None:
+    """Prepare each connection of an engine for migrations, and clean up after them."""
+    event.listen(engine, "engine_connect", lambda connection: register(connection.dialect))
 
     @event.listens_for(engine, "checkin")
-    def enforce(_: Any, entry: ConnectionPoolEntry) -> None:
+    def enforce_foreign_keys(_: Any, entry: ConnectionPoolEntry) -> None:
         driver: Any = entry.driver_connection
         if entry.info.pop(_SUSPENDED, False) and driver is not None:
             if driver.in_transaction:  # the pool does not reset its connections
@@ -75,14 +83,8 @@ def _check_foreign_keys(connection: Connection) -> None:
         raise exc.DBAPIError.instance(None, None, error, dbapi.Error) from error
 
 
-# An application may have registered its own implementation for SQLite, which must stay in effect.
-_Registered: Any = DefaultImpl.get_by_dialect(sqlite.dialect())
-
-
-class RaftyardImpl(_Registered):  # type: ignore[misc]
-    """Alembic selects this class for all SQLite drivers. It changes nothing for the others."""
-
-    __dialect__ = "sqlite"
+class _ReplicatedImpl(SQLiteImpl):
+    """Alembic selects one class for all SQLite drivers. This one changes nothing for the others."""
 
     def __init__(
         self,
@@ -91,11 +93,12 @@ class RaftyardImpl(_Registered):  # type: ignore[misc]
         as_sql: bool,
         transactional_ddl: bool | None,
         *arguments: Any,
+        **options: Any,
     ) -> None:
         self._replicated = dialect.driver.startswith("raftyard")
         if self._replicated and transactional_ddl is None:
             transactional_ddl = True
-        super().__init__(dialect, connection, as_sql, transactional_ddl, *arguments)
+        super().__init__(dialect, connection, as_sql, transactional_ddl, *arguments, **options)
         if self._replicated and not as_sql and connection is not None:
             _suspend_foreign_keys(connection)
 
@@ -105,8 +108,9 @@ class RaftyardImpl(_Registered):  # type: ignore[misc]
         super().emit_begin()
 
     def prep_table_for_batch(self, batch_impl: Any, table: Table) -> None:
-        if self._replicated and not self.as_sql and _enforces_foreign_keys(self.connection):
-            referring = self.connection.exec_driver_sql(
+        connection = self.connection if self._replicated and not self.as_sql else None
+        if connection is not None and _enforces_foreign_keys(connection):
+            referring = connection.exec_driver_sql(
                 "SELECT m.name FROM sqlite_master m, pragma_foreign_key_list(m.name) k "
                 "WHERE m.type = 'table' AND m.name NOT GLOB ? AND k.\"table\" = ? COLLATE NOCASE",
                 (f"{dbapi.RESERVED_PREFIX}*", table.name),

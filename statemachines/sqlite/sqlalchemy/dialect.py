@@ -27,8 +27,9 @@ class RaftyardDialect(SQLiteDialect):
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
         if importlib.util.find_spec("alembic"):
-            # Alembic has no entry points for dialects: the import registers the implementation.
-            importlib.import_module("statemachines.sqlite.sqlalchemy.alembic")
+            from statemachines.sqlite.sqlalchemy.alembic import register
+
+            register(self)  # Alembic's offline mode has a dialect, but no engine
 
     @classmethod
     def import_dbapi(cls) -> Any:
@@ -46,9 +47,9 @@ class RaftyardDialect(SQLiteDialect):
     @classmethod
     def engine_created(cls, engine: Engine) -> None:
         if importlib.util.find_spec("alembic"):
-            from statemachines.sqlite.sqlalchemy.alembic import watch_pool
+            from statemachines.sqlite.sqlalchemy.alembic import watch
 
-            watch_pool(engine)
+            watch(engine)
 
     def create_connect_args(self, url: URL) -> tuple[list[Any], dict[str, Any]]:
         """Translate ``//:SECRET@HOST:PORT/NAME?endpoints=...`` and the driver's options."""

@@ -8,6 +8,8 @@ import sqlalchemy as sa
 from alembic import command
 from alembic.autogenerate import compare_metadata
 from alembic.config import Config
+from alembic.ddl import impl
+from alembic.ddl.sqlite import SQLiteImpl
 from alembic.migration import MigrationContext
 from alembic.operations import Operations
 from alembic.util import CommandError
@@ -122,6 +124,22 @@ def test_a_rebuild_is_refused_in_a_transaction_that_enforces_foreign_keys(projec
         with pytest.raises(CommandError, match="rows of lines"):
             rebuild(connection)
     assert project.rows("lines") == [(7, 1)]
+
+
+def test_an_implementation_of_the_application_keeps_the_rows_too(project, monkeypatch):
+    monkeypatch.setattr(impl, "_impls", dict(impl._impls))
+    project.create()
+    prepared = []
+
+    class OwnImpl(SQLiteImpl):
+        __dialect__ = "sqlite"
+
+        def prep_table_for_batch(self, batch_impl, table):
+            prepared.append(table.name)
+
+    with project.engine.begin() as connection:
+        rebuild(connection)
+    assert (prepared, project.rows("lines")) == (["orders"], [(7, 1)])
 
 
 def test_autogenerate_does_not_see_internal_tables(project):
