@@ -126,7 +126,7 @@ def _run_on_copy(adapter: MethodAdapter, original: RunningCommand, call: Call) -
     kind = type(adapter.machine)
     twin = object.__new__(kind)
     adapter.for_copy(twin)
-    saved = copy_state(adapter.machine)
+    saved = copy_state(adapter.machine, twin)
     put_back(twin, saved._replace(in_class=copy_state(twin).in_class))
     running = original.repetition(twin)
     method, arguments = adapter.table.resolve(decode_call(running.entry.command))

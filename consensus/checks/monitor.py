@@ -21,7 +21,13 @@ from consensus.checks.exchange import Exchange
 from consensus.checks.hashing import StateHasher
 from consensus.checks.observer import UNSTORABLE, MachineObserver, unstorable_problem
 from consensus.checks.problems import Problems
-from consensus.checks.programs import Program, changed_classes, changed_commands, describe_program
+from consensus.checks.programs import (
+    Program,
+    changed_attributes,
+    changed_classes,
+    changed_commands,
+    describe_program,
+)
 from consensus.checks.replay import ReplayCheck
 from consensus.checks.reports import ReportTable, StateHashes
 from consensus.engine import Engine
@@ -30,10 +36,13 @@ from consensus.machines.adapter import Adapter
 from consensus.machines.calls import decode_call
 from consensus.machines.durable import durable_adapters
 from consensus.machines.method_adapter import MethodAdapter
+from consensus.runtime.logs import get_logger
 from consensus.runtime.threadpool import ThreadPool
 from consensus.statemachine import Hashes, Steps
 from consensus.storage.durable import replace_text
 from consensus.types import Entry
+
+log = get_logger(__name__)
 
 TICK_S: Final = 0.25
 IDLE_HASH_DELAY_MS: Final = 250
@@ -94,6 +103,8 @@ class Monitor:
             self.replay.load(directory, program)
         self.changed_commands = set(changed_commands(self._previous, program))
         self.problems.replace("class", dict(changed_classes(self._previous, program)))
+        for warning in changed_attributes(self._previous, program):
+            log.warning(warning)
 
     def observe(self, machine: str, adapter: MethodAdapter) -> MachineObserver | None:
         """Return the observer for a method machine in memory; see ``NodeContext.observe``."""

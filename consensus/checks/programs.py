@@ -16,7 +16,14 @@ from consensus.machines.calls import Call
 from consensus.machines.code import has_stable_commands, own_functions
 from consensus.machines.durable import DurableAdapter
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.shapes import Shape, changed_meaning, missing_shape, shapes_of
+from consensus.machines.shapes import (
+    Shape,
+    changed_initial_values,
+    changed_meaning,
+    initial_values,
+    missing_shape,
+    shapes_of,
+)
 from consensus.machines.signatures import Method, matches_types
 
 FORMAT: Final = 2
@@ -41,6 +48,8 @@ class MachineDescription(TypedDict):
     code: str
     environment: NotRequired[str]
     format: NotRequired[int]
+    initial: NotRequired[dict[str, str]]
+    """See ``initial_values``."""
 
 
 Program = dict[str, MachineDescription]
@@ -67,9 +76,11 @@ def _describe_machine(adapter: Adapter) -> MachineDescription:
         for name in (method.name, *method.mark.former_names)
     }
     classes = shapes_of(adapter.table.codec.classes)
+    state = {} if adapter.is_durable or adapter.own.dump_state else adapter.dump_state()
     return {
         "commands": commands,
         "classes": classes,
+        "initial": initial_values(state, adapter.table.codec.for_state_of(adapter.machine)),
         "format": FORMAT,
         "code": fingerprint(kind, "__init__"),
         "environment": str(adapter.store.environment())
@@ -124,6 +135,13 @@ def changed_classes(before: Program, after: Program) -> Iterator[tuple[str, str]
         for name in sorted(old.keys() & new.keys()):
             if problem := changed_meaning(name, old[name], new[name]):
                 yield name, problem
+
+
+def changed_attributes(before: Program, after: Program) -> Iterator[str]:
+    """Yield a warning for each attribute whose initial value has changed."""
+    for name in sorted(before.keys() & after.keys()):
+        old, new = before[name].get("initial", {}), after[name].get("initial", {})
+        yield from changed_initial_values(name, old, new)
 
 
 def changed_commands(one: Program, other: Program) -> Iterator[tuple[str, str]]:

@@ -375,7 +375,8 @@ class MethodAdapter(Adapter):
     def _state_codec(self) -> ValueCodec:
         if self.own.restore:
             return self.table.compatible_codec
-        return self.table.lenient_codec if self.own.load_state else self.table.codec
+        codec = self.table.lenient_codec if self.own.load_state else self.table.codec
+        return codec.for_state_of(self.machine)
 
     def snapshot(self) -> StateSnapshot:
         return self.observer.snapshot(self.own.snapshot or self.json_snapshot)
@@ -441,7 +442,7 @@ class MethodAdapter(Adapter):
 
     def load_snapshot(self, data: bytes) -> None:
         """Do the work of ``MethodMachine.restore``."""
-        self.load(self.table.codec.loads(b"".join(_own_section([data])).decode()))
+        self.load(self._state_codec().loads(b"".join(_own_section([data])).decode()))
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
         yield from (self.own.restore_steps or self.load_snapshot_steps)(chunks, position)
@@ -453,12 +454,12 @@ class MethodAdapter(Adapter):
             yield None
             self.own.restore(data)
         else:
-            self.load((yield from read_steps(_own_section(chunks), self.table.codec)))
+            self.load((yield from read_steps(_own_section(chunks), self._state_codec())))
 
     def prepare_restore(self, chunks: Iterable[bytes], position: Position) -> Steps[ReplaceState]:
         if self.own.restore or self.own.restore_steps:
             return (yield from super().prepare_restore(chunks, position))
-        return functools.partial(self.load, (yield from read_steps(chunks, self.table.codec)))
+        return functools.partial(self.load, (yield from read_steps(chunks, self._state_codec())))
 
     def load(self, state: Any) -> None:
         """Replace the state with a decoded snapshot."""
