@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from operator import attrgetter
 from typing import Any, Final, NamedTuple, cast
@@ -27,6 +27,7 @@ from consensus.runtime.portal import Job, Portal
 from consensus.types import Applied, Consistency
 
 BATCH_COMMANDS_MAX: Final = 1000
+LEAVE_TIMEOUT_S: Final = 2.0
 _IS_CHECKED: Final = attrgetter("checked")
 
 
@@ -102,6 +103,8 @@ class Dispatcher:
         """Of the unfinished batches, the lowest first."""
         self.open_batches: dict[BatchKind, _CommandBatch] = {}
         self._running: dict[asyncio.Task[None], _CommandBatch] = {}
+        self.on_leave: set[Callable[[], Awaitable[object]]] = set()
+        """Functions that ``leave`` awaits, such as one that gives up a place in a queue."""
 
     async def propose(self, command: bytes, timeout_s: float = PROPOSE_TIMEOUT_S) -> Applied:
         """Replicate bytes as they are; repeat them only if they were certainly not applied."""
@@ -144,6 +147,12 @@ class Dispatcher:
                 if not retry.allows(error):
                     raise (error if link else ReadFailed(str(error))) from None
             await retry.pause()
+
+    async def leave(self) -> None:
+        """Make the last calls of a client or member, before its route or node is stopped."""
+        if tasks := [asyncio.ensure_future(each()) for each in self.on_leave]:
+            for task in (await asyncio.wait(tasks, timeout=LEAVE_TIMEOUT_S))[1]:
+                task.cancel()
 
     async def close(self) -> None:
         """Wait until all commands have an outcome. The node or the route must be stopped."""

@@ -1,4 +1,4 @@
-"""The recent events of each machine.
+"""The recent events of each machine, and the older ones that its named consumers still need.
 
 An event's position is derived from the index of its command, so it is equal on all members.
 """
@@ -14,13 +14,22 @@ from typing import Any, Final
 import attrs
 
 from consensus.errors import EventsCompacted
+from consensus.group.consumers import CONSUMERS_MAX, ConsumerState, decode_command
 from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
+from consensus.machines.results import refusal_result
 from consensus.machines.running import COMMAND_EVENTS_MAX
+from consensus.runtime.logs import get_logger
 from consensus.statemachine import StateSnapshot, Steps
+from consensus.types import Entry
+
+log = get_logger(__name__)
 
 EVENTS_MAX: Final = 50_000
 EVENT_BYTES_MAX: Final = 16 * 1024 * 1024
 """Limits of the history of one machine."""
+UNCONSUMED_MAX: Final = 500_000
+UNCONSUMED_BYTES_MAX: Final = 128 * 1024 * 1024
+"""Its limits while a named consumer has not handled the oldest event."""
 
 Event = tuple[int, str]
 
@@ -30,20 +39,51 @@ def position_after(index: int) -> int:
     return (index + 1) * COMMAND_EVENTS_MAX - 1
 
 
+def describe_missed(machine: str, name: str, missed: int) -> str:
+    """Return the message for a consumer whose next events were dropped."""
+    return (
+        f"the consumer {name!r} of {machine} has missed {missed} events, because it was more than "
+        f"{UNCONSUMED_MAX} events or {UNCONSUMED_BYTES_MAX} bytes behind. Repair their effects "
+        "from the state, call unsubscribe(), and subscribe again"
+    )
+
+
 @attrs.define
 class _History:
     events: deque[Event] = attrs.Factory(deque)
     size: int = 0
     dropped: int = 0
     """Position of the last event that was dropped."""
+    consumers: dict[str, ConsumerState] = attrs.Factory(dict)
+    groups: list[tuple[int, str]] = attrs.Factory(list)
+    """The first position and the identity of each group that has emitted events. It is kept only
+    while there are consumers."""
 
     def extend(self, events: Iterable[Event]) -> None:
         for position, text in events:
             self.events.append((position, text))
             self.size += len(text)
+
+    def exceeds(self, share: float) -> bool:
+        """Return whether it holds more than a share of the limits for unconsumed events."""
+        return len(self.events) > UNCONSUMED_MAX * share or self.size > UNCONSUMED_BYTES_MAX * share
+
+    def behind(self) -> list[str]:
+        """Return the consumers that still need the oldest event."""
+        oldest = self.events[0][0]
+        return [name for name, each in self.consumers.items() if each.position < oldest]
+
+    def trim(self, machine: str) -> None:
         while len(self.events) > EVENTS_MAX or self.size > EVENT_BYTES_MAX:
+            if self.consumers and self.behind() and not self.exceeds(1):
+                return
             self.dropped, text = self.events.popleft()
             self.size -= len(text)
+            for name, state in self.consumers.items():
+                if state.position < self.dropped:
+                    self.consumers[name] = attrs.evolve(state, missed=state.missed + 1)
+                    if not state.missed:
+                        log.error("a consumer has missed events", machine=machine, consumer=name)
 
 
 class EventHistory:
@@ -56,9 +96,66 @@ class EventHistory:
     def __bool__(self) -> bool:
         return bool(self._machines)
 
-    def add(self, machine: str, index: int, texts: Sequence[str]) -> None:
-        """Add the events of the command at ``index``."""
-        self._machines[machine].extend(enumerate(texts, index * COMMAND_EVENTS_MAX))
+    def add(self, machine: str, index: int, texts: Sequence[str], group: str = "") -> None:
+        """Add the events of the command at ``index``; ``group`` is the group's identity there."""
+        history, first = self._machines[machine], index * COMMAND_EVENTS_MAX
+        if history.groups and history.groups[-1][1] != group:
+            history.groups.append((first, group))
+        history.extend(enumerate(texts, first))
+        history.trim(machine)
+
+    def apply(self, entry: Entry, group: str = "") -> Any:
+        """Apply a command of a consumer. Its result is the position; None if another process owns it."""
+        call = decode_command(entry.command)
+        machine, name = call.arguments["machine"], call.arguments["name"]
+        history = self._machines[machine]
+        state = history.consumers.get(name)
+        if call.method == "remove":
+            history.consumers.pop(name, None)
+            if not history.consumers:
+                history.groups = []
+            history.trim(machine)
+            return state is not None
+        if state is None and call.method == "claim":
+            if len(history.consumers) >= CONSUMERS_MAX:
+                return refusal_result(f"{machine} has {CONSUMERS_MAX} consumers; remove some first")
+            state = ConsumerState(max(history.dropped, self._start))
+            history.groups = history.groups or [(0, group)]
+        if state is None or (state := state.after(call, entry.clock_ms)) is None:
+            return None
+        if state.position >= history.dropped:  # it had received the events before they were dropped
+            state = attrs.evolve(state, missed=0)
+        history.consumers[name] = state
+        history.trim(machine)
+        return state.position
+
+    def consumers(self, machine: str) -> dict[str, ConsumerState]:
+        """Return the consumers of a machine by name."""
+        return dict((self._machines.get(machine) or _History()).consumers)
+
+    def count_after(self, machine: str, position: int) -> int:
+        """Return how many of the events that are kept follow a position."""
+        events = (self._machines.get(machine) or _History()).events
+        return len(events) - bisect.bisect_right(events, position, key=itemgetter(0))
+
+    def event_id(self, machine: str, position: int) -> str:
+        """Return the ID of an event of a machine that has consumers. A restore keeps it."""
+        groups = self._machines[machine].groups
+        _, group = groups[bisect.bisect_right(groups, position, key=itemgetter(0)) - 1]
+        return f"{group or 0}-{position}"
+
+    def problems(self) -> Iterator[str]:
+        """Yield a message for each consumer that has missed events, or is close to that."""
+        for machine, history in self._machines.items():
+            for name, state in history.consumers.items():
+                if state.missed:
+                    yield f"warning: {describe_missed(machine, name, state.missed)}"
+            for name in history.behind() if history.exceeds(0.5) else ():
+                yield (
+                    f"warning: the consumer {name!r} of {machine} is {len(history.events)} events "
+                    f"behind, and misses events beyond {UNCONSUMED_MAX} or {UNCONSUMED_BYTES_MAX} "
+                    "bytes. Run it, or remove it with unsubscribe()"
+                )
 
     def read(self, machine: str, after: int, limit: int) -> list[Event]:
         """Return up to ``limit`` events after a position; after 0, the oldest ones that are kept.
@@ -78,11 +175,17 @@ class EventHistory:
 
     def snapshot(self) -> StateSnapshot:
         """Return a frozen copy for ``load_steps``."""
-        copies = [(name, each.dropped, list(each.events)) for name, each in self._machines.items()]
+        copies = [
+            (name, each.dropped, list(each.events), dict(each.consumers), list(each.groups))
+            for name, each in self._machines.items()
+        ]
 
         def lines() -> Iterator[Any]:
             yield "", self._start, []
-            for name, dropped, events in copies:
+            for name, dropped, events, consumers, groups in copies:
+                if consumers:  # only then, because release 0.2.0 cannot read this line
+                    states = {key: attrs.astuple(each) for key, each in consumers.items()}
+                    yield name, dropped, [], states, groups
                 for first in range(0, len(events) or 1, LINE_ITEMS):
                     yield name, dropped, events[first : first + LINE_ITEMS]
 
@@ -92,9 +195,20 @@ class EventHistory:
         """Fill a new history from a snapshot."""
         return read_lines(chunks, self._load)
 
-    def _load(self, machine: str, dropped: int, events: list[Event]) -> None:
-        if machine:
-            self._machines[machine].dropped = dropped
-            self._machines[machine].extend(events)
-        else:
+    def _load(
+        self,
+        machine: str,
+        dropped: int,
+        events: list[Event],
+        consumers: dict[str, list[Any]] | None = None,
+        groups: Iterable[tuple[int, str]] = (),
+    ) -> None:
+        if not machine:
             self._start = dropped
+            return
+        history = self._machines[machine]
+        history.dropped = dropped
+        history.extend(events)
+        if consumers:
+            history.consumers = {name: ConsumerState(*each) for name, each in consumers.items()}
+            history.groups = [(first, group) for first, group in groups]
