@@ -5,12 +5,14 @@ from __future__ import annotations
 import abc
 import asyncio
 from collections.abc import Callable, Collection, Sequence
+from time import perf_counter
 from typing import Any, Final
 
 from consensus.calls.polls import Poll, PollResult, Polls
 from consensus.errors import Halted, ProposalDropped, ReadFailed, Stopped, Unsupported
 from consensus.machines.machine_set import MachineSet
 from consensus.node.node import Node
+from consensus.runtime.stats import CallStats
 from consensus.types import Applied, Caller, Consistency
 
 Outcome = Applied | Exception
@@ -97,6 +99,7 @@ class NodeLink(Link):
         """Whether the node is being replaced, so that calls wait for the next one."""
         self.will_restart: Callable[[], bool] = lambda: False
         """Whether the host replaces a node that asks for that. It may not have noticed it yet."""
+        self.stats = CallStats()
         self._polls = Polls()
 
     def machines(self) -> Collection[str]:
@@ -111,8 +114,15 @@ class NodeLink(Link):
     ) -> Sequence[Outcome]:
         if self.restarting or (self.node.is_halted() and self._is_replaced(self.node)):
             raise ProposalDropped(_REBUILDING)
-        if checked:
-            return await self.node.propose_batch(commands, timeout_s)
+        began_s = perf_counter()
+        try:
+            if checked:
+                return await self.node.propose_batch(commands, timeout_s)
+            return await self._check_and_propose(commands, timeout_s)
+        finally:
+            self.stats.commands.observe(perf_counter() - began_s, len(commands))
+
+    async def _check_and_propose(self, commands: list[bytes], timeout_s: float) -> list[Outcome]:
         accepted, refused = [], {}
         for place, command in enumerate(commands):
             try:
@@ -125,13 +135,15 @@ class NodeLink(Link):
         return outcomes
 
     async def query(self, request: Any, consistency: Consistency, timeout_s: float) -> Any:
-        node = self.node
+        node, began_s = self.node, perf_counter()
         try:
             if not self.restarting:
                 return await node.query(request, consistency, timeout_s)
         except (Halted, Stopped):
             if not self._is_replaced(node):
                 raise
+        finally:
+            self.stats.queries.observe(perf_counter() - began_s)
         raise ReadFailed(_REBUILDING)
 
     async def poll(self, poll: Poll, timeout_s: float) -> PollResult:

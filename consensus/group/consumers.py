@@ -38,6 +38,8 @@ class ConsumerState:
         owner: names the process; empty if there is none.
         expires_ms: the time from which another process can claim the consumer.
         ttl_ms: how long each command of the owner renews its claim.
+        group: the identity of the group at the claim. A restore ends the claim, because the owner
+            may report positions of events that the restored group never had.
     """
 
     position: int
@@ -45,15 +47,16 @@ class ConsumerState:
     owner: str = ""
     expires_ms: int = 0
     ttl_ms: int = 0
+    group: str = ""
 
-    def after(self, call: Call, now_ms: int) -> ConsumerState | None:
+    def after(self, call: Call, now_ms: int, group: str) -> ConsumerState | None:
         """Return the state after a command of a process, or None if the command is refused."""
         arguments = call.arguments
         is_owner = arguments["owner"] == self.owner
         if call.method == "claim" and (is_owner or not self.owner or self.expires_ms <= now_ms):
             owner, ttl_ms = arguments["owner"], arguments["ttl_ms"]
-            return ConsumerState(self.position, self.missed, owner, now_ms + ttl_ms, ttl_ms)
-        if call.method == "advance" and is_owner:
+            return ConsumerState(self.position, self.missed, owner, now_ms + ttl_ms, ttl_ms, group)
+        if call.method == "advance" and is_owner and group == self.group:
             position = max(self.position, arguments["position"])
             return attrs.evolve(self, position=position, expires_ms=now_ms + self.ttl_ms)
         if call.method == "release" and is_owner:

@@ -105,7 +105,7 @@ class EventHistory:
         history.trim(machine)
 
     def apply(self, entry: Entry, group: str = "") -> Any:
-        """Apply a command of a consumer. Its result is the position; None if another process owns it."""
+        """Apply a command of a consumer. Returns its position; None if it has another owner."""
         call = decode_command(entry.command)
         machine, name = call.arguments["machine"], call.arguments["name"]
         history = self._machines[machine]
@@ -121,7 +121,7 @@ class EventHistory:
                 return refusal_result(f"{machine} has {CONSUMERS_MAX} consumers; remove some first")
             state = ConsumerState(max(history.dropped, self._start))
             history.groups = history.groups or [(0, group)]
-        if state is None or (state := state.after(call, entry.clock_ms)) is None:
+        if state is None or (state := state.after(call, entry.clock_ms, group)) is None:
             return None
         if state.position >= history.dropped:  # it had received the events before they were dropped
             state = attrs.evolve(state, missed=0)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from time import perf_counter
 from typing import Any, Final
 
 from consensus.calls.links import NodeLink
@@ -30,8 +31,11 @@ class CallRoutes:
         command, timeout_s = await _call_of(request), wire.decode_timeout_s(request)
         if (key := self._key_of(request)) is not None:
             command = headers.keyed(key, command)
-        node = self._link.node
-        applied = await node.propose(command, timeout_s, leader_timeout_s=LEADER_TIMEOUT_S)
+        node, began_s = self._link.node, perf_counter()
+        try:
+            applied = await node.propose(command, timeout_s, leader_timeout_s=LEADER_TIMEOUT_S)
+        finally:
+            self._link.stats.commands.observe(perf_counter() - began_s)
         if key is not None and type(applied.result) is ErrorResult:
             with suppress(Refused, CommandFailed):
                 raise_error(applied.result)  # OutcomeUnknown if the first result was not kept
