@@ -25,7 +25,7 @@ $(VENV)/.product: $(BIN)/python setup.cfg setup.py pyproject.toml constraints.tx
 	@touch $@
 
 $(VENV)/.dev: $(VENV)/.product
-	$(INSTALL) --constraint constraints.txt --editable '.[test,dev]'
+	$(INSTALL) --constraint constraints.txt --editable '.[test,dev,docs]'
 	@touch $@
 
 $(ESLINT): .ci/eslint/package-lock.json | $(VENV)/.dev
@@ -63,8 +63,11 @@ fix: $(VENV)/.dev ## Rewrite what can be rewritten: format and lint fixes
 proto: $(VENV)/.dev ## Regenerate the protobuf modules from the .proto files
 	.ci/protoc $(wildcard kvstore/pb/*.proto) consensus/transport/wire.proto
 
-docs: $(VENV)/.dev ## Generate docs/API.md from the docstrings
-	$(BIN)/python docs/generate_api.py
+docs: $(VENV)/.dev ## Build the manual into site/; fails on a warning or a broken link
+	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build
+
+docs-serve: docs ## Show the manual at http://127.0.0.1:8000; Ctrl-C stops it
+	$(BIN)/python -m http.server --bind 127.0.0.1 --directory site 8000
 
 bench: setup ## Measure kvstore next to etcd, and the library next to its peers
 	$(BIN)/python -m benchmarks.report --large-store 10000000 --output .setup/performance
@@ -74,11 +77,11 @@ bench: setup ## Measure kvstore next to etcd, and the library next to its peers
 	$(BIN)/python -m benchmarks.startup
 
 upgrade: $(BIN)/python ## Install the newest packages, and write their versions to constraints.txt
-	$(INSTALL) --upgrade --upgrade-strategy eager --editable '.[test,dev]'
+	$(INSTALL) --upgrade --upgrade-strategy eager --editable '.[test,dev,docs]'
 	{ grep '^#' constraints.txt; $(BIN)/python -m pip freeze --exclude-editable; } >$(VENV)/constraints.txt
 	mv $(VENV)/constraints.txt constraints.txt
 
 clean: ## Remove the virtual environment and caches
-	rm -rf $(VENV) .setup .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis *.egg-info build kvstore/*/*.so .ci/eslint/node_modules
+	rm -rf $(VENV) .setup .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis *.egg-info build site kvstore/*/*.so .ci/eslint/node_modules
 
-.PHONY: help install run test test-all coverage setup check fix proto docs bench upgrade clean
+.PHONY: help install run test test-all coverage setup check fix proto docs docs-serve bench upgrade clean

@@ -1,0 +1,103 @@
+"""The pages of the reference, as instructions for mkdocstrings."""
+
+from __future__ import annotations
+
+import inspect
+import json
+import sqlite3
+from collections.abc import Iterator
+from typing import Any
+
+import griffe
+
+from consensus import Replica
+from consensus.engines.native.options import DEFAULTS, MemberOptions
+from docs.tools.public import INTERNAL, TOPICS, is_definition, main_paths, public_names, topic_of
+
+
+def pages() -> dict[str, str]:
+    """Return the Markdown of each page by its path in the site."""
+    found = {f"reference/{key}.md": _topic(key) for key in TOPICS}
+    found["reference/options.md"] = _options()
+    return {path: "\n\n".join(paragraphs) + "\n" for path, paragraphs in found.items()}
+
+
+def contents() -> str:
+    """Return a list of links to the topics."""
+    links = [f"- [{topic.title}](reference/{key}.md)" for key, topic in TOPICS.items()]
+    links.insert(1, "- [Options of Replica](reference/options.md)")
+    return "\n".join(links)
+
+
+def _topic(key: str) -> Iterator[str]:
+    first = TOPICS[key].first.split()
+
+    def order(path: str) -> tuple[int, str]:
+        name = path.rpartition(".")[2]
+        return (first.index(name) if name in first else len(first), name.lower())
+
+    yield f"# {TOPICS[key].title}"
+    if key == "replica":
+        yield "[Options of Replica](options.md) lists every argument with its default."
+    aliases = []
+    for path in sorted((path for path in public_names() if topic_of(path) == key), key=order):
+        item = public_names()[path]
+        if is_definition(item) and (main := main_paths()[item]) != path:
+            aliases.append(f"| `{path}` | [`{main}`][{main}] |")
+        elif getattr(sqlite3, name := path.rpartition(".")[2], ...) is item:
+            aliases.append(f"| `{path}` | `sqlite3.{name}` |")
+        else:
+            yield f"::: {path}\n    options: {json.dumps(_selection(item))}"
+    if aliases:
+        yield "## Other import paths"
+        yield "\n".join(["| name | is the same as |", "|---|---|", *aliases])
+
+
+def _selection(item: Any) -> dict[str, list[str]]:
+    """Select a class's own members, and those of bases that the reference does not describe."""
+    if not inspect.isclass(item):
+        return {}
+    described = [base for base in item.__mro__[1:] if base in main_paths()]
+    hidden = [
+        base
+        for base in item.__mro__[1:]
+        if is_definition(base) and not any(base in each.__mro__ for each in described)
+    ]
+    names = {name for base in hidden for name in (*vars(base), *inspect.get_annotations(base))}
+    return {
+        "inherited_members": sorted(name for name in names if name[0] != "_"),
+        "filters": ["!^_", *(f"!^{name}$" for name in sorted(INTERNAL.get(item, ())))],
+    }
+
+
+def _options() -> Iterator[str]:
+    yield "# Options of Replica"
+    yield (
+        "These are all arguments of [`Replica`][consensus.Replica]. Those from `cluster` on "
+        "configure the engine, and [`NativeEngine`][consensus.engines.native.NativeEngine] takes "
+        "them too. `raftyard serve` has [flags](commands.md#raftyard-serve) instead."
+    )
+    texts = _arguments(Replica) | _arguments(MemberOptions)
+    options = {
+        name: (parameter.annotation, parameter.default)
+        for name, parameter in inspect.signature(Replica).parameters.items()
+        if parameter.kind is not parameter.VAR_KEYWORD
+    }
+    for name, annotation in MemberOptions.__annotations__.items():
+        options[name] = (annotation.__forward_arg__, DEFAULTS[name])
+    for name, (annotation, default) in options.items():
+        value = "Required" if default is inspect.Parameter.empty else f"Default: `{default!r}`"
+        yield f"## `{name}`"
+        yield f"{value}. Type: `{annotation}`."
+        yield texts[name][0].upper() + texts[name][1:]
+
+
+def _arguments(item: type) -> dict[str, str]:
+    """Return the descriptions in the section ``Args`` of a docstring."""
+    sections = griffe.Docstring(item.__doc__ or "").parse("google", warnings=False)
+    return {
+        parameter.name: parameter.description
+        for section in sections
+        if section.kind is griffe.DocstringSectionKind.parameters
+        for parameter in section.value
+    }

@@ -1,0 +1,135 @@
+"""An extension of Griffe, which reads the source for mkdocstrings.
+
+It adds what only the running program knows: the values of defaults, the constructors that attrs
+writes, and the methods that ``blocking`` declares.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import enum
+import inspect
+import re
+import textwrap
+from typing import Any
+
+import attrs
+import griffe
+
+from consensus.calls.callers import blocking
+from docs.tools.public import is_definition, main_paths
+
+_LITERAL_BLOCK = re.compile(r"::\n((?:\n|    .*\n)+)")
+_DOCTEST = re.compile(r"^>>> .*\n(?:.+\n)*", re.MULTILINE)
+_WRAPPED_EXCEPTIONS = re.compile(r"^(    \w+,(?: \w+,)*)\n +", re.MULTILINE)
+
+
+class Signatures(griffe.Extension):
+    """Completes the public classes and functions of a package."""
+
+    def on_package(self, *, pkg: griffe.Module, **_: Any) -> None:
+        items = {each for item in main_paths() for each in getattr(item, "__mro__", [item])}
+        for item in filter(is_definition, items):
+            if item.__module__.partition(".")[0] != pkg.name:
+                continue
+            found = _find(pkg, item)
+            if isinstance(found, griffe.Class):
+                _complete_class(found, item)
+            elif isinstance(found, griffe.Function):
+                _complete_function(found, item)
+
+
+def _find(near: griffe.Object, item: Any) -> Any:
+    """Return what Griffe has read about a class or function, if the source defines it."""
+    with contextlib.suppress(KeyError):
+        return near.modules_collection[f"{item.__module__}.{item.__qualname__}"]
+    return None
+
+
+def _complete_class(found: griffe.Class, item: type) -> None:
+    _convert_docstring(found)
+    for name, value in vars(item).items():
+        member = found.members.get(name)
+        if isinstance(value, blocking):
+            member = _blocking_method(found, name, value.method)
+            found.set_member(name, member)
+            value = value.method
+        elif member is None and name[0] != "_" and inspect.isclass(value):
+            found.set_member(
+                name, griffe.Attribute(name, value=value.__name__, lineno=found.lineno)
+            )
+        if isinstance(member, griffe.Function):
+            member.docstring = member.docstring or _inherited_docstring(member, item)
+            _complete_function(member, getattr(value, "__func__", value))
+    if attrs.has(item) and "__init__" not in found.members:
+        found.set_member("__init__", _constructor(found, item))
+
+
+def _blocking_method(owner: griffe.Class, name: str, method: Any) -> griffe.Function:
+    original = _find(owner, method)
+    own = owner.members[name].docstring
+    text = own.value if own else inspect.getdoc(method)
+    return griffe.Function(
+        name,
+        parameters=griffe.Parameters(*map(copy.copy, original.parameters)),
+        returns=original.returns,
+        docstring=_docstring(text, owner),
+        lineno=owner.members[name].lineno,
+    )
+
+
+def _inherited_docstring(method: griffe.Function, owner: type) -> griffe.Docstring | None:
+    if method.name == "__init__":
+        return None
+    return _docstring(inspect.getdoc(getattr(owner, method.name)), method)
+
+
+def _docstring(text: str | None, parent: griffe.Object) -> griffe.Docstring | None:
+    return griffe.Docstring(text, parent=parent) if text else None
+
+
+def _constructor(found: griffe.Class, item: type) -> griffe.Function:
+    kinds = griffe.ParameterKind
+    parameters = [griffe.Parameter("self", kind=kinds.positional_or_keyword)]
+    for field in attrs.fields(item):
+        if field.init:
+            kind = kinds.keyword_only if field.kw_only else kinds.positional_or_keyword
+            default = None if field.default is attrs.NOTHING else _literal(field.default) or "..."
+            annotation = getattr(found.members.get(field.name), "annotation", None) or field.type
+            parameters.append(
+                griffe.Parameter(field.alias, annotation=annotation, kind=kind, default=default)
+            )
+        if isinstance(attribute := found.members.get(field.name), griffe.Attribute):
+            attribute.value = None
+    return griffe.Function("__init__", parameters=griffe.Parameters(*parameters))
+
+
+def _complete_function(found: griffe.Function, function: Any) -> None:
+    """Show the value of each default instead of the name of its constant."""
+    if found.docstring:
+        found.docstring.parent = found
+    _convert_docstring(found)
+    if callable(function):
+        for name, parameter in inspect.signature(function).parameters.items():
+            if name in found.parameters and (value := _literal(parameter.default)):
+                found.parameters[name].default = value
+
+
+def _literal(value: Any) -> str | None:
+    if isinstance(value, enum.Enum):
+        return f"{type(value).__name__}.{value.name}"
+    is_simple = value in (None, ()) or isinstance(value, str | bytes | int | float)
+    return repr(value) if is_simple else None
+
+
+def _convert_docstring(found: griffe.Object) -> None:
+    """Fence code examples, and put each list of exceptions on one line."""
+
+    def fence(block: re.Match[str]) -> str:
+        return f":\n\n```python\n{textwrap.dedent(block[1]).strip()}\n```\n\n"
+
+    if found.docstring and "```" not in found.docstring.value:
+        text = _LITERAL_BLOCK.sub(fence, found.docstring.value + "\n")
+        text = _DOCTEST.sub(r"```pycon\n\g<0>```\n", text)
+        found.docstring.value = _WRAPPED_EXCEPTIONS.sub(r"\1 ", text).strip()

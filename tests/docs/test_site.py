@@ -1,0 +1,147 @@
+"""The site builds without a warning, has the complete reference, and works in a browser."""
+
+from __future__ import annotations
+
+import functools
+import html
+import http.server
+import importlib
+import inspect
+import json
+import re
+import subprocess
+import sys
+import threading
+from importlib.util import find_spec
+
+import pytest
+
+from consensus import Replica
+from consensus.engines.native.options import DEFAULTS
+from docs.tools.public import INTERNAL, MODULES, PACKAGES, main_paths
+from tests.chaos.report.browser import chromium
+from tests.docs.manual import ROOT
+from tests.interop import require_program, unavailable
+from tests.upgrade.surface import _public
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.xdist_group("site")]
+
+
+def build(*arguments):
+    if not find_spec("mkdocs"):
+        unavailable("MkDocs is not installed: pip install '.[docs]'")
+    command = [sys.executable, "-m", "mkdocs", "build", *arguments]
+    return subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("site")
+    built = build("--site-dir", directory)
+    assert built.returncode == 0, built.stderr
+    return directory
+
+
+@pytest.fixture(scope="module")
+def reference(site):
+    return "".join(page.read_text() for page in site.glob("reference/*/index.html"))
+
+
+def text_of(markup):
+    return html.unescape(re.sub(r"<[^>]*>", "", markup))
+
+
+def test_a_broken_link_fails_the_build(tmp_path):
+    (tmp_path / "pages").mkdir()
+    (tmp_path / "pages/index.md").write_text("[a](missing.md) [b](#nowhere)")
+    (tmp_path / "mkdocs.yml").write_text(
+        f"INHERIT: {ROOT / 'mkdocs.yml'}\ndocs_dir: pages\nhooks: []\nplugins: []\nnav: [index.md]"
+    )
+    built = build("--config-file", tmp_path / "mkdocs.yml")
+    assert built.returncode != 0
+    assert re.search(r"WARNING.*missing\.md", built.stderr)
+    assert re.search(r"WARNING.*#nowhere", built.stderr)
+
+
+def test_every_public_name_and_member_is_described(reference):
+    anchors = set(re.findall(r'<h\d id="([\w.]+)"', reference))
+    aliases = set(re.findall(r"<td><code>([\w.]+)</code></td>", reference))
+    missing = []
+    for module in map(importlib.import_module, MODULES):
+        for path, _ in _public(module):
+            name, _, member = path.partition(".")
+            member = member.removesuffix("_v0")  # PySyncObj's second name of a replicated method
+            item = getattr(module, name)
+            if member:
+                owners = [main_paths()[each] for each in item.__mro__ if each in main_paths()]
+                found = any(f"{owner}.{member}" in anchors for owner in owners)
+                found = found or member in INTERNAL.get(item, ())
+            elif inspect.ismodule(item):
+                found = item.__name__ in MODULES
+            else:
+                found = f"{module.__name__}.{name}" in anchors | aliases
+            if not found:
+                missing.append(f"{module.__name__}.{path}")
+    assert missing == []
+    assert "consensus.Node.propose" in anchors
+    assert "consensus.Node.committed" not in anchors
+
+
+def test_every_option_of_replica_has_its_default(site):
+    text = " ".join(text_of((site / "reference/options/index.html").read_text()).split())
+    defaults = {name: each.default for name, each in inspect.signature(Replica).parameters.items()}
+    del defaults["name"], defaults["engine_options"]
+    for name, default in (DEFAULTS | defaults).items():
+        assert f" {name}¶ Default: {default!r}." in text
+
+
+def test_signatures_show_values_and_blocking_methods(site):
+    text = "".join(text_of((site / "reference/replica/index.html").read_text()).split())
+    assert "timeout_s:float=30.0" in text
+    assert "backup(path:Path|str," in text
+
+
+def test_the_manual_imports_only_public_modules():
+    manual = "".join(path.read_text() for path in ROOT.glob("docs/*.md"))
+    imported = set(re.findall(r"^from ([\w.]+) import ", manual, re.MULTILINE))
+    own = {name for name in imported if name.partition(".")[0] in PACKAGES}
+    assert "consensus" in own
+    assert own <= set(MODULES)
+    overview = (ROOT / "docs/REFERENCE.md").read_text()
+    assert [name for name in MODULES if f"`{name}`" not in overview] == []
+
+
+@pytest.fixture
+def url(site):
+    handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=site)
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
+        thread = threading.Thread(target=server.serve_forever)
+        thread.start()
+        yield f"http://127.0.0.1:{server.server_port}/"
+        server.shutdown()
+        thread.join()
+
+
+SEARCHES = {"backup": "BACKUP/", "election_timeout_ms": "reference/options/"}
+FIRST_RESULTS = """[...document.querySelectorAll('.md-search-result__item > a:first-child')]
+    .slice(0, 3).map(link => link.href)"""
+
+
+@pytest.mark.parametrize("width", [1280, 375])
+def test_pages_fit_and_searches_find_them(url, width, tmp_path):
+    with chromium(require_program("chromium"), tmp_path) as page:
+        metrics = {"width": width, "height": 800, "deviceScaleFactor": 1, "mobile": False}
+        page.call("Emulation.setDeviceMetricsOverride", **metrics)
+        for path in "reference/replica/", "HOSTING/", "":
+            page.call("Page.navigate", url=url + path)
+            page.wait_for(f"location.href == '{url}{path}' && document.readyState == 'complete'")
+            assert page.evaluate("document.documentElement.scrollWidth") <= width
+        page.click(".md-search__input" if width > 1000 else ".md-header__button[for=__search]")
+        page.wait_for("document.querySelector('.md-search-result__meta').innerText.match(/Type/)")
+        for words, path in SEARCHES.items():
+            page.evaluate("document.querySelector('.md-search__input').select()")
+            page.call("Input.insertText", text=words)
+            page.call("Input.dispatchKeyEvent", type="keyUp")
+            page.wait_for(f"{FIRST_RESULTS}.some(link => link.includes({json.dumps(path)}))")
+        assert page.problems() == []
+        assert [each for each in page.requests() if not each.startswith((url, "data:"))] == []
