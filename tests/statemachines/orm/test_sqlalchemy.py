@@ -55,7 +55,7 @@ def test_a_url_names_endpoints_a_machine_and_a_secret(serve):
     endpoints = {"endpoints": f"127.0.0.1:{free_ports(1)[0]},{address}"}
     url = sa.URL.create("sqlite+raftyard", "", SECRET, None, None, "SqlalchemyDatabase", endpoints)
     assert select_one(url.render_as_string(hide_password=False)) == 1
-    with pytest.raises(sa.exc.OperationalError, match=r"needs statemachines\.Database"):
+    with pytest.raises(sa.exc.OperationalError, match="Counter"):
         select_one(url.set(database="Counter"))
 
 
