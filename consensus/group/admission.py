@@ -17,6 +17,7 @@ from consensus.checks.programs import missing_part
 from consensus.engine import Engine
 from consensus.errors import ConsensusError, InvalidCommand, ProposalDropped
 from consensus.group import headers
+from consensus.group.consumers import CONSUMERS
 from consensus.machines.calls import Call, decode_call
 from consensus.machines.durable import durable_adapters
 from consensus.machines.method_adapter import MethodAdapter
@@ -89,7 +90,7 @@ class Admission:
         for place, command in enumerate(commands if programs else ()):
             try:
                 name, call = self._decode(command)
-                for member, program in programs.items():
+                for member, program in programs.items() if name != CONSUMERS else ():
                     if lack := missing_part(program, name, call):
                         raise InvalidCommand(
                             f"the call was not logged, because the program of member {member} "

@@ -21,6 +21,7 @@ from consensus.errors import InvalidCommand
 from consensus.failures.resolver import Resolver
 from consensus.failures.votes import NO_EFFECT, UNKNOWN_EFFECT
 from consensus.group import headers
+from consensus.group.consumers import CONSUMERS
 from consensus.group.events import EventHistory
 from consensus.group.records import CallRecords
 from consensus.group.snapshots import CALLS, EVENTS
@@ -38,6 +39,7 @@ from consensus.statemachine import (
     StateSnapshot,
     Step,
     Steps,
+    apply_in_slices,
     failed_entry,
     run_steps,
 )
@@ -199,6 +201,8 @@ class GroupMachine(StateMachine):
                 self._monitor.check_replay(name, run)
 
     def _apply_run(self, name: str, entries: Sequence[Entry]) -> Steps[list[Any]]:
+        if name == CONSUMERS:
+            return apply_in_slices(self.events.apply, entries)
         return self._router.apply_steps(name, entries)
 
     def _results_before(self, failure: UncertainFailure, name: str) -> list[Any]:
@@ -255,6 +259,8 @@ class GroupMachine(StateMachine):
                 continue
             if name != current:
                 current = name
+                if name == CONSUMERS:  # its place among the events must not depend on the batch
+                    durable_runs.clear()
                 run = durable_runs.setdefault(name, []) if name in self._durable else []
                 if not run:
                     runs.append((name, run))

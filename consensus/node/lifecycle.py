@@ -215,6 +215,7 @@ class NodeLifecycle:
             problems=(
                 *filter(None, [self._resolver.problem()]),
                 *self.group.monitor.problems.texts(),
+                *self.group.machine.events.problems(),
             ),
             paused_index=self._resolver.paused_index,
         )
