@@ -78,6 +78,7 @@ nav:
           - CALLS.md
           - RECIPES.md
           - SQLITE.md
+          - DBAPI.md
           - ORM.md
           - TESTING.md
           - HOSTING.md
@@ -108,8 +109,8 @@ nav:
           - HTTP.md
   - kvstore:
       - Tutorial:
-          - KVSTORE.md
-          - KVSTORE.zh-CN.md
+          - Start a cluster: KVSTORE.md
+          - 中文: KVSTORE.zh-CN.md
       - Guides:
           - DEPLOYMENT.md
           - OPERATIONS.md
@@ -125,7 +126,6 @@ nav:
           - reference/chaos.md
       - Results:
           - results/matrix.md
-          - results/DAMAGE.md
           - results/MUTANTS.md
           - results/REPLAYED_BUGS.md
   - Project:

@@ -186,7 +186,7 @@ Each row is a bug put into the engine on purpose. The test is the one of the sui
 it. The simulator had {effort.seeds} seeds of {effort.seconds:g} simulated seconds each, the model
 checker {effort.states:,} states in each scope (for the core's bugs only). A dash: not found within
 these limits.
-Made by `chaos mutants --out docs/results/MUTANTS.md`.
+Made by `chaos mutants --out FILE`.
 
 {_summary(rows)}
 

@@ -147,7 +147,7 @@ def table_of(outcomes: Sequence[Outcome], cells: Sequence[Cell] = CELLS) -> Tabl
 
 
 def markdown_of(outcomes: Sequence[Outcome]) -> str:
-    """Return the same as a table of Markdown, for docs/results/DAMAGE.md."""
+    """Return the same as a table of Markdown."""
     lines = [
         "| what | how | when | done | detected after | well after | its process | it says |",
         "|---|---|---|---|---|---|---|---|",

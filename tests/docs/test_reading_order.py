@@ -1,0 +1,17 @@
+"""The procedures for a group work from the top of their pages to the bottom."""
+
+import contextlib
+
+import pytest
+
+from tests.examples.test_shop import Reader
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+
+
+def test_hosting_and_then_backup(tmp_path):
+    with contextlib.closing(Reader(tmp_path)) as reader:
+        reader.follow("HOSTING")
+        reader.follow("BACKUP")
+        assert not list(tmp_path.glob("m?.raftyard"))
+        assert reader.run("raftyard query available item=tea") == "9\n"
