@@ -49,6 +49,8 @@ def join(run: Run, through: int = 0) -> Work:
     known = run.member(through)
     if len(run.members) >= MEMBERS_MAX or known.is_leaving or not known.is_voter:
         raise Skip
+    if known.was_rebuilt and run.is_changing and (run.faults or run.has_plain_machine):
+        raise Skip  # it may not answer before a later step, for which the start would wait
     member = run.join(run.replica(known).name)
     replica = run.group.replicas[member.name]
 

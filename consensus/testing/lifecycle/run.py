@@ -92,6 +92,7 @@ class Run:
         self, subjects: Sequence[Subject], setup: Setup, patience_s: float, options: dict[str, Any]
     ) -> None:
         self.subjects = {subject.name: subject for subject in subjects}
+        self.has_plain_machine = any(subject.is_plain for subject in subjects)
         self.setup = setup
         self.patience_s = patience_s
         self.records = Records()
@@ -215,7 +216,10 @@ class Run:
         self._used_names += 1
         member = Member(name, self.earlier, bool(self.records.last_index), is_voter=False)
         self.members[name], self.is_changing = member, True
-        self.group.join(name, through=through, machines=self._machines(member), wait=False)
+        try:
+            self.group.join(name, through=through, machines=self._machines(member), wait=False)
+        except ConsensusError as error:
+            raise Violation(4, "failed join", f"{name}: {error}") from None
         return member
 
     def restore(self, path: Path, index: int, size: int) -> None:
@@ -301,8 +305,7 @@ class Run:
             if self.group.is_live(name) or member.is_leaving:
                 continue
             halted = replica.status().halted
-            is_plain = any(subject.is_plain for subject in self.subjects.values())
-            if not (is_plain and member.was_rebuilt and "rebuil" in halted):
+            if not (self.has_plain_machine and member.was_rebuilt and "rebuil" in halted):
                 raise Violation(2, "halted member", f"{name}: {halted}")
             self.group.stop(name)  # such a machine is rebuilt when its program restarts
             self.start(member)

@@ -1,0 +1,72 @@
+"""Each kind of machine passes a history. ``python -m tests.lifecycle`` runs many more."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from consensus.testing.lifecycle import History, Lifecycle, Setup, Step
+from consensus.testing.lifecycle.registry import OPERATIONS
+from tests.lifecycle.machines import subjects
+
+pytestmark = pytest.mark.slow
+
+SUBJECTS = {subject.name: subject for subject in subjects()}
+
+
+def check(history: History) -> None:
+    violation = Lifecycle(*SUBJECTS.values()).replay(history).violation
+    assert violation is None, f"{violation}\n{history}"
+
+
+def call(machine: str, method: str, **arguments: object) -> Step:
+    return Step("command", machine=machine, method=method, arguments=arguments)
+
+
+@pytest.mark.parametrize("name", ["Account", "CountingQueue", "Visits", "Notes", "Journal"])
+def test_a_random_history(name: str) -> None:
+    subject = SUBJECTS[name]
+    result = Lifecycle(subject).explore(list(SUBJECTS).index(name), 50)
+    assert result.violation is None, f"{result.violation}\n{result.history}"
+    assert len(result.history.steps) >= 50
+
+
+@pytest.mark.parametrize(
+    "history",
+    [
+        History(Setup(("Counter",)), [call("Counter", "add", amount=10**5000)]),
+        History(Setup(("Documents",)), [call("Documents", "parse", name="", text="[" * 50_000)]),
+        History(Setup(("CountingQueue",)), [call("CountingQueue", "note"), Step("stop")]),
+        History(Setup(("Counter",), founders=1), [call("Counter", "add"), Step("lose_disk")]),
+        History(
+            Setup(("Orders",), earlier=True),
+            [
+                call("Orders", "place"),
+                Step("upgrade_group"),
+                Step("rebuild"),
+                Step("join", through=1),
+            ],
+        ),
+    ],
+    ids=["huge integer", "deep nesting", "subclass", "lost founder", "new code on empty members"],
+)
+def test_a_shrunk_history(history: History) -> None:
+    check(history)
+
+
+def test_the_runner_reports_every_operation() -> None:
+    command = [sys.executable, "-m", "tests.lifecycle", "--seeds=0..1", "--steps=10"]
+    ended = subprocess.run(
+        [*command, "--machines=Counter"],
+        cwd=Path(__file__).parents[2],
+        capture_output=True,
+        text=True,
+    )
+    assert ended.returncode == 0, ended.stdout + ended.stderr
+    rows = [line.split(" | ") for line in ended.stdout.splitlines()]
+    counts = [int(row[1]) for row in rows if row[0].removeprefix("| ") in OPERATIONS]
+    assert len(counts) == len(OPERATIONS)
+    assert f"2 histories with {sum(counts)} steps" in ended.stdout
