@@ -76,7 +76,8 @@ def remove(run: Run, member: int | str = 0, through: int = 1) -> Work:
         try:
             replica.remove_member(chosen.name)
             chosen.is_removed = True
-        except errors.ChangeRefused:
+        except errors.ChangeRefused as error:
+            chosen.refusal = f"{replica.name} raised {type(error).__name__}: {error}"
             chosen.removals -= 1
 
     return _may_fail(work)

@@ -50,6 +50,8 @@ class Member:
     """False until the test has seen the end of its join."""
     removals: int = 0
     """Removals that are running, or whose outcome is unknown."""
+    refusal: str = ""
+    """Why the last removal was refused."""
     is_removed: bool = False
     has_lost_disk: bool = False
     was_rebuilt: bool = False
@@ -305,6 +307,8 @@ class Run:
             if self.group.is_live(name) or member.is_leaving:
                 continue
             halted = replica.status().halted
+            if member.refusal and replica.status().removed:
+                raise Violation(4, "refused removal was made", f"{name}: {member.refusal}")
             if not (self.has_plain_machine and member.was_rebuilt and "rebuil" in halted):
                 raise Violation(2, "halted member", f"{name}: {halted}")
             self.group.stop(name)  # such a machine is rebuilt when its program restarts
@@ -350,8 +354,18 @@ class Run:
         self.is_changing = False
         self.overlapping = self.in_progress()
 
-    def _wait_ready(self, member: Member) -> None:
-        self.group.replicas[member.name].wait_ready(TIMEOUT_S)
+    def _wait_ready(self, member: Member) -> str:
+        try:
+            self.group.replicas[member.name].wait_ready(TIMEOUT_S)
+        except ConsensusError as error:
+            statuses = [replica.status() for replica in self.group.replicas.values()]
+            views = [
+                f"{it.engine.node_id} (leader {it.engine.leader}, applied {it.applied_index}, "
+                f"members {' '.join(each.id for each in it.engine.members)}) {it.problems or ''}"
+                for it in statuses
+            ]
+            return "\n".join([f"{member.name}: {error}", *views])
+        return ""
 
     def _remove(self, member: Member) -> None:
         staying = [each for each in self.members.values() if each.is_voter and not each.is_leaving]

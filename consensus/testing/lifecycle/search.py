@@ -91,6 +91,8 @@ class Lifecycle:
             earlier=any(subject.earlier for subject in subjects) and random.random() < 0.8,
         )
         choices = Choices(random, subjects, seed // SEEDS_PER_EXAMPLES)
+        for examples in (each for subject in subjects for each in subject.examples.values()):
+            examples.draw(choices.examples_seed)  # Hypothesis changes settings of the whole process
         diverges = random.random() < 0.1 and _LAST not in self._without
         last = [Step(_LAST, **OPERATIONS[_LAST].draw(choices))] if diverges else []
         return self._run(setup, self._generate(choices), self._patience_s, steps, last)
