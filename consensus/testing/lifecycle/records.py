@@ -112,6 +112,8 @@ class Records:
     last_index: int = 0
     upgraded_after: int | None = None
     """The last index that only earlier releases have applied; None until the upgrade."""
+    paused_s: dict[int, float] = attrs.Factory(dict)
+    """When the test first saw a member that was paused at an index."""
     skipped: set[int] = attrs.Factory(set)
     """The indexes of failed commands that the members could not decide about."""
     calls: list[Call] = attrs.Factory(list)

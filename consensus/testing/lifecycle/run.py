@@ -31,6 +31,7 @@ OPTIONS: Final = {"election_timeout_ms": 250, "heartbeat_interval_ms": 50, "chec
 TIMEOUT_S: Final = 1.0
 """The timeout of calls and operations during faults. Any outcome is correct then."""
 RETRY_S: Final = 0.02
+ABSTENTION_S: Final = 3.0
 
 
 class Skip(Exception):
@@ -318,6 +319,7 @@ class Run:
         """Skip a failed command if the members cannot decide about it, as an operator would."""
         leaving = [name for name, member in self.members.items() if member.is_leaving]
         gone = [*leaving, *self._removed]
+        rebuilt = [name for name, member in self.members.items() if member.was_rebuilt]
         for name, replica in self.group.replicas.items():
             status = replica.status()
             if not (index := status.paused_index) or name in leaving:
@@ -325,7 +327,10 @@ class Run:
             text = " ".join(status.problems)
             silent = re.search(r"and (.*) may have applied it and did not answer", text)
             is_final = "before a restart" in text or (gone and "cannot vote" in text)
-            if is_final or (silent and set(silent[1].split(", ")) & set(gone)):
+            paused_s = time.monotonic() - self.records.paused_s.setdefault(index, time.monotonic())
+            # A rebuilt member abstains only if it knows that it has not applied the command.
+            mute = {*gone, *(rebuilt if paused_s > ABSTENTION_S else ())}
+            if is_final or (silent and mute.intersection(silent[1].split(", "))):
                 self.records.skipped.add(index)
                 with contextlib.suppress(ConsensusError):
                     replica.skip_entry(index)
