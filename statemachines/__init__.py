@@ -9,6 +9,7 @@ Each is a ``consensus.MethodMachine`` and runs on any engine::
 ``Register``, ``Counter`` and ``Map`` store data. ``Queue`` and ``Scheduler`` distribute work.
 ``Locks``, ``Semaphores`` and ``Elections`` coordinate programs. ``ServiceRegistry`` lists running
 services. ``hold``, ``consume`` and ``singleton`` wait for locks and items, and renew them.
+``subscribe`` delivers the events of any machine to one process at a time.
 """
 
 from typing import TYPE_CHECKING
@@ -23,6 +24,14 @@ from statemachines.recipes.consumer import Job, consume
 from statemachines.recipes.leases import Lease, LeaseLost
 from statemachines.recipes.locks import hold
 from statemachines.recipes.singletons import singleton
+from statemachines.recipes.subscribers import (
+    Delivery,
+    subscribe,
+    subscriptions,
+    subscriptions_async,
+    unsubscribe,
+    unsubscribe_async,
+)
 from statemachines.register import Register
 from statemachines.registry import ServiceRegistry
 from statemachines.scheduler import Scheduler
@@ -41,6 +50,7 @@ code."""
 __all__ = [
     "Counter",
     "Database",
+    "Delivery",
     "Elections",
     "Job",
     "Lease",
@@ -60,7 +70,12 @@ __all__ = [
     "consume",
     "hold",
     "singleton",
+    "subscribe",
+    "subscriptions",
+    "subscriptions_async",
     "tick_while_leading",
+    "unsubscribe",
+    "unsubscribe_async",
 ]
 
 export_lazily(__name__, ".sqlite")  # some builds of Python lack sqlite3

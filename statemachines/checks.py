@@ -17,6 +17,9 @@ DEPTH_MAX: Final = 32
 TTL_MS_MAX: Final = 24 * 3600 * 1000
 """Longest time to live: a day."""
 
+DELAY_MS_MAX: Final = 366 * TTL_MS_MAX
+"""Longest delay of a job, and longest interval of a periodic task."""
+
 
 def check_text(what: str, value: Any, bytes_max: int = NAME_BYTES_MAX) -> str:
     """Return ``value`` if it is text of 1 to ``bytes_max`` bytes.

@@ -75,14 +75,20 @@ class Elections(HolderMachine):
         }
 
     @command
-    def heartbeat(self, election: str, term: int) -> dict[str, Any]:
-        """Remain leader for another ``ttl_ms``; returns ``expires_ms``. Refused if replaced."""
-        return {"expires_ms": self.renew_by(check_text("election", election), term).expires_ms}
+    def heartbeat(self, election: str, term: int, candidate: str | None = None) -> dict[str, Any]:
+        """Remain leader for another ``ttl_ms``; returns ``expires_ms``. Refused if replaced.
+
+        Pass ``candidate`` here and to ``resign``: after the restore of a backup, another candidate
+        can get the same term.
+        """
+        self.check_owner(check_text("election", election), term, candidate)
+        return {"expires_ms": self.renew_by(election, term).expires_ms}
 
     @command
-    def resign(self, election: str, term: int) -> dict[str, Any]:
+    def resign(self, election: str, term: int, candidate: str | None = None) -> dict[str, Any]:
         """End the leadership; returns the next ``leader`` or None. Refused if replaced."""
-        return {"leader": self.release_by(check_text("election", election), term)}
+        self.check_owner(check_text("election", election), term, candidate)
+        return {"leader": self.release_by(election, term)}
 
     @command
     def withdraw(self, election: str, candidate: str) -> dict[str, Any]:

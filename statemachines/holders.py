@@ -8,9 +8,11 @@ from typing import Any, Final
 import attrs
 
 from consensus import Refused
+from consensus.calls.wakeups import signal
 from statemachines.checks import check_integer
 from statemachines.rows import Rows
 from statemachines.timed import Key, TimedMachine
+from statemachines.waiters import Waiter, load_waiter, new_waiter
 
 NAMES_MAX: Final = 10_000
 """Names with a holder."""
@@ -28,16 +30,6 @@ class Holder:
     owner: str
     token: int
     expires_ms: int
-    ttl_ms: int
-    data: str
-
-
-@attrs.frozen(slots=True)
-class Waiter:
-    """An owner that waits for a name until ``gives_up_ms``."""
-
-    owner: str
-    gives_up_ms: int
     ttl_ms: int
     data: str
 
@@ -64,6 +56,10 @@ class HolderMachine(TimedMachine):
         if waiter:
             self._drop_waiter(name, waiter[0])
         else:
+            for each in self._waiters.get(name, ()):
+                if (called := each.called(now_ms)) is not each:
+                    self._set_waiter(name, called)
+                    signal(self, name, each.owner)
             self._grant_to_next(name, now_ms)
 
     def dump(self) -> Rows:
@@ -78,23 +74,30 @@ class HolderMachine(TimedMachine):
         holder, waiters = row
         self._set_holder(key, Holder(*holder))
         for waiter in waiters:
-            self._set_waiter(key, Waiter(*waiter))
+            self._set_waiter(key, load_waiter(waiter))
 
     # -- for subclasses, which have checked the arguments ---------------------------------------
 
-    def ask(self, name: str, owner: str, ttl_ms: int, wait_ms: int, data: str) -> dict[str, Any]:
+    def ask(
+        self, name: str, owner: str, ttl_ms: int, wait_ms: int, data: str, answer_ms: int = 0
+    ) -> dict[str, Any]:
         """Acquire or renew ``name``, or wait for it for up to ``wait_ms``."""
         now_ms = self.entry.clock_ms
         holder = self._holders.get(name)
         if holder is None:
             if len(self._holders) >= NAMES_MAX:
                 raise Refused(f"{NAMES_MAX} {self.thing}s are held; release some first")
-            self._grant(name, owner, ttl_ms, data, now_ms)
+            self._grant(name, owner, ttl_ms, data, now_ms + ttl_ms)
         elif holder.owner == owner:
             self._set_holder(name, Holder(owner, holder.token, now_ms + ttl_ms, ttl_ms, data))
         elif wait_ms:
-            self._set_waiter(name, Waiter(owner, now_ms + wait_ms, ttl_ms, data))
+            self._set_waiter(name, new_waiter(owner, now_ms + wait_ms, ttl_ms, data, answer_ms))
         return self._owner_status(name, owner)
+
+    def check_owner(self, name: str, token: Any, owner: str | None) -> None:
+        """Refuse the holder's token from another owner: a restored group issues tokens again."""
+        if owner is not None and (holder := self._held_by(name, token)).owner != owner:
+            raise Refused(f"{owner} does not hold {self.thing} {name!r}; {holder.owner} does")
 
     def renew_by(self, name: str, token: Any) -> Holder:
         """Renew the holder with ``token``. Refused if it is not the holder."""
@@ -147,9 +150,9 @@ class HolderMachine(TimedMachine):
             raise Refused(f"{self.grant} {token} does not hold {self.thing} {name!r}; {now}")
         return holder
 
-    def _grant(self, name: str, owner: str, ttl_ms: int, data: str, now_ms: int) -> None:
+    def _grant(self, name: str, owner: str, ttl_ms: int, data: str, expires_ms: int) -> None:
         self._last_token += 1
-        self._set_holder(name, Holder(owner, self._last_token, now_ms + ttl_ms, ttl_ms, data))
+        self._set_holder(name, Holder(owner, self._last_token, expires_ms, ttl_ms, data))
 
     def _set_holder(self, name: str, holder: Holder) -> None:
         self._holders[name] = holder
@@ -173,6 +176,7 @@ class HolderMachine(TimedMachine):
             self._waiters[name] = left
         else:
             self._waiters.pop(name, None)
+        signal(self, name, owner)
         return len(left) < len(waiters)
 
     def _grant_to_next(self, name: str, now_ms: int) -> None:
@@ -181,5 +185,7 @@ class HolderMachine(TimedMachine):
         for waiter in self._waiters.get(name, ()):
             self.leave(name, waiter.owner)
             if waiter.gives_up_ms > now_ms:
-                self._grant(name, waiter.owner, waiter.ttl_ms, waiter.data, now_ms)
+                self._grant(
+                    name, waiter.owner, waiter.ttl_ms, waiter.data, waiter.grant_ends_ms(now_ms)
+                )
                 return

@@ -8,11 +8,15 @@ refuses tokens that are smaller than the largest it has seen.
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, ClassVar
+
+import attrs
 
 from consensus import command, query
-from statemachines.checks import TTL_MS_MAX, check_integer, check_text, check_ttl_ms
-from statemachines.holders import HolderMachine
+from consensus.calls.wakeups import SIGNALLED
+from statemachines.checks import DELAY_MS_MAX, TTL_MS_MAX, check_integer, check_text, check_ttl_ms
+from statemachines.holders import NAMES_MAX, HolderMachine
+from statemachines.rows import Rows
 
 
 class Locks(HolderMachine):
@@ -36,13 +40,34 @@ class Locks(HolderMachine):
     """
 
     thing = "lock"
+    _raftyard_wakeups: ClassVar = {"is_waiting": (SIGNALLED, ("name", "owner"))}
+
+    def reset(self) -> None:
+        super().reset()
+        self._last_runs: dict[str, int] = {}  # the least recent first
+
+    def dump(self) -> Rows:
+        rows = super().dump()
+        if not self._last_runs:
+            return rows
+        return attrs.evolve(rows, head=[rows.head, [*self._last_runs.items()]])
+
+    def load_head(self, head: Any) -> None:
+        if isinstance(head, list):
+            head, self._last_runs = head[0], dict(head[1])
+        super().load_head(head)
 
     @command
-    def acquire(self, name: str, owner: str, ttl_ms: int, wait_ms: int = 0) -> dict[str, Any]:
+    def acquire(
+        self, name: str, owner: str, ttl_ms: int, wait_ms: int = 0, answer_ms: int = 0
+    ) -> dict[str, Any]:
         """Acquire the lock for ``ttl_ms``, or wait in its queue for up to ``wait_ms``.
 
         Call it again to find out whether the lock was granted. A repeated call renews the lock of
         the holder, and keeps the place of a waiting owner.
+
+        With ``answer_ms``, a waiting owner must repeat the call within that time after
+        ``is_waiting`` has become false. Otherwise it counts as dead, and loses its place or grant.
 
         Returns:
             ``held``: true with ``token`` and ``expires_ms``, or false with ``holder``,
@@ -52,24 +77,61 @@ class Locks(HolderMachine):
         check_text("owner", owner)
         check_ttl_ms("ttl_ms", ttl_ms)
         check_integer("wait_ms", wait_ms, 0, TTL_MS_MAX)
-        standing = self.ask(name, owner, ttl_ms, wait_ms, "null")
+        check_integer("answer_ms", answer_ms, 0, ttl_ms)
+        standing = self.ask(name, owner, ttl_ms, wait_ms, "null", answer_ms)
         standing.pop("data", None)
         return standing
 
     @command
-    def renew(self, name: str, token: int) -> dict[str, Any]:
-        """Keep the lock for another time to live; returns ``expires_ms``. Refused if expired."""
-        return {"expires_ms": self.renew_by(check_text("name", name), token).expires_ms}
+    def renew(self, name: str, token: int, owner: str | None = None) -> dict[str, Any]:
+        """Keep the lock for another time to live; returns ``expires_ms``. Refused if expired.
+
+        Pass ``owner`` here and to ``release``: after the restore of a backup, another owner can
+        get the same token.
+        """
+        self.check_owner(check_text("name", name), token, owner)
+        return {"expires_ms": self.renew_by(name, token).expires_ms}
 
     @command
-    def release(self, name: str, token: int) -> dict[str, Any]:
+    def release(self, name: str, token: int, owner: str | None = None) -> dict[str, Any]:
         """Release the lock; returns the ``next`` holder or None. Refused if expired."""
-        return {"next": self.release_by(check_text("name", name), token)}
+        self.check_owner(check_text("name", name), token, owner)
+        return {"next": self.release_by(name, token)}
 
     @command
     def cancel(self, name: str, owner: str) -> dict[str, Any]:
         """Leave the queue; returns ``waited``, whether ``owner`` was in it."""
         return {"waited": self.leave(check_text("name", name), check_text("owner", owner))}
+
+    @command
+    def next_run(self, name: str, token: int, owner: str, interval_ms: int) -> dict[str, int]:
+        """Return ``wait_ms``, the part of an interval that is left since the last ``finish_run``.
+
+        Refused unless ``owner`` holds the lock.
+        """
+        self.check_owner(check_text("name", name), token, owner)
+        check_integer("interval_ms", interval_ms, 0, DELAY_MS_MAX)
+        if name not in self._last_runs:
+            return {"wait_ms": 0}
+        return {"wait_ms": max(self._last_runs[name] + interval_ms - self.entry.clock_ms, 0)}
+
+    @command
+    def finish_run(self, name: str, token: int, owner: str) -> None:
+        """Record that the holder has run its periodic task. The last 10,000 names are kept."""
+        self.check_owner(check_text("name", name), token, owner)
+        self._last_runs.pop(name, None)
+        self._last_runs[name] = self.entry.clock_ms
+        if len(self._last_runs) > NAMES_MAX:
+            del self._last_runs[next(iter(self._last_runs))]
+
+    @query
+    def is_waiting(self, name: str, owner: str) -> bool:
+        """Return whether ``owner`` is in the queue and need not call ``acquire`` again yet.
+
+        A watch of this query costs nothing while the lock passes between other owners.
+        """
+        waiters = self._waiters.get(name, ())
+        return any(each.owner == owner and not each.must_answer() for each in waiters)
 
     @query
     def holder(self, name: str) -> dict[str, Any] | None:

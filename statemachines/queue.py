@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import json
 from bisect import bisect_left, insort
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 import attrs
 
 from consensus import Refused, command, query
-from statemachines.checks import check_integer, check_text, check_ttl_ms, check_value
+from consensus.calls.wakeups import IN_LINE
+from statemachines.checks import DELAY_MS_MAX, check_integer, check_text, check_ttl_ms, check_value
 from statemachines.rows import Rows
 from statemachines.timed import Key, TimedMachine
 
 ITEMS_MAX: Final = 100_000
-"""Items in one queue, claimed ones included."""
+"""Items in one queue, claimed, delayed and failed ones included."""
 
 ITEM_BYTES_MAX: Final = 64 * 1024
 """Largest item, in bytes of JSON."""
@@ -23,6 +24,14 @@ TOTAL_BYTES_MAX: Final = 128 * 1024 * 1024
 """All items together, in bytes of JSON."""
 
 NUMBER_MAX: Final = 2**63
+LISTED_MAX: Final = 100
+"""Items in one result of ``failed_items``."""
+
+DELAYED: Final = "delayed"
+"""The item becomes free at ``visible_ms``."""
+LAST: Final = "last"
+"""The item is claimed, and fails unless this claim ends with ``ack``."""
+FAILED: Final = "failed"
 
 
 @attrs.frozen(slots=True)
@@ -34,6 +43,17 @@ class Item:
     receipt: int = 0
     worker: str = ""
     visible_ms: int = 0
+
+
+@attrs.frozen(slots=True)
+class MarkedItem(Item):
+    """An item that is ``DELAYED``, ``LAST`` or ``FAILED``. Other rows have no such field."""
+
+    mark: str = ""
+
+
+def _mark(item: Item) -> str:
+    return item.mark if isinstance(item, MarkedItem) else ""
 
 
 class Queue(TimedMachine):
@@ -52,28 +72,36 @@ class Queue(TimedMachine):
             ...  # do the work, then:
             queue.ack(id=claim["id"], receipt=claim["receipt"])
 
-    Guarantees: linearizable; items are claimed in the order in which they were pushed.
+    Guarantees: linearizable; items are claimed in the order in which they were pushed. A delayed
+    item takes its place in that order when its delay ends.
     """
+
+    _raftyard_wakeups: ClassVar = {"claimable": (IN_LINE, ())}
 
     def reset(self) -> None:
         super().reset()
         self._items: dict[int, Item] = {}
         self._free: list[int] = []  # ids in order
+        self._failed: list[int] = []  # ids in order
+        self._delayed = 0
         self._last_id = 0
         self._last_receipt = 0
         self._size = 0
 
     @command
-    def push(self, item: Any) -> dict[str, int]:
-        """Append ``item``; returns its ``id`` (1, 2, 3, ...). Refused if the queue is full."""
+    def push(self, item: Any, delay_ms: int = 0) -> dict[str, int]:
+        """Append ``item``; returns its ``id`` (1, 2, 3, ...). Refused if the queue is full.
+
+        The item cannot be claimed for ``delay_ms`` milliseconds.
+        """
+        check_integer("delay_ms", delay_ms, 0, DELAY_MS_MAX)
         text = check_value("item", item, ITEM_BYTES_MAX)
         if len(self._items) >= ITEMS_MAX:
             raise Refused(f"the queue is full: it holds {ITEMS_MAX} items")
         if self._size + len(text) > TOTAL_BYTES_MAX:
             raise Refused(f"the queue is full: at most {TOTAL_BYTES_MAX} bytes")
         self._last_id += 1
-        self._items[self._last_id] = Item(text)
-        self._free.append(self._last_id)
+        self._put(self._last_id, self._after_delay(Item(text), delay_ms))
         self._size += len(text)
         return {"id": self._last_id}
 
@@ -88,8 +116,13 @@ class Queue(TimedMachine):
         return answer
 
     @command
-    def claim(self, worker: str, visibility_ms: int) -> dict[str, Any] | None:
+    def claim(
+        self, worker: str, visibility_ms: int, deliveries_max: int = 0
+    ) -> dict[str, Any] | None:
         """Hide the first free item from other workers for ``visibility_ms`` milliseconds.
+
+        If the item has then been claimed ``deliveries_max`` times, and this claim ends without
+        ``ack``, the item does not return: it is kept in ``failed_items``. 0 sets no limit.
 
         Returns:
             ``id``, ``item``, ``receipt``, ``deliveries`` (how often it was claimed) and
@@ -97,6 +130,7 @@ class Queue(TimedMachine):
         """
         check_text("worker", worker)
         check_ttl_ms("visibility_ms", visibility_ms)
+        check_integer("deliveries_max", deliveries_max, 0, NUMBER_MAX)
         if not self._free:
             return None
         identity = self._free.pop(0)
@@ -109,7 +143,9 @@ class Queue(TimedMachine):
             worker,
             self.entry.clock_ms + visibility_ms,
         )
-        self._claim(identity, item)
+        if 0 < deliveries_max <= item.deliveries:
+            item = MarkedItem(**attrs.asdict(item), mark=LAST)
+        self._put(identity, item)
         return {
             "id": identity,
             "item": json.loads(item.text),
@@ -119,34 +155,87 @@ class Queue(TimedMachine):
         }
 
     @command
-    def ack(self, id: int, receipt: int) -> dict[str, int]:
-        """Remove a claimed item, because its work is done. Refused if the claim has expired."""
-        self._claimed(id, receipt)
+    def ack(self, id: int, receipt: int, worker: str | None = None) -> dict[str, int]:
+        """Remove a claimed item, because its work is done. Refused if the claim has expired.
+
+        Pass ``worker`` here and to ``release``, ``extend`` and ``fail_item``: after the restore of
+        a backup, another worker can get the same receipt.
+        """
+        self._claimed(id, receipt, worker)
         self._remove(id)
         return {"id": id}
 
     @command
-    def release(self, id: int, receipt: int) -> dict[str, int]:
-        """Return a claimed item to its place. Refused if the claim has expired."""
-        self._claimed(id, receipt)
-        self.deadlines.cancel(_key(id))
-        self._return_item(id)
+    def release(
+        self, id: int, receipt: int, worker: str | None = None, delay_ms: int = 0
+    ) -> dict[str, int]:
+        """Return a claimed item to its place after ``delay_ms``. Refused if it has expired."""
+        check_integer("delay_ms", delay_ms, 0, DELAY_MS_MAX)
+        self._claimed(id, receipt, worker)
+        self._return_item(id, delay_ms)
         return {"id": id}
 
     @command
-    def extend(self, id: int, receipt: int, visibility_ms: int) -> dict[str, int]:
+    def extend(
+        self, id: int, receipt: int, visibility_ms: int, worker: str | None = None
+    ) -> dict[str, int]:
         """Let a claim expire ``visibility_ms`` from now. Refused if it has expired."""
         check_ttl_ms("visibility_ms", visibility_ms)
-        item = self._claimed(id, receipt)
+        item = self._claimed(id, receipt, worker)
         until_ms = self.entry.clock_ms + visibility_ms
-        self._claim(id, attrs.evolve(item, visible_ms=until_ms))
+        self._put(id, attrs.evolve(item, visible_ms=until_ms))
         return {"id": id, "visible_ms": until_ms}
+
+    @command
+    def fail_item(self, id: int, receipt: int, worker: str | None = None) -> dict[str, int]:
+        """Move a claimed item to ``failed_items``. Refused if the claim has expired."""
+        item = self._claimed(id, receipt, worker)
+        self._take(id)
+        self._put(id, MarkedItem(item.text, item.deliveries, mark=FAILED))
+        return {"id": id}
+
+    @command
+    def retry_failed(self, id: int) -> dict[str, int]:
+        """Return a failed item to its place, and count its deliveries from 0 again."""
+        self._check_failed(id)
+        self._put(id, Item(self._take(id).text))
+        return {"id": id}
+
+    @command
+    def discard_failed(self, id: int) -> dict[str, int]:
+        """Remove a failed item."""
+        self._check_failed(id)
+        self._remove(id)
+        return {"id": id}
+
+    @query
+    def failed_items(self, after: int = 0) -> list[dict[str, Any]]:
+        """Return ``id``, ``item`` and ``deliveries`` of up to 100 failed items after an id."""
+        first = bisect_left(self._failed, after + 1)
+        items = [(each, self._items[each]) for each in self._failed[first : first + LISTED_MAX]]
+        return [
+            {"id": identity, "item": json.loads(item.text), "deliveries": item.deliveries}
+            for identity, item in items
+        ]
 
     @query
     def size(self) -> dict[str, int]:
-        """Return the number of ``free`` and ``claimed`` items, and their size in ``bytes``."""
-        free = len(self._free)
-        return {"free": free, "claimed": len(self._items) - free, "bytes": self._size}
+        """Return the number of ``free`` and ``claimed`` items, and the ``bytes`` of all items.
+
+        If there are ``delayed`` or ``failed`` items, the result also has their numbers.
+        """
+        free, others = len(self._free), {DELAYED: self._delayed, FAILED: len(self._failed)}
+        claimed = len(self._items) - free - sum(others.values())
+        others = {key: count for key, count in others.items() if count}
+        return {"free": free, "claimed": claimed, "bytes": self._size, **others}
+
+    @query
+    def claimable(self) -> list[int]:
+        """Return the number of claims so far, and of free items.
+
+        Watches of this query wait in line: each free item wakes one of them on each member.
+        """
+        return [self._last_receipt, len(self._free)]
 
     @query
     def peek(self) -> dict[str, Any] | None:
@@ -165,40 +254,61 @@ class Queue(TimedMachine):
         self._last_id, self._last_receipt = head
 
     def load_row(self, key: Any, row: Any) -> None:
-        item = Item(*row)
+        item = Item(*row) if len(row) <= len(attrs.fields(Item)) else MarkedItem(*row)
         self._size += len(item.text)
-        if item.receipt:
-            self._claim(key, item)
-        else:
-            self._items[key] = item
-            self._free.append(key)
+        self._put(key, item)
 
-    def _claimed(self, identity: Any, receipt: Any) -> Item:
+    def _claimed(self, identity: Any, receipt: Any, worker: str | None = None) -> Item:
         check_integer("id", identity, 1, NUMBER_MAX)
         check_integer("receipt", receipt, 1, NUMBER_MAX)
         item = self._items.get(identity)
-        if item is None or item.receipt != receipt:
+        if item is None or item.receipt != receipt or worker not in (None, item.worker):
             raise Refused(
                 f"receipt {receipt} is not good for item {identity}: "
                 "the claim has ended, or the item is gone"
             )
         return item
 
-    def _claim(self, identity: int, item: Item) -> None:
-        self._items[identity] = item
-        self.deadlines.set(_key(identity), item.visible_ms)
+    def _check_failed(self, identity: int) -> None:
+        check_integer("id", identity, 1, NUMBER_MAX)
+        if identity not in self._items or _mark(self._items[identity]) != FAILED:
+            raise Refused(f"item {identity} is not among the failed items")
 
-    def _return_item(self, identity: int) -> None:
-        before = self._items[identity]
-        self._items[identity] = Item(before.text, before.deliveries)
-        insort(self._free, identity)
+    def _after_delay(self, item: Item, delay_ms: int) -> Item:
+        if not delay_ms:
+            return item
+        visible_ms = self.entry.clock_ms + delay_ms
+        return MarkedItem(item.text, item.deliveries, visible_ms=visible_ms, mark=DELAYED)
+
+    def _return_item(self, identity: int, delay_ms: int = 0) -> None:
+        item = self._take(identity)
+        if _mark(item) == LAST:
+            self._put(identity, MarkedItem(item.text, item.deliveries, mark=FAILED))
+        else:
+            self._put(identity, self._after_delay(Item(item.text, item.deliveries), delay_ms))
 
     def _remove(self, identity: int) -> None:
+        self._size -= len(self._take(identity).text)
+
+    def _put(self, identity: int, item: Item) -> None:
+        """Store an item, and add it to the list or the deadlines for its state."""
+        self._items[identity], mark = item, _mark(item)
+        if item.receipt or mark == DELAYED:
+            self.deadlines.set(_key(identity), item.visible_ms)
+            self._delayed += mark == DELAYED
+        else:
+            insort(self._failed if mark else self._free, identity)
+
+    def _take(self, identity: int) -> Item:
+        """Undo ``_put``."""
         item = self._items.pop(identity)
-        self._size -= len(item.text)
-        self.deadlines.cancel(_key(identity))
-        if not item.receipt:
-            del self._free[bisect_left(self._free, identity)]
+        if item.receipt or _mark(item) == DELAYED:
+            self.deadlines.cancel(_key(identity))
+            self._delayed -= _mark(item) == DELAYED
+        else:
+            listed = self._failed if _mark(item) else self._free
+            del listed[bisect_left(listed, identity)]
+        return item
 
 
 def _key(identity: int) -> Key:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 import attrs
 
 from consensus import Refused, command, query
-from statemachines.checks import check_integer, check_text, check_ttl_ms
+from consensus.calls.wakeups import SIGNALLED, signal
+from statemachines.checks import TTL_MS_MAX, check_integer, check_text, check_ttl_ms
 from statemachines.rows import Rows
 from statemachines.timed import Key, TimedMachine
+from statemachines.waiters import Waiter, load_waiter, new_waiter
 
 SEMAPHORES_MAX: Final = 10_000
 """Semaphores in one machine."""
@@ -18,7 +20,7 @@ PERMITS_MAX: Final = 1_000_000
 """Permits of one semaphore."""
 
 HOLDERS_MAX: Final = 10_000
-"""Holders of all semaphores together."""
+"""Holders and waiting owners of all semaphores together."""
 
 TOKEN_MAX: Final = 2**63
 
@@ -47,14 +49,17 @@ class Semaphores(TimedMachine):
                 semaphores.release(name="licences", token=grant["token"])
 
     Guarantees: no more permits are acquired than configured; tokens strictly increase (see
-    ``Locks`` for their use). A lower configuration takes effect as permits are released. Requests
-    do not queue: a caller that gets no permits must try again, and a large request can starve.
+    ``Locks`` for their use). A lower configuration takes effect as permits are released. Waiting
+    owners get their permits in order.
     """
+
+    _raftyard_wakeups: ClassVar = {"is_waiting": (SIGNALLED, ("name", "owner"))}
 
     def reset(self) -> None:
         super().reset()
         self._limits: dict[str, int] = {}
         self._grants: dict[str, dict[str, Grant]] = {}
+        self._waiters: dict[str, dict[str, Waiter]] = {}  # their data is the number of permits
         self._last_token = 0
 
     @command
@@ -74,11 +79,23 @@ class Semaphores(TimedMachine):
         if name not in self._limits and len(self._limits) >= SEMAPHORES_MAX:
             raise Refused(f"there are {SEMAPHORES_MAX} semaphores already; remove some first")
         self._limits[name] = permits
+        self._serve(name, self.entry.clock_ms)
         return {"permits": permits, "available": self._available(name)}
 
     @command
-    def acquire(self, name: str, owner: str, ttl_ms: int, permits: int = 1) -> dict[str, Any]:
+    def acquire(
+        self,
+        name: str,
+        owner: str,
+        ttl_ms: int,
+        permits: int = 1,
+        wait_ms: int = 0,
+        answer_ms: int = 0,
+    ) -> dict[str, Any]:
         """Acquire all ``permits`` or none. A repeated call renews those of ``owner``.
+
+        ``wait_ms`` and ``answer_ms`` are those of ``Locks.acquire``. A call without both takes
+        available permits even if other owners wait for more.
 
         Returns:
             ``held``, and how many permits are ``available``; if held, also ``token`` and
@@ -88,20 +105,31 @@ class Semaphores(TimedMachine):
         check_text("owner", owner)
         check_ttl_ms("ttl_ms", ttl_ms)
         check_integer("permits", permits, 1, PERMITS_MAX)
+        check_integer("wait_ms", wait_ms, 0, TTL_MS_MAX)
+        check_integer("answer_ms", answer_ms, 0, ttl_ms)
         if permits > limit:
             raise Refused(f"semaphore {name!r} has {limit} permits in all, not {permits}")
         held = self._grants.get(name, {}).get(owner)
         if held is not None and held.permits != permits:
             raise Refused(f"{owner!r} holds {held.permits} permits already; release them first")
         if held is None:
-            if permits > self._available(name):
+            waiters = self._waiters.get(name, {})
+            is_behind = (wait_ms or answer_ms) and next(iter(waiters), owner) != owner
+            must_wait = is_behind or permits > self._available(name)
+            if must_wait and not wait_ms:
                 return {"held": False, "available": self._available(name)}
-            if len(self.deadlines) >= HOLDERS_MAX:
+            if len(self.deadlines) >= HOLDERS_MAX and owner not in waiters:
                 raise Refused(f"there are {HOLDERS_MAX} holders already")
+            if must_wait:
+                gives_up_ms = self.entry.clock_ms + wait_ms
+                self._set_waiter(name, new_waiter(owner, gives_up_ms, ttl_ms, permits, answer_ms))
+                return {"held": False, "available": self._available(name)}
+            self._drop_waiter(name, owner)
             self._last_token += 1
         token = held.token if held else self._last_token
         grant = Grant(owner, token, permits, self.entry.clock_ms + ttl_ms, ttl_ms)
         self._set(name, grant)
+        self._serve(name, self.entry.clock_ms)
         return {
             "held": True,
             "token": token,
@@ -110,20 +138,37 @@ class Semaphores(TimedMachine):
         }
 
     @command
-    def renew(self, name: str, token: int) -> dict[str, int]:
-        """Keep permits for another time to live; returns ``expires_ms``. Refused if expired."""
-        grant = self._held(name, token)
+    def renew(self, name: str, token: int, owner: str | None = None) -> dict[str, int]:
+        """Keep permits for another time to live; returns ``expires_ms``. Refused if expired.
+
+        Pass ``owner`` here and to ``release``; see ``Locks.renew``.
+        """
+        grant = self._held(name, token, owner)
         renewed = attrs.evolve(grant, expires_ms=self.entry.clock_ms + grant.ttl_ms)
         self._set(name, renewed)
         return {"expires_ms": renewed.expires_ms}
 
     @command
-    def release(self, name: str, token: int) -> dict[str, int]:
+    def release(self, name: str, token: int, owner: str | None = None) -> dict[str, int]:
         """Release permits; returns how many are ``available``. Refused if expired."""
-        grant = self._held(name, token)
+        grant = self._held(name, token, owner)
         self.deadlines.cancel((name, grant.owner))
         self._drop(name, grant.owner)
+        self._serve(name, self.entry.clock_ms)
         return {"available": self._available(name)}
+
+    @command
+    def cancel(self, name: str, owner: str) -> dict[str, bool]:
+        """Leave the queue; returns ``waited``, whether ``owner`` was in it."""
+        waited = self._drop_waiter(check_text("name", name), check_text("owner", owner))
+        self._serve(name, self.entry.clock_ms)
+        return {"waited": waited}
+
+    @query
+    def is_waiting(self, name: str, owner: str) -> bool:
+        """See ``Locks.is_waiting``."""
+        waiter = self._waiters.get(name, {}).get(owner)
+        return waiter is not None and not waiter.must_answer()
 
     @query
     def status(self, name: str) -> dict[str, Any]:
@@ -140,18 +185,30 @@ class Semaphores(TimedMachine):
         }
 
     def lapse(self, key: Key, now_ms: int) -> None:
-        self._drop(*key)
+        name, owner = key
+        if not self._drop_waiter(name, owner):
+            self._drop(name, owner)
+            for waiter in [*self._waiters.get(name, {}).values()]:
+                self._set_waiter(name, waiter.called(now_ms))
+                signal(self, name, waiter.owner)
+        self._serve(name, now_ms)
 
     def dump(self) -> Rows:
         grants = self._grants
-        table = {name: (limit, {**grants.get(name, {})}) for name, limit in self._limits.items()}
+        table: dict[str, tuple[Any, ...]] = {
+            name: (limit, {**grants.get(name, {})}) for name, limit in self._limits.items()
+        }
+        for name, waiters in self._waiters.items():
+            table[name] += tuple(waiters.values())
         return Rows.of(self._last_token, table)
 
     def load_head(self, head: Any) -> None:
         self._last_token = head
 
     def load_row(self, key: Any, row: Any) -> None:
-        self._limits[key], grants = row
+        self._limits[key], grants, *waiters = row
+        for fields in waiters:
+            self._set_waiter(key, load_waiter(fields))
         for fields in grants.values():
             self._set(key, Grant(*fields))
 
@@ -165,13 +222,39 @@ class Semaphores(TimedMachine):
         held = sum(grant.permits for grant in self._grants.get(name, {}).values())
         return max(0, self._limits[name] - held)
 
-    def _held(self, name: Any, token: Any) -> Grant:
+    def _held(self, name: Any, token: Any, owner: str | None) -> Grant:
         check_text("name", name)
         check_integer("token", token, 1, TOKEN_MAX)
         for grant in self._grants.get(name, {}).values():
-            if grant.token == token:
+            if grant.token == token and owner in (None, grant.owner):
                 return grant
         raise Refused(f"token {token} does not hold permits of semaphore {name!r}")
+
+    def _serve(self, name: str, now_ms: int) -> None:
+        """Grant permits to the waiting owners in order, as long as there are enough."""
+        while name in self._waiters:
+            waiter = next(iter(self._waiters[name].values()))
+            is_valid = waiter.gives_up_ms > now_ms and waiter.data <= self._limits[name]
+            if is_valid and waiter.data > self._available(name):
+                return
+            self._drop_waiter(name, waiter.owner)
+            if is_valid:
+                self._last_token += 1
+                token, ends_ms = self._last_token, waiter.grant_ends_ms(now_ms)
+                self._set(name, Grant(waiter.owner, token, waiter.data, ends_ms, waiter.ttl_ms))
+
+    def _set_waiter(self, name: str, waiter: Waiter) -> None:
+        self._waiters.setdefault(name, {})[waiter.owner] = waiter
+        self.deadlines.set((name, waiter.owner), waiter.gives_up_ms)
+
+    def _drop_waiter(self, name: str, owner: str) -> bool:
+        if self._waiters.get(name, {}).pop(owner, None) is None:
+            return False
+        if not self._waiters[name]:
+            del self._waiters[name]
+        self.deadlines.cancel((name, owner))
+        signal(self, name, owner)
+        return True
 
     def _set(self, name: str, grant: Grant) -> None:
         self._grants.setdefault(name, {})[grant.owner] = grant

@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Sequence
 from time import perf_counter
 from typing import Any, Final
 
+from consensus.calls.consumers import prepare_command
 from consensus.calls.polls import Poll, PollResult, Polls
 from consensus.errors import Halted, ProposalDropped, ReadFailed, Stopped, Unsupported
 from consensus.machines.machine_set import MachineSet
@@ -126,7 +127,7 @@ class NodeLink(Link):
         accepted, refused = [], {}
         for place, command in enumerate(commands):
             try:
-                accepted.append(self.node.prepare_command(command))
+                accepted.append(prepare_command(self.node, command))
             except Exception as error:
                 refused[place] = error
         outcomes: list[Outcome] = [*await self.node.propose_batch(accepted, timeout_s)]

@@ -8,7 +8,9 @@ member can continue.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import hashlib
+import json
 import math
 import time
 from collections import defaultdict
@@ -16,12 +18,14 @@ from typing import Any, Final, Literal, NamedTuple
 
 import attrs
 
+from consensus.calls import consumers
+from consensus.calls.wakeups import SIGNALLED, Line, Signals, rule_of
 from consensus.errors import EventsCompacted, Halted, Stopped
 from consensus.machines.machine_set import prefix_of
+from consensus.machines.results import EncodedResult
 from consensus.node.node import Node
 from consensus.types import Consistency
 
-EVENTS_PER_POLL: Final = 256
 WATCH_TIME_SHARE: Final = 0.2
 """The part of a member's time that all watches together use to repeat their queries."""
 ANSWER_S: Final = 0.0002
@@ -43,7 +47,7 @@ class Poll(NamedTuple):
         request: the watched query.
     """
 
-    kind: Literal["query", "events", "status"]
+    kind: Literal["query", "events", "status", "consumer"]
     machine: str = ""
     cursor: Any = None
     waits: bool = False
@@ -74,6 +78,8 @@ class Polls:
         self._queues: defaultdict[tuple[str, int], _WatchQueue] = defaultdict(_WatchQueue)
         self._cost_classes: dict[int, int] = {}
         """By the hash of a query that was not cheap when it last ran."""
+        self._signals = Signals()
+        self._lines: defaultdict[str, Line] = defaultdict(Line)
 
     async def answer(self, node: Node, poll: Poll, timeout_s: float) -> PollResult:
         """Return what follows the cursor; ``timeout_s`` limits only the first poll."""
@@ -84,6 +90,9 @@ class Polls:
         if poll.kind == "events":
             node.check_state()
             return await _next_events(node, poll, timeout_s)
+        if poll.kind == "consumer":
+            node.check_state()
+            return await _answer_consumer(node, poll), "consumer"
         return await _changed_status(node, poll)
 
     async def _changed_result(self, node: Node, poll: Poll, timeout_s: float) -> PollResult:
@@ -97,19 +106,38 @@ class Polls:
                 await node.wait_applied(after)
             elif await node.read_index(timeout_s) < after:
                 before = -1
+        if poll.waits and (found := rule_of(node, poll.machine, poll.request)):
+            if found[0] != SIGNALLED:
+                return await self._result_in_line(node, poll.machine, request)
+            with self._signals.listen(node, poll.machine, found[1]) as woken:
+                while (answer := await _run_query(node, request))[1][2] == seen:
+                    await woken.wait()
+                    woken.clear()
+                return answer
         while True:
             if poll.waits:
                 await node.group.wait_changed(poll.machine, before)
                 await self._wait_for_turn(poll.machine, request)
-            before, began_s = node.status().applied_index, time.thread_time()
-            result = await node.query(request, Consistency.SERIALIZABLE)
-            digest = hashlib.sha256(ascii(result).encode()).hexdigest()
+            began_s = time.thread_time()
+            answer = await _run_query(node, request)
+            before, _, digest = answer[1]
             cost_s = time.thread_time() - began_s + (ANSWER_S if digest != seen else 0)
             cost_class = self._classify(request, cost_s)
             if poll.waits:
                 self._charge(self._queues[poll.machine, cost_class], cost_s)
             if digest != seen:
-                return [result], [before, node.visible_index(), digest]
+                return answer
+
+    async def _result_in_line(self, node: Node, machine: str, request: bytes) -> PollResult:
+        line = self._lines[machine]
+        async with line.turn:
+            while True:
+                (result,), (before, _, _) = answer = await _run_query(node, request)
+                if type(result) is not EncodedResult or line.admits(*json.loads(*result.values())):
+                    return answer
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(line.left_s()):
+                        await node.group.wait_changed(machine, before)
 
     async def _wait_for_turn(self, machine: str, request: bytes) -> None:
         queue = self._queues[machine, self._cost_classes.get(hash(request), 0)]
@@ -132,6 +160,26 @@ class Polls:
         queue.next_query_s = max(queue.next_query_s, now_s) + busy * cost_s / WATCH_TIME_SHARE
 
 
+async def _run_query(node: Node, request: bytes) -> PollResult:
+    before = node.status().applied_index
+    result = await node.query(request, Consistency.SERIALIZABLE)
+    digest = hashlib.sha256(ascii(result).encode()).hexdigest()
+    return [result], [before, node.visible_index(), digest]
+
+
+async def _answer_consumer(node: Node, poll: Poll) -> list[Any]:
+    """The request is a JSON list: what is asked, and its arguments.
+
+    A member of release 0.2.0 answers with its status instead, and with another cursor.
+    """
+    asked, *arguments = json.loads(poll.request)
+    if asked == "events":
+        return await consumers.next_events(node, poll.machine, *arguments)
+    if asked == "free":
+        await consumers.wait_until_free(node, poll.machine, *arguments)
+    return [consumers.describe(node, poll.machine)]
+
+
 async def _next_events(node: Node, poll: Poll, timeout_s: float) -> PollResult:
     """The cursor is the position of the last event, or None for the present."""
     after = node.group.event_position() if poll.cursor is None else poll.cursor
@@ -144,8 +192,8 @@ async def _next_events(node: Node, poll: Poll, timeout_s: float) -> PollResult:
             )
     if after == 0 and not node.group.events(poll.machine, 0, 1):
         after = node.group.event_position()  # from now on a gap is an error
-    index = node.status().applied_index
-    while not (events := node.group.events(poll.machine, after, EVENTS_PER_POLL)) and poll.waits:
+    index, limit = node.status().applied_index, consumers.EVENTS_PER_POLL
+    while not (events := node.group.events(poll.machine, after, limit)) and poll.waits:
         index = await node.group.wait_changed(poll.machine, index)
     return events, events[-1][0] if events else after
 

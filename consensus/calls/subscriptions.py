@@ -13,7 +13,7 @@ from consensus.calls.dispatcher import Target
 from consensus.calls.polls import Poll
 from consensus.calls.proxies import channel_of
 from consensus.calls.streams import SKIP, Stream
-from consensus.machines.codec import InvalidValue
+from consensus.machines.codec import InvalidValue, ValueCodec
 from consensus.machines.method_machine import MethodMachine
 from consensus.node.node import READ_TIMEOUT_S
 
@@ -62,25 +62,35 @@ def events(
     channel, options = channel_of(proxy, "events")
     if after is not None and (type(after) is not int or after < 0):
         raise ValueError(f"after must be the position of an event or 0, not {after!r}")
-    try:
-        isinstance(None, kind)
-    except TypeError:
-        raise TypeError(f"kind must be a class, not {kind!r}; pass a position as after=") from None
+    check_kind(kind)
 
     def decode(item: tuple[int, str]) -> Any:
-        codec = channel.machine._raftyard_methods.codec
-        try:
-            value = codec.loads(item[1])
-        except InvalidValue:  # such as an event of a newer release of the machine
-            if issubclass(codec.class_of(item[1]) or object, kind):
-                raise
-            return SKIP
-        return Event(item[0], value) if isinstance(value, kind) else SKIP
+        value = decode_event(channel.machine._raftyard_methods.codec, item[1], kind)
+        return value if value is SKIP else Event(item[0], value)
 
     stream = channel.subscribe(Poll("events", cursor=after), options, decode)
     if after is None and asyncio._get_running_loop() is None:
         stream.__enter__()
     return stream
+
+
+def check_kind(kind: type[Any]) -> None:
+    """Raise ``TypeError`` unless events can be selected by ``kind``."""
+    try:
+        isinstance(None, kind)
+    except TypeError:
+        raise TypeError(f"kind must be a class, not {kind!r}; pass a position as after=") from None
+
+
+def decode_event(codec: ValueCodec, text: str, kind: type[Any]) -> Any:
+    """Return the value of an event, or ``SKIP`` if it is not an instance of ``kind``."""
+    try:
+        value = codec.loads(text)
+    except InvalidValue:  # such as an event of a newer release of the machine
+        if issubclass(codec.class_of(text) or object, kind):
+            raise
+        return SKIP
+    return value if isinstance(value, kind) else SKIP
 
 
 @attrs.frozen(slots=True)

@@ -22,6 +22,7 @@ TEXT_CHARACTERS_MAX: Final = 256
 _ARGUMENTS: Final[Mapping[str, Mapping[str, type]]] = {
     "claim": {"owner": str, "ttl_ms": int},
     "advance": {"owner": str, "position": int},
+    "skip": {"owner": str},
     "release": {"owner": str},
     "remove": {},
 }

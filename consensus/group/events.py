@@ -44,7 +44,7 @@ def describe_missed(machine: str, name: str, missed: int) -> str:
     return (
         f"the consumer {name!r} of {machine} has missed {missed} events, because it was more than "
         f"{UNCONSUMED_MAX} events or {UNCONSUMED_BYTES_MAX} bytes behind. Repair their effects "
-        "from the state, call unsubscribe(), and subscribe again"
+        "from the state, then subscribe with skip_missed=True"
     )
 
 
@@ -116,6 +116,8 @@ class EventHistory:
                 history.groups = []
             history.trim(machine)
             return state is not None
+        if call.method == "skip":
+            call.method, call.arguments["position"] = "advance", history.dropped
         if state is None and call.method == "claim":
             if len(history.consumers) >= CONSUMERS_MAX:
                 return refusal_result(f"{machine} has {CONSUMERS_MAX} consumers; remove some first")

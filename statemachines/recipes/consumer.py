@@ -6,20 +6,27 @@ import asyncio
 import contextlib
 import math
 import sys
-from collections.abc import AsyncIterator, Iterator
-from typing import Any, Final
+import time
+from collections.abc import AsyncIterator, Callable, Iterator
+from typing import Any, Final, Literal, Self
 
-from consensus.errors import ConsensusError, Refused
+from consensus.calls.streams import Stream
+from consensus.errors import ConsensusError, InvalidCommand, Refused
 from consensus.runtime.logs import get_logger
 from consensus.runtime.threads import Flag
+from statemachines.checks import DELAY_MS_MAX, TTL_MS_MAX
 from statemachines.queue import Queue
+from statemachines.recipes.fallback import call_newest, is_checked
 from statemachines.recipes.leases import (
+    ANSWER_S,
     RETRY_S,
+    TTL_S,
     UNAVAILABLE,
     Lease,
     LeaseLost,
     check_proxy,
     check_seconds,
+    limited,
     new_owner,
     portal_of,
     until,
@@ -27,10 +34,19 @@ from statemachines.recipes.leases import (
 
 log = get_logger(__name__)
 
-TTL_S: Final = 10.0
+UNACKED_MAX: Final = 100
+UNACKED_WARNING_S: Final = 600.0
 
 
-def consume(queue: Queue, *, ttl_s: float = TTL_S, idle_s: float | None = None) -> Consumer:
+def consume(
+    queue: Queue,
+    *,
+    ttl_s: float = TTL_S,
+    idle_s: float | None = None,
+    deliveries_max: int | None = None,
+    auto_ack: bool = True,
+    unacked_max: int = UNACKED_MAX,
+) -> Consumer:
     """Return the items of a queue as they arrive, for ``for`` or ``async for``.
 
     Example::
@@ -45,16 +61,30 @@ def consume(queue: Queue, *, ttl_s: float = TTL_S, idle_s: float | None = None) 
         queue: a proxy.
         ttl_s: seconds after which the job of a dead process returns.
         idle_s: end the loop after so many seconds without a job; None waits without a limit.
+        deliveries_max: a job that was delivered so often without success moves to
+            ``Queue.failed_items``. None sets no limit.
+        auto_ack: with False, a job stays claimed until its ``ack``, ``release`` or ``fail``, or the
+            end of ``with job``. Use it if the loop hands jobs to a pool.
+        unacked_max: without ``auto_ack``, a loop waits while it has so many unfinished jobs.
     """
     check_proxy("consume", queue, Queue)
     check_seconds("ttl_s", ttl_s)
     if idle_s is not None:
         check_seconds("idle_s", idle_s, 0)
-    return Consumer(queue, ttl_s, idle_s)
+    for name, count in ("deliveries_max", deliveries_max), ("unacked_max", unacked_max):
+        if count is not None and (type(count) is not int or count < 1):
+            raise ValueError(f"{name} must be a whole number from 1, not {count!r}")
+    return Consumer(queue, ttl_s, idle_s, deliveries_max or 0, None if auto_ack else unacked_max)
+
+
+_Decision = Literal["ack", "release", "fail_item"]
 
 
 class Job(Lease):
     """An item that this process has claimed.
+
+    A ``with`` or ``async with`` block acknowledges the job at its end, and releases the job at an
+    exception. Of all these decisions about a job, the first one counts.
 
     Attributes:
         item: what was pushed.
@@ -68,64 +98,162 @@ class Job(Lease):
         self.id = self.deliveries = 0
         self._queue = queue
         self._portal = portal_of(queue)
+        self._worker: dict[str, str] = {}
+        """The argument that names the worker, if the group accepts it."""
         self._settling: asyncio.Task[Exception | None] | None = None
+        self._acked_by_loop = False
+        self._on_settled: Callable[[], object] = lambda: None
 
     def ack(self) -> None:
         """Remove the job now, as before a ``break``. Raises ``LeaseLost`` if it has returned."""
-        self._portal.run(self._settle(done=True))
+        self._portal.run(self._settle("ack"))
 
     async def ack_async(self) -> None:
         """Like ``ack``, without blocking the running event loop."""
-        await self._portal.run_async(self._settle(done=True))
+        await self._portal.run_async(self._settle("ack"))
 
-    def release(self) -> None:
-        """Return the job to its place in the queue."""
-        self._portal.run(self._settle(done=False))
+    def release(self, delay_s: float = 0) -> None:
+        """Return the job to its place in the queue, where it waits for ``delay_s`` seconds."""
+        check_seconds("delay_s", delay_s, 0, DELAY_MS_MAX)
+        self._portal.run(self._settle("release", delay_s))
 
-    async def release_async(self) -> None:
+    async def release_async(self, delay_s: float = 0) -> None:
         """Like ``release``, without blocking the running event loop."""
-        await self._portal.run_async(self._settle(done=False))
+        check_seconds("delay_s", delay_s, 0, DELAY_MS_MAX)
+        await self._portal.run_async(self._settle("release", delay_s))
 
-    async def _claim(self, worker: str) -> bool:
-        ttl_ms = math.ceil(self._ttl_s * 1000)
-        claim = await self._request(self._queue.claim.aio(worker, ttl_ms))
+    def fail(self) -> None:
+        """Move the job to ``Queue.failed_items``, because another delivery would not help."""
+        self._portal.run(self._settle("fail_item"))
+
+    async def fail_async(self) -> None:
+        """Like ``fail``, without blocking the running event loop."""
+        await self._portal.run_async(self._settle("fail_item"))
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: object, *_: object) -> None:
+        with _logging_redelivery(self):
+            self._portal.run(self._settle("release" if kind else "ack"))
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: object, *_: object) -> None:
+        with _logging_redelivery(self):
+            await self._portal.run_async(self._settle("release" if kind else "ack"))
+
+    async def _claim(self, queue: Queue, deliveries_max: int) -> bool:
+        ttl_ms, worker = math.ceil(self._ttl_s * 1000), new_owner()
+        claiming = call_newest(queue, "claim", worker, ttl_ms, deliveries_max=deliveries_max)
+        claim, is_current = await self._request(claiming)
         if claim is None:
             return False
         self.item, self.id, self.token = claim["item"], claim["id"], claim["receipt"]
         self.deliveries = claim["deliveries"]
-        return await self._keep(
-            self._portal, lambda: self._queue.extend.aio(self.id, self.token, ttl_ms)
-        )
+        self._worker = {"worker": worker} if is_current else {}
+        return await self._keep(self._portal, lambda: self._call("extend", ttl_ms))
 
-    async def _settle(self, *, done: bool) -> None:
-        if (error := await asyncio.shield(self._start_settling(done))) and done:
+    async def _call(self, method: str, *args: Any) -> None:
+        await call_newest(self._queue, method, self.id, self.token, *args, **self._worker)
+
+    async def _ack_for_loop(self) -> None:
+        is_first = self._settling is None
+        try:
+            await self._settle("ack")
+        finally:
+            self._acked_by_loop = is_first
+
+    async def _settle(self, decision: _Decision, delay_s: float = 0) -> None:
+        if self._acked_by_loop:
+            log.warning(
+                "a job was removed when its loop went on: pass auto_ack=False to consume() if "
+                "jobs are finished elsewhere",
+                id=self.id,
+            )
+        error = await asyncio.shield(self._start_settling(decision, delay_s))
+        if error and decision != "release":
             raise error
 
-    def _start_settling(self, done: bool = False) -> asyncio.Task[Exception | None]:
-        if self._settling is None:  # the first decision counts
-            self._settling = self._portal.spawn(self._send_decision(done))
+    def _start_settling(
+        self, decision: _Decision = "release", delay_s: float = 0
+    ) -> asyncio.Task[Exception | None]:
+        if self._settling is None:
+            self._settling = self._portal.spawn(self._send(decision, math.ceil(delay_s * 1000)))
         return self._settling
 
-    async def _send_decision(self, done: bool) -> Exception | None:
+    async def _send(self, decision: _Decision, delay_ms: int) -> Exception | None:
+        if decision != "ack":  # another process may get the job before the answer arrives
+            self._end()
         try:
-            if self.token:
-                await (self._queue.ack if done else self._queue.release).aio(self.id, self.token)
+            if delay_ms:
+                await self._release_later(delay_ms)
+            elif decision == "fail_item" and not is_checked(self._queue):
+                raise InvalidCommand("fail() needs a Queue without a session or its own apply()")
+            elif self.token:
+                await self._call(decision)
         except Refused:
             return LeaseLost(f"the claim of job {self.id} has expired")
         except ConsensusError as error:
             return error
         finally:
             self._end()
+            self._on_settled()
         return None
+
+    async def _release_later(self, delay_ms: int) -> None:
+        if self._worker:
+            with contextlib.suppress(InvalidCommand):
+                await self._queue.release.aio(self.id, self.token, self._worker["worker"], delay_ms)
+                return
+        await self._call("extend", min(delay_ms, TTL_MS_MAX))  # the job returns when that expires
+
+
+class _Unacked:
+    """The unfinished jobs of a loop without ``auto_ack``. It is used in their event loop."""
+
+    def __init__(self, limit: int | None) -> None:
+        self._limit = limit
+        self._jobs: list[Job] = []
+        self._settled = asyncio.Event()
+
+    def add(self, job: Job) -> None:
+        if self._limit is not None:
+            self._jobs.append(job)
+            job._on_settled = self._settled.set
+
+    async def wait_for_room(self) -> None:
+        warns_s = time.monotonic() + UNACKED_WARNING_S
+        while True:
+            self._settled.clear()
+            self._jobs = [job for job in self._jobs if not job.lost]
+            if self._limit is None or len(self._jobs) < self._limit:
+                return
+            if time.monotonic() > warns_s:
+                warns_s = math.inf
+                log.warning("a consumer waits for ack() or release()", jobs=len(self._jobs))
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(1):  # a job can also be lost
+                    await self._settled.wait()
 
 
 class Consumer:
     """What ``consume`` returns. Several threads or tasks can iterate over it."""
 
-    def __init__(self, queue: Queue, ttl_s: float, idle_s: float | None) -> None:
+    def __init__(
+        self,
+        queue: Queue,
+        ttl_s: float,
+        idle_s: float | None,
+        deliveries_max: int = 0,
+        unacked_max: int | None = None,
+    ) -> None:
         self._queue = queue
         self._ttl_s = ttl_s
         self._idle_s = idle_s
+        self._deliveries_max = deliveries_max
+        self._unacked_max = unacked_max
         self._closed = Flag()
 
     def close(self) -> None:
@@ -133,9 +261,10 @@ class Consumer:
         self._closed.set()
 
     def __iter__(self) -> Iterator[Job]:
+        unacked = _Unacked(self._unacked_max)
         while not self._closed:
             with self._next_job() as job:
-                if not job._portal.run(self._claim(job), writes=False):
+                if not job._portal.run(self._claim(job, unacked), writes=False):
                     return
                 try:
                     yield job
@@ -144,17 +273,20 @@ class Consumer:
                         with contextlib.suppress(ConsensusError):
                             job.release()
                     raise
-                with _logging_redelivery(job):
-                    job.ack()
+                if self._unacked_max is None:
+                    with _logging_redelivery(job):
+                        job._portal.run(job._ack_for_loop())
 
     async def __aiter__(self) -> AsyncIterator[Job]:
+        unacked = _Unacked(self._unacked_max)
         while not self._closed:
             with self._next_job() as job:
-                if not await job._portal.run_async(self._claim(job), writes=False):
+                if not await job._portal.run_async(self._claim(job, unacked), writes=False):
                     return
                 yield job
-                with _logging_redelivery(job):
-                    await job.ack_async()
+                if self._unacked_max is None:
+                    with _logging_redelivery(job):
+                        await job._portal.run_async(job._ack_for_loop())
 
     @contextlib.contextmanager
     def _next_job(self) -> Iterator[Job]:
@@ -165,12 +297,19 @@ class Consumer:
             job._portal.call_soon(job._start_settling)
             raise
 
-    async def _claim(self, job: Job) -> bool:
+    async def _claim(self, job: Job, unacked: _Unacked) -> bool:
+        queue, ends_s = self._queue, None
+        if self._unacked_max is not None:
+            await until(self._closed.wait_async(), unacked.wait_for_room())
+        if self._idle_s is not None:
+            queue = limited(queue, max(self._idle_s, ANSWER_S))
+            ends_s = asyncio.get_running_loop().time() + self._idle_s
         while not self._closed:
             try:
-                if not await until(self._closed.wait_async(), self._wait_for_item()):
+                if not await until(self._closed.wait_async(), _wait_for_item(queue, ends_s)):
                     break
-                if await job._claim(new_owner()):
+                if await job._claim(queue, self._deliveries_max):
+                    unacked.add(job)
                     return True
             except UNAVAILABLE as error:
                 if self._idle_s is not None:
@@ -179,14 +318,21 @@ class Consumer:
                 await asyncio.sleep(RETRY_S)
         return False
 
-    async def _wait_for_item(self) -> bool:
-        async with self._queue.size.watch() as sizes:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(self._idle_s):
-                    async for size in sizes:
-                        if size["free"]:
-                            return True
-        return False
+
+async def _wait_for_item(queue: Queue, ends_s: float | None) -> bool:
+    with contextlib.suppress(Refused):  # a member of release 0.2.0 lacks the query
+        return await _watch_until(queue.claimable.watch(), 1, ends_s)
+    return await _watch_until(queue.size.watch(), "free", ends_s)
+
+
+async def _watch_until(results: Stream[Any], key: int | str, ends_s: float | None) -> bool:
+    async with results:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout_at(ends_s):
+                async for result in results:
+                    if result[key]:
+                        return True
+    return False
 
 
 @contextlib.contextmanager

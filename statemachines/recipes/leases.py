@@ -10,7 +10,7 @@ import uuid
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Final, TypeVar
 
-from consensus.calls.proxies import channel_of
+from consensus.calls.proxies import Machine, channel_of, with_options
 from consensus.errors import ConsensusError, OutcomeUnknown, ProposalDropped, ReadFailed, Refused
 from consensus.runtime.portal import Portal
 from consensus.runtime.threads import Flag
@@ -23,6 +23,9 @@ UNAVAILABLE: Final = (ProposalDropped, OutcomeUnknown, ReadFailed)
 VALID_SHARE: Final = 0.9
 """The part of the time to live that a holder relies on. The rest covers differences of clocks."""
 RETRY_S: Final = 0.1
+TTL_S: Final = 10.0
+ANSWER_S: Final = 3.0
+"""Seconds that the group has to answer, even if a caller's timeout is shorter."""
 
 
 class LeaseLost(ConsensusError):
@@ -109,6 +112,11 @@ def _now_s() -> float:
     return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
 
 
+def limited(proxy: Machine, timeout_s: float) -> Machine:
+    """Return a proxy whose calls take at most ``timeout_s`` seconds."""
+    return with_options(proxy, timeout_s=min(timeout_s, channel_of(proxy, "a recipe")[1].timeout_s))
+
+
 def portal_of(proxy: object) -> Portal:
     """Return the entry to the event loop that sends the calls of a proxy."""
     return channel_of(proxy, "a recipe")[0].dispatcher().portal
@@ -126,11 +134,13 @@ def check_proxy(function: str, proxy: object, *machines: type) -> type:
     raise TypeError(f"{function} takes a proxy of {names}, not of {channel.machine.__name__}")
 
 
-def check_seconds(name: str, seconds: float, least_s: float = 0.001) -> None:
+def check_seconds(
+    name: str, seconds: float, least_s: float = 0.001, most_ms: int = TTL_MS_MAX
+) -> None:
     """Raise ``ValueError`` unless the machines accept this duration."""
-    if not isinstance(seconds, int | float) or not least_s <= seconds <= TTL_MS_MAX / 1000:
+    if not isinstance(seconds, int | float) or not least_s <= seconds <= most_ms / 1000:
         raise ValueError(
-            f"{name} must be {least_s:g} to {TTL_MS_MAX // 1000} seconds, not {seconds!r}"
+            f"{name} must be {least_s:g} to {most_ms // 1000} seconds, not {seconds!r}"
         )
 
 

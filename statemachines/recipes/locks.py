@@ -13,30 +13,36 @@ from functools import partial
 from typing import Any, Final
 
 from consensus.calls.proxies import channel_of, with_options
-from consensus.errors import ConsensusError, Refused
+from consensus.errors import ConsensusError, InvalidCommand, Refused, Stopped
 from consensus.types import Consistency
 from statemachines.lock import Locks
+from statemachines.recipes.fallback import call_newest, is_checked
 from statemachines.recipes.leases import (
+    ANSWER_S,
     RETRY_S,
+    TTL_S,
     UNAVAILABLE,
     Lease,
     LeaseLost,
     check_proxy,
     check_seconds,
+    limited,
     new_owner,
     portal_of,
+    until,
 )
 from statemachines.semaphore import Semaphores
 
-TTL_S: Final = 10.0
 PLACE_S: Final = 120.0
 """Seconds that a place in the queue of a lock lasts; a waiting process renews it after half."""
 RELEASE_TIMEOUT_S: Final = 5.0
 """Seconds after which a grant that cannot be released is left to expire."""
+WITHDRAW_S: Final = 0.5
+"""Seconds that a timeout waits for its owner to leave the queue, which goes on afterwards."""
 
 _turns: weakref.WeakValueDictionary[Hashable, asyncio.Lock] = weakref.WeakValueDictionary()
-"""Equal requests of one replica or client wait here, and only the first one in the group. Otherwise
-each release would wake all of them."""
+"""Equal requests of one replica or client wait here, and only the first one in the group. The queue
+of a lock is limited."""
 
 
 def hold(
@@ -58,11 +64,12 @@ def hold(
         proxy: of ``Locks`` or ``Semaphores``.
         name: of the lock, or of a semaphore that was configured. Locks are not reentrant.
         ttl_s: seconds after the last renewal until others can have it.
-        timeout_s: how long to wait for other holders; 0 tries once, None waits without a limit.
+        timeout_s: how long to wait for other holders and for the group; 0 tries once, None waits
+            without a limit. A group that does not answer gets at least three seconds.
         permits: how many permits of a semaphore to take.
 
     Raises:
-        TimeoutError: others held it for ``timeout_s`` seconds.
+        TimeoutError: it was not granted within ``timeout_s`` seconds.
         LeaseLost: at the end of the block, if it was not held throughout.
     """
     machine = check_proxy("hold", proxy, Locks, Semaphores)
@@ -135,38 +142,77 @@ class Request(abc.ABC):
         self.lease = Lease(self.what, ttl_s)
         self.was_taken = False
         """Whether the group refused the release, because this owner was not the holder."""
-        self._proxy = proxy
+        self._proxy = self._asking = proxy
         self._name = name
         self._permits = permits
         self._turn_key = self.portal, channel_of(proxy, "hold")[0].target, self.what, repr(permits)
         self._owner = new_owner()
         self._ttl_ms = math.ceil(ttl_s * 1000)
         self._answered = False
+        self._is_current = False
+        """Whether the group has accepted the arguments that release 0.2.0 lacks."""
+        self._may_overtake = False
+        self._is_granted = False
+        self._closing, self._ended = asyncio.Event(), asyncio.Event()
         self._releasing: asyncio.Task[None] | None = None
 
     async def acquire(self, timeout_s: float | None = None) -> Lease:
         """Wait for the grant, also through outages once the group has answered."""
         ends_s = math.inf if timeout_s is None else time.monotonic() + timeout_s
+        limit_s = None if timeout_s is None else max(timeout_s, ANSWER_S)
+        if limit_s is not None:  # a refusal of new arguments takes up to half of a call's timeout
+            self._asking = limited(self._proxy, limit_s + 1)
+        self._may_overtake = timeout_s == 0
+        on_leave = channel_of(self._proxy, "hold")[0].dispatcher().on_leave
+        on_leave.add(self._leave)
+        try:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(limit_s):
+                    if await until(self._closing.wait(), self._acquire(ends_s)):
+                        self._is_granted = True
+                        return self.lease
+        finally:
+            on_leave.discard(self._leave)
+            self._ended.set()
+        if self._closing.is_set():
+            raise Stopped(f"the replica or client was stopped during the wait for {self.what}")
+        await asyncio.wait([self._start_release()], timeout=WITHDRAW_S if self._answered else 0)
+        reason = "was not free" if self._answered else "got no answer from the group"
+        raise TimeoutError(f"{self.what} {reason} within {timeout_s:g} s")
+
+    async def call_as_holder(self, method: str, *args: Any) -> Any:
+        """Call a command that release 0.2.0 lacks; return None if a member lacks it."""
+        if self._is_current:
+            with contextlib.suppress(InvalidCommand):
+                call = getattr(self._proxy, method).aio
+                return await call(self._name, self.lease.token, self._owner, *args)
+        return None
+
+    async def _leave(self) -> None:
+        self._closing.set()
+        await self._ended.wait()
+        if not self._is_granted:
+            await self.release()
+
+    async def _acquire(self, ends_s: float) -> bool:
         turn = _turns.setdefault(self._turn_key, own_turn := asyncio.Lock())
         try:
             if turn is not own_turn and await self._try(0):
-                return self.lease
+                return True
         except UNAVAILABLE:
             if not self._answered:
                 raise
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(None if timeout_s is None else ends_s - time.monotonic()):
-                await turn.acquire()
-            try:
-                if await self._wait_for_grant(ends_s):
-                    return self.lease
-            finally:
-                turn.release()
-        await self.release()
-        raise TimeoutError(f"{self.what} was not free within {timeout_s:g} s")
+        async with asyncio.timeout(None if ends_s == math.inf else ends_s - time.monotonic()):
+            await turn.acquire()
+        try:
+            return await self._wait_for_grant(ends_s)
+        finally:
+            turn.release()
 
     async def _try(self, wait_s: float) -> bool:
-        grant = await self.lease._request(self._ask(wait_s))
+        answer_ms = 0 if self._may_overtake else math.ceil(self._ttl_ms / 2)
+        asking = self._ask(math.ceil(wait_s * 1000), answer_ms)
+        grant, self._is_current = await self.lease._request(asking)
         self._answered = True
         return grant["held"] and await self._keep(grant["token"])
 
@@ -204,7 +250,7 @@ class Request(abc.ABC):
             async with asyncio.timeout(min(RELEASE_TIMEOUT_S, max(self._ttl_ms / 1000, 1))):
                 token = self.lease.token if self.lease._renewing else await self._withdraw()
                 if token:
-                    await self._proxy.release.aio(self._name, token)
+                    await self._call_with_owner("release", token)
         except Refused:
             self.was_taken = self.lease._left_s() > 0
         except (ConsensusError, TimeoutError):
@@ -212,15 +258,29 @@ class Request(abc.ABC):
 
     async def _keep(self, token: int) -> bool:
         self.lease.token = token
-        return await self.lease._keep(self.portal, lambda: self._proxy.renew.aio(self._name, token))
+        return await self.lease._keep(self.portal, lambda: self._call_with_owner("renew", token))
 
-    @abc.abstractmethod
-    async def _ask(self, wait_s: float) -> dict[str, Any]:
-        """Return the machine's answer to ``acquire``."""
+    async def _call_with_owner(self, method: str, token: int) -> None:
+        new = {"owner": self._owner} if self._is_current else {}
+        await call_newest(self._proxy, method, self._name, token, **new)
 
-    @abc.abstractmethod
     async def _wait_for_turn(self) -> None:
         """Wait until it is worth asking again."""
+        if self._is_current:
+            with contextlib.suppress(Refused):  # by a member that went back to release 0.2.0
+                async with self._proxy.is_waiting.watch(self._name, self._owner) as answers:
+                    async for is_waiting in answers:
+                        if not is_waiting:
+                            return
+        await self._watch_holders()
+
+    @abc.abstractmethod
+    async def _ask(self, wait_ms: int, answer_ms: int) -> tuple[dict[str, Any], bool]:
+        """Call ``acquire``; see ``call_newest`` for the result."""
+
+    @abc.abstractmethod
+    async def _watch_holders(self) -> None:
+        """Do the work of ``_wait_for_turn`` with the queries of release 0.2.0."""
 
     @abc.abstractmethod
     async def _withdraw(self) -> int | None:
@@ -230,11 +290,11 @@ class Request(abc.ABC):
 class _LockRequest(Request):
     _proxy: Locks
 
-    async def _ask(self, wait_s: float) -> dict[str, Any]:
-        wait_ms = math.ceil(wait_s * 1000)
-        return await self._proxy.acquire.aio(self._name, self._owner, self._ttl_ms, wait_ms)
+    async def _ask(self, wait_ms: int, answer_ms: int) -> tuple[dict[str, Any], bool]:
+        args = self._name, self._owner, self._ttl_ms, wait_ms
+        return await call_newest(self._asking, "acquire", *args, answer_ms=answer_ms)
 
-    async def _wait_for_turn(self) -> None:
+    async def _watch_holders(self) -> None:
         async with self._proxy.holder.watch(self._name) as holders:
             async for holder in holders:
                 if holder is None or self._owner not in holder["waiters"]:
@@ -249,16 +309,22 @@ class _LockRequest(Request):
 class _PermitRequest(Request):
     _proxy: Semaphores
 
-    async def _ask(self, wait_s: float) -> dict[str, Any]:
-        return await self._proxy.acquire.aio(self._name, self._owner, self._ttl_ms, self._permits)
+    async def _ask(self, wait_ms: int, answer_ms: int) -> tuple[dict[str, Any], bool]:
+        args = self._name, self._owner, self._ttl_ms, self._permits
+        return await call_newest(
+            self._asking, "acquire", *args, wait_ms=wait_ms, answer_ms=answer_ms
+        )
 
-    async def _wait_for_turn(self) -> None:
+    async def _watch_holders(self) -> None:
         async with self._proxy.status.watch(self._name) as changes:
             async for status in changes:
                 if not status["available"] < self._permits <= status["permits"]:
                     return
 
     async def _withdraw(self) -> int | None:
+        if (self._is_current or not self._answered) and is_checked(self._proxy):
+            with contextlib.suppress(InvalidCommand):
+                await self._proxy.cancel.aio(self._name, self._owner)
         holders = (await self._proxy.status.aio(self._name))["holders"]
         return next((each["token"] for each in holders if each["owner"] == self._owner), None)
 

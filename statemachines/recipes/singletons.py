@@ -5,17 +5,26 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
+import math
 import threading
 from collections.abc import Callable, Iterator
 from typing import Any, Final, Self
 
-from consensus.errors import ConsensusError
+from consensus.errors import ConsensusError, Refused
 from consensus.runtime.logs import get_logger
 from consensus.runtime.threads import Flag
-from statemachines.checks import check_text
+from statemachines.checks import DELAY_MS_MAX, check_text
 from statemachines.lock import Locks
-from statemachines.recipes.leases import Lease, check_proxy, check_seconds, until
-from statemachines.recipes.locks import TTL_S, Request, new_request
+from statemachines.recipes.leases import (
+    RETRY_S,
+    TTL_S,
+    UNAVAILABLE,
+    Lease,
+    check_proxy,
+    check_seconds,
+    until,
+)
+from statemachines.recipes.locks import Request, new_request
 
 log = get_logger(__name__)
 
@@ -40,13 +49,15 @@ def singleton(
 
     The process that holds the lock calls ``function(lease)`` in a thread; a coroutine function runs
     as a task of an ``async with`` block. When the lock is lost or the block ends, ``lease.lost``
-    becomes true and a coroutine is cancelled. An exception is logged and passes the lock on.
+    becomes true and a coroutine is cancelled. An exception, also ``SystemExit``, is logged and
+    passes the lock on.
 
     Args:
         locks: a proxy.
         name: of the lock.
         function: takes the ``Lease``.
-        interval_s: call it again so many seconds after each return. With None it is called once
+        interval_s: call it again so many seconds after each return, in whichever process has the
+            lock then; the group remembers the last return. With None it is called once
             each time that this process gets the lock, which it keeps after the return.
         ttl_s: seconds after which another process replaces a dead one.
     """
@@ -54,7 +65,7 @@ def singleton(
     check_text("name", name)
     check_seconds("ttl_s", ttl_s)
     if interval_s is not None:
-        check_seconds("interval_s", interval_s)
+        check_seconds("interval_s", interval_s, most_ms=DELAY_MS_MAX)
     try:
         with contextlib.suppress(ValueError):  # some built-in functions have no signature
             inspect.signature(function).bind(None)
@@ -125,7 +136,30 @@ class Singleton:
             yield request
 
     async def _acquire(self, request: Request) -> Lease | None:
-        return await until(self._stopping.wait_async(), request.acquire())
+        """Return the lease when the next run is due, or when it is lost."""
+        lease = await until(self._stopping.wait_async(), request.acquire())
+        if lease is not None and self._interval_s is not None:
+            await until(lease.wait_lost_async(), _wait_for_next_run(request, self._interval_s))
+        return lease
+
+    async def _finish_run(self, request: Request) -> None:
+        """Record the return of the function, and wait for the next run."""
+        if self._interval_s is not None:
+            with contextlib.suppress(TimeoutError, Refused, *UNAVAILABLE):
+                async with asyncio.timeout(max(request.lease._left_s(), 0)):
+                    await request.call_as_holder("finish_run")
+        await request.lease.wait_lost_async(self._interval_s)
+
+    async def _call_async(self, lease: Lease) -> bool:
+        try:
+            await self._function(lease)
+        except SystemExit as error:  # in a task it would end the event loop
+            raise RuntimeError(f"{self._function!r} called sys.exit({error.code!r})") from error
+        except asyncio.CancelledError as error:
+            if (task := asyncio.current_task()) and task.cancelling():
+                raise
+            raise RuntimeError(f"{self._function!r} awaited something cancelled") from error
+        return True
 
     def _call(self, lease: Lease) -> None:
         if inspect.iscoroutine(result := self._function(lease)):
@@ -143,7 +177,7 @@ class Singleton:
                         lease = request.portal.run(self._acquire(request))
                         while lease is not None and not lease.lost:
                             self._call(lease)
-                            lease.wait_lost(self._interval_s)
+                            request.portal.run(self._finish_run(request))
                 finally:
                     with contextlib.suppress(ConsensusError):
                         request.portal.run(request.release())
@@ -157,8 +191,8 @@ class Singleton:
                 with self._logging_errors(request):
                     lease = await request.portal.run_async(self._acquire(request))
                     while lease is not None and not lease.lost:
-                        await until(lease.wait_lost_async(), self._function(lease))
-                        await lease.wait_lost_async(self._interval_s)
+                        if await until(lease.wait_lost_async(), self._call_async(lease)):
+                            await request.portal.run_async(self._finish_run(request))
             finally:
                 with contextlib.suppress(ConsensusError):
                     await request.portal.run_async(request.release())
@@ -171,5 +205,18 @@ class Singleton:
         except ConsensusError as error:
             if not (self._stopping or request.portal.closed):
                 log.warning("a singleton was interrupted", lock=request.what, reason=str(error))
-        except Exception as error:
+        except BaseException as error:
+            if not isinstance(error, Exception) and self._task is not None:
+                raise  # the task was cancelled, or the user has pressed Ctrl-C
             log.error("a singleton failed", lock=request.what, exc_info=error)
+
+
+async def _wait_for_next_run(request: Request, interval_s: float) -> None:
+    while True:
+        try:
+            found = await request.call_as_holder("next_run", math.ceil(interval_s * 1000))
+        except UNAVAILABLE:
+            await asyncio.sleep(RETRY_S)
+        else:
+            await asyncio.sleep(found["wait_ms"] / 1000 if found else 0)
+            return

@@ -1,0 +1,352 @@
+"""Named consumers of events, whose positions are replicated."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import math
+import sys
+from collections import deque
+from collections.abc import AsyncIterator, Iterator
+from typing import Any, Final, Generic, NamedTuple, TypeVar, overload
+
+from consensus.calls.consumers import NEEDS_UPGRADE
+from consensus.calls.dispatcher import PendingCommand, Target
+from consensus.calls.polls import Poll
+from consensus.calls.proxies import channel_of
+from consensus.calls.streams import SKIP
+from consensus.calls.subscriptions import check_kind, decode_event
+from consensus.errors import ConsensusError, EventsCompacted, FeatureUnavailable, Refused
+from consensus.group.consumers import TEXT_CHARACTERS_MAX, encode_command
+from consensus.machines.method_machine import MethodMachine
+from consensus.machines.results import raise_error
+from consensus.runtime.logs import get_logger
+from consensus.runtime.threads import Flag
+from statemachines.recipes.leases import (
+    ANSWER_S,
+    TTL_S,
+    UNAVAILABLE,
+    Lease,
+    check_proxy,
+    check_seconds,
+    new_owner,
+    portal_of,
+    until,
+)
+
+log = get_logger(__name__)
+
+T = TypeVar("T")
+
+RETRY_S: Final = 1.0
+
+
+class Delivery(NamedTuple, Generic[T]):
+    """An event for a named consumer.
+
+    Args:
+        position: as in ``Event``.
+        value: a copy of the emitted object.
+        id: equal in each delivery of this event, and different for every other event of the group,
+            also after the restore of a backup.
+        lease: its ``lost`` is true before another process gets events of this consumer.
+    """
+
+    position: int
+    value: T
+    id: str
+    lease: Lease
+
+
+@overload
+def subscribe(
+    proxy: MethodMachine,
+    *,
+    name: str,
+    ttl_s: float = TTL_S,
+    idle_s: float | None = None,
+    skip_missed: bool = False,
+) -> Subscriber[Any]: ...
+@overload
+def subscribe(
+    proxy: MethodMachine,
+    kind: type[T],
+    *,
+    name: str,
+    ttl_s: float = TTL_S,
+    idle_s: float | None = None,
+    skip_missed: bool = False,
+) -> Subscriber[T]: ...
+def subscribe(
+    proxy: MethodMachine,
+    kind: type[Any] = object,
+    *,
+    name: str,
+    ttl_s: float = TTL_S,
+    idle_s: float | None = None,
+    skip_missed: bool = False,
+) -> Subscriber[Any]:
+    """Return the events of a machine at least once and in order, in one process at a time.
+
+    Example::
+
+        for sale in subscribe(auction, Sold, name="billing"):
+            charge(sale.value, idempotency_key=sale.id)
+
+    An event counts as handled when the loop asks for the next one. A new consumer begins with the
+    oldest event that the group keeps.
+
+    Args:
+        proxy: of the machine.
+        kind: skip events that are not instances of this class.
+        name: of the consumer. Loops with the same name share one position.
+        ttl_s: seconds after which another process replaces a dead one.
+        idle_s: end the loop after so many seconds without an event; None waits without a limit.
+        skip_missed: continue with the oldest event that is kept if unhandled events were dropped.
+
+    Raises:
+        EventsCompacted: in the loop, if the consumer was so far behind that events were dropped.
+    """
+    _check_consumer("subscribe", proxy, name)
+    check_kind(kind)
+    check_seconds("ttl_s", ttl_s)
+    if idle_s is not None:
+        check_seconds("idle_s", idle_s, 0)
+    return Subscriber(_Settings(proxy, kind, name, ttl_s, idle_s, skip_missed))
+
+
+def unsubscribe(proxy: MethodMachine, name: str) -> bool:
+    """Remove a consumer, so that no events are kept for it; return whether it existed.
+
+    End its loops first: a running loop creates the consumer again.
+    """
+    _check_consumer("unsubscribe", proxy, name)
+    return portal_of(proxy).run(_remove(proxy, name))
+
+
+async def unsubscribe_async(proxy: MethodMachine, name: str) -> bool:
+    """Like ``unsubscribe``, without blocking the running event loop."""
+    _check_consumer("unsubscribe_async", proxy, name)
+    return await portal_of(proxy).run_async(_remove(proxy, name))
+
+
+def subscriptions(proxy: MethodMachine) -> dict[str, dict[str, Any]]:
+    """Return the consumers of a machine by name.
+
+    Each has its ``position``, the numbers of ``pending`` and ``missed`` events, and the ``owner``,
+    which names the process that gets its events, or is None.
+    """
+    return dict(portal_of(proxy).run(_describe(proxy), writes=False)["consumers"])
+
+
+async def subscriptions_async(proxy: MethodMachine) -> dict[str, dict[str, Any]]:
+    """Like ``subscriptions``, without blocking the running event loop."""
+    return dict((await portal_of(proxy).run_async(_describe(proxy), writes=False))["consumers"])
+
+
+class _Settings(NamedTuple):
+    proxy: MethodMachine
+    kind: type[Any]
+    name: str
+    ttl_s: float
+    idle_s: float | None
+    skip_missed: bool
+
+
+class Subscriber(Generic[T]):
+    """What ``subscribe`` returns, for ``for`` or ``async for``."""
+
+    def __init__(self, settings: _Settings) -> None:
+        self._settings = settings
+        self._closed = Flag()
+
+    def close(self) -> None:
+        """End the loop after the current event. Any thread and any signal handler may call it."""
+        self._closed.set()
+
+    def __iter__(self) -> Iterator[Delivery[T]]:
+        reader = _Reader(self._settings, self._closed)
+        try:
+            while delivery := reader.portal.run(reader.next(), writes=False):
+                yield delivery
+        finally:
+            reader.release_soon()
+            if not sys.is_finalizing() and asyncio._get_running_loop() is None:
+                with contextlib.suppress(ConsensusError):  # the program may stop its replica next
+                    reader.portal.run(reader.release())
+
+    async def __aiter__(self) -> AsyncIterator[Delivery[T]]:
+        reader = _Reader(self._settings, self._closed)
+        try:
+            while delivery := await reader.portal.run_async(reader.next(), writes=False):
+                yield delivery
+            await reader.portal.run_async(reader.release())
+        finally:
+            reader.release_soon()
+
+
+class _Reader:
+    """The claim and the received events of one loop. Its coroutines run in ``portal``."""
+
+    def __init__(self, settings: _Settings, closed: Flag) -> None:
+        self.portal = portal_of(settings.proxy)
+        self._settings = settings
+        self._closed = closed
+        self._machine = self._owner = ""
+        self._lease = Lease("", 0)
+        self._received: deque[tuple[int, str, str]] = deque()
+        self._position = self._stored_position = 0
+        """Of the last event that was delivered or skipped, and of the last one in the group."""
+        self._releasing: asyncio.Task[None] | None = None
+
+    async def next(self) -> Delivery[Any] | None:
+        """Store the position of the last delivery; return the next one, or None at the end."""
+        await self._store_position()
+        while not self._closed:
+            try:
+                return await until(self._closed.wait_async(), self._receive())
+            except UNAVAILABLE as error:
+                if self._settings.idle_s is not None:
+                    raise
+                log.warning("a consumer waits for its group", reason=str(error))
+                await self._closed.wait_async(RETRY_S)
+        return None
+
+    async def release(self) -> None:
+        """Let another process continue at once."""
+        if releasing := self._start_release():
+            await asyncio.shield(releasing)
+
+    def release_soon(self) -> None:
+        """Begin ``release`` from any thread."""
+        self.portal.call_soon(self._start_release)
+
+    async def _receive(self) -> Delivery[Any] | None:
+        proxy, kind, name, _, idle_s, _ = self._settings
+        codec = channel_of(proxy, "subscribe")[0].machine._raftyard_methods.codec
+        loop = asyncio.get_running_loop()
+        ends_s = None if idle_s is None else loop.time() + idle_s
+        while True:
+            if self._lease.lost:
+                await self.release()
+                if not await self._claim(ends_s):
+                    return None
+            while self._received and not self._lease.lost:
+                position, text, identity = self._received[0]
+                value = decode_event(codec, text, kind)
+                self._position = self._received.popleft()[0]
+                if value is not SKIP:
+                    return Delivery(position, value, identity, self._lease)
+            await self._store_position()
+            try:
+                async with asyncio.timeout_at(ends_s):
+                    await until(self._lease.wait_lost_async(), self._fetch())
+            except TimeoutError:
+                if not (await _describe(proxy))["consumers"].get(name, {}).get("pending"):
+                    return None
+                await until(self._lease.wait_lost_async(), self._fetch())
+
+    async def _fetch(self) -> None:
+        proxy, name = self._settings.proxy, self._settings.name
+        try:
+            found = await _poll(proxy, "events", name, self._owner, self._position, waits=True)
+        except EventsCompacted as error:
+            if not self._settings.skip_missed:
+                raise
+            log.warning("a consumer skips the events that it has missed", reason=str(error))
+            await self._send("skip", self._owner)
+            return
+        self._received.extend(found)
+        if not found:
+            self._lease._end()
+
+    async def _claim(self, ends_s: float | None) -> bool:
+        """Wait until this loop owns the consumer; return False if ``ends_s`` comes first."""
+        proxy, _, name, ttl_s, _, _ = self._settings
+        while True:
+            described = await _describe(proxy)
+            self._machine = described["machine"]
+            if not described["consumers"].get(name, {}).get("owner") and await self._try(ttl_s):
+                return True
+            try:
+                async with asyncio.timeout_at(ends_s):
+                    await _poll(proxy, "free", name, waits=True)
+            except TimeoutError:
+                return False
+
+    async def _try(self, ttl_s: float) -> bool:
+        async def renew() -> None:
+            if await self._send("advance", owner, position=0) is None:
+                raise Refused("another process has the consumer")
+
+        owner = self._owner = new_owner()
+        lease = Lease(f"the consumer {self._settings.name!r}", ttl_s)
+        position = await lease._request(self._send("claim", owner, ttl_ms=math.ceil(ttl_s * 1000)))
+        if position is None or not await lease._keep(self.portal, renew):
+            return False
+        self._received.clear()
+        self._lease, self._position, self._stored_position = lease, position, position
+        return True
+
+    async def _store_position(self) -> None:
+        """If that fails, the claim ends, and the next owner gets the event again."""
+        if self._position == self._stored_position:
+            return
+        self._stored_position = self._position
+        with contextlib.suppress(TimeoutError, *UNAVAILABLE):
+            async with asyncio.timeout(max(self._settings.ttl_s, ANSWER_S)):
+                if await self._send("advance", self._owner, position=self._position) is not None:
+                    return
+        log.warning("a handled event may be delivered again", consumer=self._settings.name)
+        self._lease._end()
+
+    def _start_release(self) -> asyncio.Task[None] | None:
+        self._lease._end()
+        if self._owner:
+            self._releasing, self._owner = self.portal.spawn(self._release(self._owner)), ""
+        return self._releasing
+
+    async def _release(self, owner: str) -> None:
+        with contextlib.suppress(ConsensusError, TimeoutError):
+            async with asyncio.timeout(ANSWER_S):
+                await self._send("release", owner)
+
+    async def _send(self, method: str, owner: str, **arguments: Any) -> Any:
+        proxy, name = self._settings.proxy, self._settings.name
+        return await _propose(proxy, method, self._machine, name, owner=owner, **arguments)
+
+
+def _check_consumer(function: str, proxy: object, name: str) -> None:
+    check_proxy(function, proxy, MethodMachine)
+    if not isinstance(name, str) or not 0 < len(name) <= TEXT_CHARACTERS_MAX:
+        raise ValueError(f"name must be text of 1 to {TEXT_CHARACTERS_MAX} characters: {name!r}")
+
+
+async def _poll(proxy: object, *request: Any, waits: bool = False) -> list[Any]:
+    channel, options = channel_of(proxy, "subscribe")
+    poll = Poll("consumer", waits=waits, linearizable=True, request=json.dumps(request).encode())
+    items, cursor = await channel.dispatcher().read(channel.target, poll, options)
+    if cursor != poll.kind:
+        raise FeatureUnavailable(NEEDS_UPGRADE)
+    return list(items)
+
+
+async def _describe(proxy: object) -> dict[str, Any]:
+    (described,) = await _poll(proxy, "describe")
+    if not (described["ready"] or described["consumers"]):
+        raise FeatureUnavailable(NEEDS_UPGRADE)
+    return dict(described)
+
+
+async def _propose(proxy: object, method: str, machine: str, name: str, **arguments: Any) -> Any:
+    channel, options = channel_of(proxy, "subscribe")
+    dispatcher, data = channel.dispatcher(), encode_command(method, machine, name, **arguments)
+    command = PendingCommand(dispatcher, (Target(), options.timeout_s, None), data, False)
+    await dispatcher.portal.wait_async(command)
+    raise_error(result := command.outcome().result)
+    return result
+
+
+async def _remove(proxy: object, name: str) -> bool:
+    return bool(await _propose(proxy, "remove", (await _describe(proxy))["machine"], name))
