@@ -10,7 +10,9 @@ from consensus.runtime.exports import export_lazily
 
 if TYPE_CHECKING:
     from consensus import context
+    from consensus.backup.entries import LogFilter, LoggedCommand, read_log
     from consensus.backup.file import BackupInfo
+    from consensus.backup.replay import Replay
     from consensus.backup.restore import restore_backup
     from consensus.backup.show import write_backup_json
     from consensus.calls.callers import MachineCaller
@@ -117,6 +119,8 @@ __all__ = [
     "InvalidCommand",
     "InvalidValue",
     "LearnerNotReady",
+    "LogFilter",
+    "LoggedCommand",
     "MachineCaller",
     "MachineSet",
     "Member",
@@ -142,6 +146,7 @@ __all__ = [
     "Refused",
     "RemoveMember",
     "Removed",
+    "Replay",
     "Replica",
     "Role",
     "SnapshotFailed",
@@ -161,6 +166,7 @@ __all__ = [
     "observe",
     "proxy",
     "query",
+    "read_log",
     "register_type",
     "restore_backup",
     "with_options",
@@ -188,4 +194,6 @@ export_lazily(
     ".hosting.replica",
     ".backup.restore",
     ".backup.show",
+    ".backup.entries",
+    ".backup.replay",
 )

@@ -18,6 +18,7 @@ from typing import Any, Final
 import attrs
 
 from consensus import errors
+from consensus.backup.entries import LogFilter, LoggedCommand
 from consensus.backup.file import BackupInfo, BackupWriter
 from consensus.calls.callers import blocking
 from consensus.node.node import CHANGE_TIMEOUT_S
@@ -113,6 +114,22 @@ class Operations(abc.ABC):
         Raises:
             ReadFailed: there is no majority.
             SnapshotFailed, StorageError: the state or the file cannot be written.
+        """
+
+    @abc.abstractmethod
+    async def read_log(
+        self, where: LogFilter | None = None, timeout_s: float | None = None
+    ) -> list[LoggedCommand]:
+        """Return the entries that one member has on disk, the oldest first. It needs no majority.
+
+        A host reads its own member's log, and a client that of a healthy member if there is one.
+
+        Args:
+            where: selects entries, as in ``LogFilter(command="buy", last=10)``.
+            timeout_s: how long it may take, in seconds.
+
+        Raises:
+            Unsupported: the engine keeps no log on disk, or is from another package.
         """
 
     @abc.abstractmethod
@@ -256,6 +273,7 @@ class BlockingOperations:
     """The operations that concern the whole group, as blocking methods."""
 
     backup = blocking(Operations.backup)
+    read_log = blocking(Operations.read_log)
     skip_entry = blocking(Operations.skip_entry)
     transfer_leadership = blocking(Operations.transfer_leadership)
     list_members = blocking(Operations.list_members)

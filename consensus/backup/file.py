@@ -7,6 +7,7 @@ all of that.
 from __future__ import annotations
 
 import contextlib
+import datetime
 import hashlib
 import json
 import os
@@ -18,8 +19,11 @@ from typing import Any, BinaryIO, Final, Self
 import attrs
 
 from consensus.errors import DataDamaged, StorageError
+from consensus.machines.machine_record import FILE_NAME
 from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX
+from consensus.storage.directory import stored_group
 from consensus.storage.durable import sync_directory, sync_file
+from consensus.types import Position
 
 FORMAT_NAME: Final = b"raftyard backup "
 MAGIC: Final = FORMAT_NAME + b"1\n"
@@ -46,6 +50,26 @@ class BackupInfo:
     cluster: str
     members: dict[str, str]
     machine: dict[str, Any] | None = attrs.field(repr=False)
+
+
+def describe_backup(
+    position: Position, directory: Path | None, members: dict[str, str]
+) -> BackupInfo:
+    """Describe a backup, taken now, of the member that has this data directory."""
+    machine = stored = None
+    if directory is not None:
+        stored = stored_group(directory)
+        with contextlib.suppress(FileNotFoundError):
+            machine = json.loads((directory / FILE_NAME).read_text())
+    return BackupInfo(
+        index=position.index,
+        term=position.term,
+        clock_ms=position.clock_ms,
+        created=datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds"),
+        cluster=stored.cluster if stored else "",
+        members=members,
+        machine=machine,
+    )
 
 
 def encode_backup(info: BackupInfo, snapshot: Iterable[bytes]) -> Iterator[bytes]:
@@ -141,6 +165,14 @@ class BackupWriter:
             self._temporary.replace(self._path)
             sync_directory(self._path.parent)
         return info
+
+
+def write_backup(path: Path | str, info: BackupInfo, snapshot: Iterable[bytes]) -> BackupInfo:
+    """Write a backup file. It blocks."""
+    with BackupWriter(path) as writer:
+        for chunk in encode_backup(info, snapshot):
+            writer.write(chunk)
+        return writer.finish()
 
 
 @contextlib.contextmanager

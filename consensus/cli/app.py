@@ -14,7 +14,7 @@ from typing import Any, Final, cast
 import click
 
 from consensus import __version__
-from consensus.cli import operations
+from consensus.cli import inspection, operations
 from consensus.cli.common import EXIT_UNKNOWN, fail, timeout_s, with_client
 from consensus.cli.members import member
 from consensus.cli.serve import serve
@@ -153,7 +153,8 @@ def query(
         _print({"text": error.text})
 
 
-for command in (serve, member, *operations.COMMANDS):
+operations.backup.add_command(inspection.extract)
+for command in (serve, member, inspection.show_log, inspection.state, *operations.COMMANDS):
     main.add_command(command)
 
 

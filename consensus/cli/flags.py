@@ -89,6 +89,7 @@ def member_settings(
         ("--initial-cluster-state existing", is_added),
         ("--force-new-cluster", flags["force-new-cluster"]),
         ("--no-bootstrap", flags.get("no-bootstrap")),
+        ("--history-snapshots", flags.get("history-snapshots") is not None),
     ):
         if is_set and flags["engine"] != "native":
             raise ConfigError(f"{flag} needs --engine native")
@@ -123,6 +124,8 @@ def _engine_options(flags: Flags, certificates: Certificates) -> dict[str, Any]:
         raise ConfigError("--peer-password-file belongs to --engine pysyncobj; remove it")
     if flags["initial-cluster-token"]:
         options["cluster"] = flags["initial-cluster-token"]
+    if flags.get("history-snapshots") is not None:
+        options["history_snapshots"] = flags["history-snapshots"]
     return {
         **options,
         "force_new_cluster": flags["force-new-cluster"],

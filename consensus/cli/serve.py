@@ -92,6 +92,11 @@ DEFAULT_PEER_URL: Final = "http://localhost:2380"
     "--snapshot-count", default=10_000, show_default=True, help="Commands between snapshots."
 )
 @click.option(
+    "--history-snapshots",
+    type=click.IntRange(min=0),
+    help="Earlier snapshots that stay on disk, with the log since then.  [default: 1]",
+)
+@click.option(
     "--peer-password-file", type=click.Path(path_type=Path), help="For --engine pysyncobj."
 )
 @click.option("--cert-file", metavar="PATH", help="Certificate for https:// client URLs.")

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
+import json
 import os
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
@@ -10,12 +12,14 @@ from typing import Any, Final
 
 import attrs
 
+from consensus.backup.entries import LogFilter, LoggedCommand
 from consensus.errors import QueueFull, Stopped
 from consensus.hosting.call_routes import CallRoutes
 from consensus.hosting.monitoring import MonitoringApplication
 from consensus.hosting.routing import Request, Response
 from consensus.hosting.runner import Runner
 from consensus.remote.wire import (
+    ANSWERED,
     CHANGED,
     BadRequest,
     decode_changes,
@@ -31,6 +35,7 @@ SERVE_STATE_VARIABLE: Final = "RAFTYARD_SERVE_STATE"
 STATE_BYTES_MAX: Final = 16 << 20
 
 OPERATION_TIMEOUT_S_MAX: Final = 24 * 3600.0
+LOG_BLOCK_ENTRIES: Final = 100
 BACKUPS_MAX: Final = 2
 """Backups that one member sends at the same time. Each holds a copy of the state."""
 
@@ -65,12 +70,14 @@ class ClientApplication(MonitoringApplication):
     def __init__(self, runner: Runner) -> None:
         super().__init__(runner, shows_problems=True)
         self._backups = 0
+        self._reading_log = asyncio.Lock()
         self.routes = {
             **CallRoutes(runner.link).routes,
             ("POST", "/members"): self._change_members,
             ("GET", "/status"): self._status,
             ("GET", "/hash"): self._hash,
             ("POST", "/backup"): self._backup,
+            ("POST", "/log"): self._read_log,
             ("POST", "/snapshot"): self._snapshot,
             ("POST", "/leader"): self._transfer_leadership,
             ("POST", "/rebuild"): self._rebuild,
@@ -123,6 +130,15 @@ class ClientApplication(MonitoringApplication):
         finally:
             self._backups -= 1
 
+    async def _read_log(self, request: Request) -> Response:
+        where = LogFilter(**{name: request.get(name) for name in attrs.fields_dict(LogFilter)})
+        if self._reading_log.locked():  # the whole log is in memory meanwhile
+            raise QueueFull("this member is reading its log for another request")
+        async with self._reading_log:
+            entries = await self._operations.read_log(where, _timeout_s(request))
+        start = f'{{"outcome": "{ANSWERED}", "entries": ['
+        return Response(start.encode(), rest=_log_blocks(entries))
+
     async def _snapshot(self, request: Request) -> dict[str, Any]:
         index = await self._operations.save_snapshot(_timeout_s(request))
         return {"outcome": CHANGED, "index": index}
@@ -142,6 +158,15 @@ class ClientApplication(MonitoringApplication):
             raise BadRequest("'index' must be the index of a command")
         await self._operations.skip_entry(index)
         return {"outcome": CHANGED}
+
+
+async def _log_blocks(entries: list[LoggedCommand]) -> AsyncGenerator[bytes, None]:
+    """Yield the rest of the response of ``/log``, and let the member work between its parts."""
+    for start in range(0, len(entries), LOG_BLOCK_ENTRIES):
+        texts = (json.dumps(each.to_json()) for each in entries[start : start + LOG_BLOCK_ENTRIES])
+        yield f"{',' if start else ''}{','.join(texts)}".encode()
+        await asyncio.sleep(0)
+    yield b"]}"
 
 
 def _timeout_s(request: Request) -> float:

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import contextlib
+import os
+import time
 from collections.abc import Callable, Iterable, Iterator
 from itertools import accumulate
+from pathlib import Path
 from typing import Final
 
 from prometheus_client import CollectorRegistry, Metric, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
 from prometheus_client.registry import Collector
 
+from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY
 from consensus.hosting.runner import Runner
 from consensus.machines.adapter import adapter_of
-from consensus.runtime.stats import EngineStats
+from consensus.runtime.stats import Durations, EngineStats
 from consensus.types import Role
 
 CONTENT_TYPE: Final = b"text/plain; version=0.0.4; charset=utf-8"
@@ -44,7 +49,50 @@ def read_metrics(runner: Runner | None) -> list[Metric]:
     up = GaugeMetricFamily("raftyard_up", "1 unless the member has halted or stopped.", is_up)
     if runner is None:
         return [up]
-    return [up, *_member(runner), *_commands(runner), *_engine(runner.node.engine.stats())]
+    engine, calls = runner.node.engine, runner.link.stats
+    return [
+        up,
+        *_member(runner),
+        *_commands(runner),
+        _histogram("call_seconds", "Commands that this member has received.", calls.commands),
+        _histogram("query_seconds", "Queries that this member has received.", calls.queries),
+        *(_files(engine.data_directory) if engine.data_directory else ()),
+        *_engine(engine.stats()),
+    ]
+
+
+def _histogram(name: str, text: str, durations: Durations) -> Metric:
+    bounds = [*map(str, durations.bounds_s), "+Inf"]
+    buckets = list(zip(bounds, accumulate(durations.counts), strict=True))
+    return HistogramMetricFamily(f"raftyard_{name}", text, buckets, durations.sum_s)
+
+
+def _files(directory: Path) -> Iterator[Metric]:
+    """Yield the sizes of files, because measuring objects in memory would delay commands."""
+    snapshots = _stats(directory, "snap/*.snap", "snapshot.dump")
+    saved = _stats(directory, CHECKPOINT_FILE) or snapshots[-1:]
+    for name, text, files in (
+        (
+            "state",
+            "Size of the last snapshot, and of the machines on disk.",
+            [*saved, *_stats(directory, f"{MACHINES_DIRECTORY}/*/*")],
+        ),
+        ("log", "Size of the log's files.", _stats(directory, "wal/*", "log-*.seg")),
+        ("snapshots", "Size of all snapshots that are kept.", snapshots),
+    ):
+        yield GaugeMetricFamily(f"raftyard_{name}_bytes", text, sum(each.st_size for each in files))
+    for each in saved:
+        age_s = max(0, time.time() - each.st_mtime)
+        yield GaugeMetricFamily("raftyard_snapshot_age_seconds", "Of the last snapshot.", age_s)
+
+
+def _stats(directory: Path, *patterns: str) -> list[os.stat_result]:
+    """Return the status of the matching files, in the order of their names."""
+    found = []
+    for path in sorted(path for pattern in patterns for path in directory.glob(pattern)):
+        with contextlib.suppress(OSError):  # it was removed meanwhile
+            found.append(path.stat())
+    return found
 
 
 def _member(runner: Runner) -> Iterator[Metric]:
@@ -84,9 +132,7 @@ def _commands(runner: Runner) -> Iterator[Metric]:
 
 def _engine(stats: EngineStats) -> Iterator[Metric]:
     if (syncs := stats.log_syncs) is not None:
-        bounds = [*map(str, syncs.bounds_s), "+Inf"]
-        buckets = list(zip(bounds, accumulate(syncs.counts), strict=True))
-        yield HistogramMetricFamily("raftyard_log_sync_seconds", "Log syncs.", buckets, syncs.sum_s)
+        yield _histogram("log_sync_seconds", "Log syncs.", syncs)
     for kind, name, text in (
         (GaugeMetricFamily, "connected", "1 while this member is connected to the peer."),
         (CounterMetricFamily, "sent_bytes", "Bytes sent to the peer."),

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import datetime
-import json
 import time
 from collections.abc import AsyncGenerator, Collection, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-from consensus.backup.file import BackupInfo, encode_backup
+from consensus.backup.entries import LogFilter, LoggedCommand
+from consensus.backup.file import BackupInfo, describe_backup, encode_backup
+from consensus.backup.history import read_history
 from consensus.errors import (
     ConsensusError,
     Halted,
@@ -20,17 +19,15 @@ from consensus.errors import (
     ReadFailed,
     Removed,
     SnapshotFailed,
+    Unsupported,
 )
 from consensus.failures import messages, notes
 from consensus.hosting import leader
 from consensus.hosting.runner import Runner
-from consensus.machines.machine_record import FILE_NAME
-from consensus.node.node import Node
 from consensus.operations import TIMEOUT_S, Health, Operations, save_backup
 from consensus.runtime.extras import needs_extra
 from consensus.runtime.threads import in_thread
-from consensus.storage.directory import stored_group
-from consensus.types import Consistency, Member, MemberChange, NodeStatus, Position, RemoveMember
+from consensus.types import Consistency, Member, MemberChange, NodeStatus, RemoveMember
 
 HEALTH_TIMEOUT_S: Final = 0.8
 """Seconds that a check waits for the group; less than the default timeout of Kubernetes' probes."""
@@ -131,7 +128,8 @@ class LocalOperations(Operations):
         position, snapshot = await node.take_snapshot()
         try:
             block = bytearray()
-            for chunk in encode_backup(_describe(node, position), snapshot.chunks()):
+            info = describe_backup(position, node.engine.data_directory, await self.members())
+            for chunk in encode_backup(info, snapshot.chunks()):
                 block += chunk
                 if len(block) >= BLOCK_BYTES:
                     yield bytes(block)
@@ -140,6 +138,25 @@ class LocalOperations(Operations):
             yield bytes(block)
         finally:
             snapshot.release()
+
+    async def read_log(
+        self, where: LogFilter | None = None, timeout_s: float | None = None
+    ) -> list[LoggedCommand]:
+        directory, known = self._runner.node.engine.data_directory, self._runner.status().engine
+        if directory is None:
+            raise Unsupported("this member's engine keeps no log on disk")
+
+        def read() -> list[LoggedCommand]:
+            history = read_history(directory, min(known.commit_index, known.log_index))
+            if history.damage and history.last_index < min(known.commit_index, known.log_index):
+                raise ReadFailed(history.damage)
+            return (where or LogFilter()).select(history)
+
+        timeout_s = timeout_s or self._timeout_s
+        try:
+            return await asyncio.wait_for(in_thread(read), timeout_s)
+        except TimeoutError:
+            raise ReadFailed(f"the log was not read within {timeout_s:g} s") from None
 
     async def skip_entry(self, index: int) -> None:
         node = self._runner.node
@@ -179,20 +196,3 @@ def metrics_text(runner: Runner | None) -> str:
         from consensus.hosting.metrics import MemberCollector, read_metrics
 
     return MemberCollector(lambda: read_metrics(runner)).text().decode()
-
-
-def _describe(node: Node, position: Position) -> BackupInfo:
-    machine = stored = None
-    if (directory := node.engine.data_directory) is not None:
-        stored = stored_group(directory)
-        with contextlib.suppress(FileNotFoundError):
-            machine = json.loads((directory / FILE_NAME).read_text())
-    return BackupInfo(
-        index=position.index,
-        term=position.term,
-        clock_ms=position.clock_ms,
-        created=datetime.datetime.now(datetime.UTC).isoformat(timespec="seconds"),
-        cluster=stored.cluster if stored else "",
-        members={member.id: member.address for member in node.engine.status().members},
-        machine=machine,
-    )

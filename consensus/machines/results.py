@@ -17,6 +17,7 @@ from consensus.errors import CommandFailed, OutcomeUnknown, Refused
 from consensus.machines.codec import InvalidValue, ValueCodec
 from consensus.machines.exceptions import create_exception, describe_exception
 from consensus.machines.signatures import MethodTable
+from consensus.machines.tracebacks import traceback_text
 
 MESSAGE_CHARACTERS_MAX: Final = 1000
 
@@ -33,6 +34,8 @@ class ErrorResult(dict[str, Any]):
 
     exception: dict[str, Any] | None = None
     """See ``describe_exception``. It is not a key, because programs compare the keys."""
+    traceback = ""
+    """Where the method has raised. It is sent to the caller, and is never stored."""
     is_invalid_call = False
     """Whether a query was refused because it matches no method."""
 
@@ -111,6 +114,7 @@ def exception_result(error: BaseException, table: MethodTable) -> ErrorResult:
     """Return the result of a method that raised ``error``, with the exception's class."""
     if not isinstance(error, Refused):
         result = failure_result(error)
+        result.traceback = traceback_text(error)
     else:
         try:
             result = refusal_result(str(error))
@@ -129,7 +133,16 @@ def unknown_result(reason: str) -> ErrorResult:
 def portable(result: Any) -> Any:
     """Return a result whose JSON includes the class and the arguments of its exception."""
     if type(result) is ErrorResult and result.exception:
-        return ErrorResult({**result, _EXCEPTION: result.exception})
+        extended = ErrorResult({**result, _EXCEPTION: result.exception})
+        extended.traceback = result.traceback
+        return extended
+    return result
+
+
+def with_traceback(result: ErrorResult) -> dict[str, Any]:
+    """Return a result for a client. A ``portable`` one gains its traceback."""
+    if result.traceback and _EXCEPTION in result:
+        return {**result, _EXCEPTION: {**result[_EXCEPTION], "traceback": result.traceback}}
     return result
 
 
@@ -166,7 +179,10 @@ def raise_error(result: Any, table: MethodTable | None = None) -> None:
         raise OutcomeUnknown(result[_UNKNOWN])
     else:
         return
-    raise create_exception(error, description, table) if table and description else error
+    raised = create_exception(error, description, table) if table and description else error
+    if note := getattr(result, "traceback", "") or (description or {}).get("traceback"):
+        raised.add_note(str(note))
+    raise raised
 
 
 def encoded_result(value: Any, codec: ValueCodec) -> dict[str, Any]:

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from consensus import errors
+from consensus.backup.entries import LogFilter, LoggedCommand
 from consensus.backup.file import BackupInfo
 from consensus.calls.retries import Retry
 from consensus.node.node import CHANGE_TIMEOUT_S
@@ -109,6 +110,15 @@ class RemoteOperations(Operations):
             timeout_s,
             ready=consistency is Consistency.LINEARIZABLE,
         )
+
+    async def read_log(
+        self, where: LogFilter | None = None, timeout_s: float | None = None
+    ) -> list[LoggedCommand]:
+        def read(endpoint: str, left_s: float) -> Awaitable[Answer]:
+            return self._post(endpoint, "/log", (where or LogFilter()).to_json(), left_s)
+
+        answer = await self._on_any_member(read, timeout_s, ready=False)
+        return [*map(LoggedCommand.from_json, answer["entries"])]
 
     async def skip_entry(self, index: int) -> None:
         requests = [self._post(each, "/skip", {"index": index}, None) for each in self._endpoints]

@@ -69,6 +69,10 @@ class RecoveredLog:
     is_partial: bool = False
     base_missing: bool = False
     stored_term: int = 0
+    kept_after: int = attrs.field(default=0, eq=False)
+    """The segments still have all entries after this index, which may be before ``base``."""
+    compacted: list[LogEntry] | None = None
+    """If it is a list, it receives the entries up to ``base`` that the segments still have."""
 
     @property
     def last_index(self) -> int:
@@ -104,11 +108,17 @@ class RecoveredLog:
                 raise ValueError(f"index {entry.index} follows index {self.last_index}")
             self.base, self.entries = SnapshotRecord(entry.index - 1, 0), []
             self.base_missing = True
+            self._forget_compacted(self.base.index)
         elif keep >= 0:
             del self.entries[keep:]
         else:
             return  # the snapshot covers it
         self.entries.append(entry)
+
+    def _forget_compacted(self, index: int) -> None:
+        self.kept_after = index
+        if self.compacted is not None:
+            self.compacted.clear()
 
     def _set_base(self, base: SnapshotRecord) -> None:
         covered = base.index - self.base.index
@@ -116,6 +126,10 @@ class RecoveredLog:
             return
         if covered:
             matches = self.term_at(base.index) == base.term
+            if not matches:
+                self._forget_compacted(base.index)
+            elif self.compacted is not None:
+                self.compacted += self.entries[:covered]
             self.entries = self.entries[covered:] if matches else []
         self.base = base
         self.base_missing = False
@@ -131,8 +145,13 @@ class _SegmentFile:
     problem: str
 
 
-def read_log(files: FileSystem, group_id: int) -> tuple[RecoveredLog, list[Segment]]:
+def read_log(
+    files: FileSystem, group_id: int, *, with_compacted: bool = False
+) -> tuple[RecoveredLog, list[Segment]]:
     """Read all segments of the log; remove a torn write and segments that were replaced.
+
+    Args:
+        with_compacted: fill ``RecoveredLog.compacted``.
 
     Raises:
         LogDamaged: synced records cannot be read.
@@ -144,6 +163,7 @@ def read_log(files: FileSystem, group_id: int) -> tuple[RecoveredLog, list[Segme
         found, unneeded = _find_segments(files, group_id, opened)
         is_partial = bool(found) and found[0].previous_end != 0
         recovered = RecoveredLog(is_partial=is_partial, base_missing=is_partial)
+        recovered.compacted = [] if with_compacted else None
         segments = [
             _read_segment(segment, following, recovered)
             for segment, following in zip_longest(found, found[1:])

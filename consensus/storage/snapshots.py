@@ -15,8 +15,8 @@ import itertools
 import json
 import re
 import struct
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from typing import Any, Final
 
 import attrs
@@ -130,13 +130,22 @@ class SnapshotStore:
     def newest(self) -> StoredMeta | None:
         """Return the metadata of the newest snapshot; None if there is none."""
         names = [name for name in self._files.names() if _NAME.match(name)]
-        if not names:
-            return None
-        with self._open(names[-1]) as file:
+        return self._meta(names[-1]) if names else None
+
+    def readable(self) -> list[StoredMeta]:
+        """Return the metadata of the snapshots whose beginning is intact, the oldest first."""
+        found = []
+        for name in filter(_NAME.match, self._files.names()):
+            with suppress(StorageError):
+                found.append(self._meta(name))
+        return found
+
+    def _meta(self, name: str) -> StoredMeta:
+        with self._open(name) as file:
             _, fields = self._read_header(file)
             configuration = Configuration.decode(fields["configuration"].encode())
             raft = SnapshotMeta(fields["index"], fields["term"], configuration)
-            if file_name(raft) != names[-1]:
+            if file_name(raft) != name:
                 raise ValueError(f"it is of index {raft.index} and term {raft.term}")
         return StoredMeta(raft, fields["command_index"], fields["clock_ms"], "preferred" in fields)
 
@@ -159,12 +168,12 @@ class SnapshotStore:
             for offset in range(data_offset, end, READ_BYTES):
                 yield file.read(offset, min(READ_BYTES, end - offset))
 
-    def remove_before(self, index: int) -> None:
-        """Remove all snapshots of lower indexes."""
+    def remove_before(self, index: int, kept: Collection[int] = ()) -> None:
+        """Remove all snapshots of lower indexes, except those with an index in ``kept``."""
         self._remove(
             name
             for name in self._files.names()
-            if (match := _NAME.match(name)) and int(match[1]) < index
+            if (match := _NAME.match(name)) and int(match[1]) < index and int(match[1]) not in kept
         )
 
     def clear(self) -> None:

@@ -71,6 +71,7 @@ class WriteAheadLog:
         self._last_index = 0
         self._next_term_field = 0
         self._stored_term = -1
+        self.kept_after = 0  # the segments have all entries after this index
         self.damaged_files: list[str] = []  # new names of the segments that `reset` has kept
 
     def open(self) -> RecoveredLog:
@@ -85,7 +86,7 @@ class WriteAheadLog:
             stored_term = read_term(self._files)
             recovered.stored_term = stored_term or 0
             self._hard_state = recovered.hard_state
-            self._last_index = recovered.last_index
+            self._last_index, self.kept_after = recovered.last_index, recovered.kept_after
             if self._segments:
                 self._capacity = min(self._segment_bytes, self._segments[-1].file.size())
                 self._sync_recovered(self._segments[-1], recovered.stored_term)
@@ -125,6 +126,10 @@ class WriteAheadLog:
                 self._last_index = max(self._last_index, record.index)
         segment.last_index = max(segment.last_index, self._last_index)
 
+    def full_segments(self) -> list[tuple[int, int]]:
+        """Return the last index and the size of each segment but the last, the oldest first."""
+        return [(segment.last_index, segment.end) for segment in self._segments[:-1]]
+
     def purge_before(self, index: int) -> None:
         """Remove segments without entries after ``index``, which a snapshot covers."""
         with self._handle_errors("shortening"):
@@ -138,6 +143,7 @@ class WriteAheadLog:
                     segment.file.close()
                     self._files.remove(segment_name(segment.number))
                 del self._segments[: len(covered)]
+                self.kept_after = max(self.kept_after, *(each.last_index for each in covered))
                 self._files.sync_names()
 
     def reset(
@@ -153,6 +159,7 @@ class WriteAheadLog:
             old_numbers = segment_numbers(self._files)
             old_segments, self._segments = self._segments, []
             self._hard_state, self._last_index = hard_state, base.index
+            self.kept_after = base.index
             self._add_segment(old_numbers[-1] + 1 if old_numbers else 1, encode(base))
             for segment in old_segments:
                 segment.file.close()

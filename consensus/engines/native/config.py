@@ -33,6 +33,7 @@ class DriverConfig:
     snapshot_entries: int
     catch_up_entries: int
     log_bytes_max: int = 0
+    history_snapshots: int = 0
     segment_bytes: int = SEGMENT_BYTES
     force_new_cluster: bool = False
     fixed_members: bool = False

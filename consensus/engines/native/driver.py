@@ -24,6 +24,7 @@ from consensus.engines.native.proposals.batcher import CommitNotifier, ProposalB
 from consensus.engines.native.proposals.batches import decode_batch, entry_command_count
 from consensus.engines.native.proposals.index_map import IndexMap
 from consensus.engines.native.proposals.pending import PendingProposals
+from consensus.engines.native.retention import Retention
 from consensus.engines.native.snapshots.file import SnapshotFile
 from consensus.engines.native.snapshots.incoming import IncomingSnapshots
 from consensus.engines.native.snapshots.outgoing import KEPT_SHARE, OutgoingSnapshots
@@ -102,6 +103,7 @@ class Driver:
             raise
         self.core = start.core
         self.log_writer = LogWriter(wal, self.core, storage.run_log_job)
+        self._retention = Retention(config, wal, self.snapshots)
         self.damage = start.damage
         """The damage that was found on disk and is being repaired; empty if there is none."""
         self.torn_bytes = start.torn_bytes
@@ -382,7 +384,8 @@ class Driver:
         yield file.future
         file.future.result()
         self._snapshot_bytes = file.size
-        self.log_writer.add_job(partial(self.snapshots.remove_before, meta.raft.index))
+        base_index = self.core.log.snapshot.index
+        self.log_writer.add_job(partial(self._retention.prune, base_index, meta.raft.index))
         self.compact_log(position.index)
 
     def compact_log(self, command_index: int) -> None:
@@ -400,7 +403,7 @@ class Driver:
             covered = index_map.last_log_index_covered(command_index)
             index_map.compact(log_index)
             self.log_writer.compact(base)
-            self.log_writer.add_job(partial(self.snapshots.remove_before, covered))
+            self.log_writer.add_job(partial(self._retention.prune, log_index, covered))
         if not self.closed:
             self.log_writer.start()
 

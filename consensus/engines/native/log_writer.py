@@ -75,9 +75,8 @@ class LogWriter:
         self._next.operations.append(job)
 
     def compact(self, base: SnapshotRecord) -> None:
-        """Queue the removal of the entries up to ``base``."""
+        """Queue the record that the log begins after ``base``. ``Retention`` removes files."""
         self._add_records([base, self._storable_hard_state()])
-        self.add_job(partial(self._wal.purge_before, base.index))
 
     def reset(self, base: SnapshotRecord) -> None:
         """Queue the replacement of the log by an empty one after ``base``."""

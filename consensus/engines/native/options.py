@@ -36,6 +36,8 @@ class MemberOptions(TypedDict, total=False):
         election_timeout_ms: a follower campaigns after one to two times this without a leader.
         heartbeat_interval_ms: the interval of heartbeats, and the length of a tick.
         snapshot_entries: number of applied commands after which the log is compacted.
+        history_snapshots: number of earlier snapshots that stay on disk with the log since then,
+            for inspection and repair; see docs/INSPECTION.md.
         dial: replaces peers' addresses when connecting to them, for proxies.
         listen: "host:port" to listen on, if it differs from this member's address.
         contexts: the application's data about the founding members, the same on all of them.
@@ -66,6 +68,7 @@ class MemberOptions(TypedDict, total=False):
     election_timeout_ms: int
     heartbeat_interval_ms: int
     snapshot_entries: int
+    history_snapshots: int
     dial: Mapping[str, str] | None
     listen: str | None
     contexts: Mapping[NodeId, bytes] | None
@@ -100,6 +103,7 @@ DEFAULTS: Final = EngineOptions(
     election_timeout_ms=1000,
     heartbeat_interval_ms=100,
     snapshot_entries=10_000,
+    history_snapshots=1,
     dial=None,
     listen=None,
     join=False,
@@ -167,6 +171,7 @@ def engine_config(
             snapshot_entries=options["snapshot_entries"],
             catch_up_entries=min(policy.catch_up_entries, options["snapshot_entries"]),
             log_bytes_max=options["log_bytes_max"],
+            history_snapshots=options["history_snapshots"],
             force_new_cluster=options["force_new_cluster"],
             fixed_members=policy.fixed_members,
             sends_state=policy.sends_state,
@@ -206,6 +211,8 @@ def _check_numbers(options: EngineOptions) -> None:
         )
     if (entries := options["snapshot_entries"]) < 1:
         raise ConfigError(f"snapshot_entries is {entries}; it must be at least 1")
+    if (snapshots := options["history_snapshots"]) < 0:
+        raise ConfigError(f"history_snapshots is {snapshots}; it must be at least 0")
     if (size := options["log_bytes_max"]) < 0:
         raise ConfigError(f"log_bytes_max is {size}; it must be at least 0")
     if not 1 <= (size := options["command_bytes_max"]) <= COMMAND_BYTES_LIMIT:

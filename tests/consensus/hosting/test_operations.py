@@ -16,6 +16,8 @@ from consensus import (
     Client,
     ConsensusError,
     InvalidCommand,
+    LogFilter,
+    LoggedCommand,
     Member,
     MemberExists,
     MemberWasRemoved,
@@ -115,6 +117,10 @@ class Command:
 
     def rebuild(self):
         self.run("member", "rebuild", "a")
+
+    def read_log(self, where):
+        lines = self.run("log", "--json", "--command", where.command).splitlines()
+        return [LoggedCommand.from_json(json.loads(line)) for line in lines]
 
     def skip_entry(self, index):
         self.run("skip", index)
@@ -218,6 +224,9 @@ def test_each_operation_through_each_host(operated, hosts, tmp_path):
     assert hosts.start("x", addresses("x"), restore=tmp_path / "backup").all() == ["first"]
     wait_until_sync(group.health, 30, "a is healthy")
     assert group.save_snapshot() >= 1
+    with pytest.raises(RuntimeError):
+        hosts.notes["b"].fail()
+    wait_until_sync(lambda: group.read_log(LogFilter(command="Notes.fail")), 30, "it is logged")
 
     with group.raises(InvalidCommand, "has stopped at no command"):
         group.skip_entry(1)

@@ -1,0 +1,244 @@
+"""Describes the entries of a log for people and tools, without the classes of its machines."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import json
+import re
+from collections import deque
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any, Final
+
+import attrs
+
+from consensus.backup.history import History, read_history
+from consensus.backup.untagged import loads_untagged
+from consensus.errors import ConfigError, InvalidCommand
+from consensus.group import headers
+from consensus.machines.calls import decode_call
+from consensus.machines.machine_record import MachineRecord
+from consensus.machines.running import EPOCH
+from consensus.types import Entry
+
+_OF_THE_FRAMEWORK: Final = re.compile(rb"\xffRY. raftyard (\w+) \d+ (.*)", re.DOTALL)
+"""An entry such as a vote: its kind, the version of its format, and its fields as JSON."""
+
+
+def time_of(clock_ms: int) -> datetime:
+    """Return the timestamp of an entry as a time in UTC."""
+    return EPOCH + timedelta(milliseconds=clock_ms)
+
+
+def parse_time(time: datetime | str) -> datetime:
+    """Return a time, or its text in ISO 8601, in UTC. Without a zone it is local time."""
+    try:
+        parsed = time if isinstance(time, datetime) else datetime.fromisoformat(time)
+        return parsed.astimezone(UTC)
+    except (ValueError, TypeError, OverflowError):
+        raise ConfigError(f"{time!r} is not a time such as 2030-01-31T14:30:00Z") from None
+
+
+def format_time(time: datetime) -> str:
+    return time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+@attrs.frozen(kw_only=True)
+class LoggedCommand:
+    """One entry of a log.
+
+    Args:
+        index, term, time: those of the entry.
+        kind: "call" of a method; "repeat" for a call that was not applied, because it has the
+            number or idempotency key of the entry ``repeats``; "data" for other bytes; or the kind
+            of an entry of the framework, such as "vote".
+        machine, command: the names of the machine and of the method; "" if there are none.
+        arguments: as JSON values. For "data", the key is "text" or "base64".
+        verdict: "failed", "skipped" or "applied" if the members have voted about the command.
+        committed: False if the member does not know whether the group has accepted the entry.
+    """
+
+    index: int
+    term: int
+    time: datetime = attrs.field(converter=parse_time)
+    kind: str
+    machine: str = ""
+    command: str = ""
+    arguments: dict[str, Any] = attrs.Factory(dict)
+    repeats: int | None = None
+    verdict: str | None = None
+    committed: bool = True
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the fields as JSON values."""
+        return {**attrs.asdict(self, recurse=False), "time": format_time(self.time)}
+
+    @classmethod
+    def from_json(cls, fields: dict[str, Any]) -> LoggedCommand:
+        """Read the result of ``to_json``. Fields of later releases are ignored."""
+        return cls(**{name: fields[name] for name in attrs.fields_dict(cls)})
+
+    @property
+    def name(self) -> str:
+        """``machine.command``, or as much of it as the entry has."""
+        return ".".join(filter(None, (self.machine, self.command)))
+
+    def __str__(self) -> str:
+        remarks = (
+            f"repeats {self.repeats}" if self.repeats else "",
+            "" if self.kind in ("call", "repeat") else self.kind,
+            self.verdict,
+            "" if self.committed else "uncommitted",
+        )
+        words = (*(f"[{each}]" for each in remarks if each), self.name, _text(self.arguments))
+        return f"{self.index}  {format_time(self.time)}  {' '.join(filter(None, words))}"
+
+
+def _optional(kind: type) -> Any:
+    def check(_: object, field: attrs.Attribute[Any], value: object) -> None:
+        if value is not None and (type(value) is not kind or (type(value) is int and value < 0)):
+            expected = "text" if kind is str else "a whole number of at least 0"
+            raise ConfigError(f"{field.name} must be {expected}, not {value!r}")
+
+    return attrs.field(default=None, validator=check)
+
+
+def _optional_time(time: datetime | str | None) -> datetime | None:
+    return None if time is None else parse_time(time)
+
+
+@attrs.frozen(kw_only=True)
+class LogFilter:
+    """Selects the entries that meet all given conditions.
+
+    Args:
+        start_index, end_index: the first and the last index.
+        since, until: the earliest and the latest time; without a zone, local time.
+        command: the name of a method, of a machine, or ``machine.method``.
+        kind: see ``LoggedCommand``.
+        contains: text in the JSON of the arguments.
+        last: only so many of the last entries that meet the other conditions.
+    """
+
+    start_index: int | None = _optional(int)
+    end_index: int | None = _optional(int)
+    since: datetime | None = attrs.field(default=None, converter=_optional_time)
+    until: datetime | None = attrs.field(default=None, converter=_optional_time)
+    command: str | None = _optional(str)
+    kind: str | None = _optional(str)
+    contains: str | None = _optional(str)
+    last: int | None = _optional(int)
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the arguments that create an equal filter, as JSON values."""
+        fields = attrs.asdict(self).items()
+        return {k: each.isoformat() if isinstance(each, datetime) else each for k, each in fields}
+
+    def select(self, history: History) -> list[LoggedCommand]:
+        """Return the selected entries of a log, the oldest first."""
+        describe = Describer(history).describe
+        found: deque[LoggedCommand] = deque()
+        for each in map(describe, self._in_range(history)):
+            if self.last is not None and len(found) >= self.last:
+                break
+            if (
+                self.command in (None, each.machine, each.command, each.name)
+                and self.kind in (None, each.kind)
+                and (self.contains is None or self.contains in _text(each.arguments))
+            ):
+                found.appendleft(each)
+        return list(found)
+
+    def _in_range(self, history: History) -> Iterator[Entry]:
+        """Yield the entries within the indexes and times, the newest first."""
+        for entry in reversed(history.entries):
+            time = time_of(entry.clock_ms)
+            if entry.index < (self.start_index or 0) or time < (self.since or time):
+                return
+            is_late = self.end_index is not None and entry.index > self.end_index
+            if not is_late and time <= (self.until or time):
+                yield entry
+
+
+def read_log(directory: Path | str, where: LogFilter | None = None) -> list[LoggedCommand]:
+    """Return the entries in a member's data directory, which is not changed.
+
+    Example: ``read_log("m1.raftyard", LogFilter(command="restock", last=10))``.
+
+    Raises:
+        StorageError: the directory cannot be read.
+    """
+    return (where or LogFilter()).select(read_history(directory))
+
+
+class Describer:
+    """Describes the entries of one log."""
+
+    def __init__(self, history: History) -> None:
+        self._history = history
+        self._record = MachineRecord(history.directory)
+        self.verdicts = history.verdicts()
+        self._repeats: dict[int, int] = {}
+        first: dict[bytes, int] = {}
+        for entry in history.entries:
+            if header := _split(entry.command)[0]:
+                start = headers.REPEATED.size if header.startswith(headers.REPEATED_KIND) else 0
+                call = header[start : start + headers.CALLER_END + 8]  # up to its sequence number
+                if first.setdefault(call, entry.index) != entry.index:
+                    self._repeats[entry.index] = first[call]
+
+    def describe(self, entry: Entry) -> LoggedCommand:
+        verdict, fields = self.verdicts.get(entry.index), self._fields(entry.command)
+        if entry.index in self._repeats:
+            fields |= {"kind": "repeat", "repeats": self._repeats[entry.index]}
+        return LoggedCommand(
+            index=entry.index,
+            term=entry.term,
+            time=time_of(entry.clock_ms),
+            verdict=verdict.outcome.value if verdict else None,
+            committed=entry.index <= self._history.commit_index,
+            **fields,
+        )
+
+    def _fields(self, logged: bytes) -> dict[str, Any]:
+        if match := _OF_THE_FRAMEWORK.fullmatch(logged):
+            with contextlib.suppress(ValueError, TypeError):
+                return {"kind": match[1].decode(), "arguments": dict(json.loads(match[2]))}
+        record, command = self._record, _split(logged)[1]
+        machine = record.unnamed if record.is_set else record.machine
+        prefix, _, rest = command.partition(b" ")
+        name = prefix.decode(errors="replace")
+        # A member with a single machine can be in a group whose other members have a set.
+        is_call = bool(record.commands) and name.isidentifier() and rest.startswith(b"{")
+        if is_call or (record.is_set and name in record.commands):
+            machine, command = name, rest
+        elif record.is_set and len(record.commands) == 1:
+            (machine,) = record.commands
+        try:
+            call = decode_call(command)
+            fields = loads_untagged(command.decode())
+            defaults = {k: loads_untagged(each) for k, each in (call.defaults or {}).items()}
+            arguments = {**defaults, **fields["values" if call.tagged_text else "args"]}
+        except (InvalidCommand, ValueError, TypeError, LookupError, AttributeError):
+            return {"kind": "data", "machine": machine, "arguments": _data(command)}
+        return {"kind": "call", "machine": machine, "command": call.method, "arguments": arguments}
+
+
+def _split(command: bytes) -> tuple[bytes, bytes]:
+    try:
+        return headers.split(command)
+    except InvalidCommand:  # an entry of the framework, or the bytes of a plain machine
+        return b"", command
+
+
+def _data(command: bytes) -> dict[str, str]:
+    with contextlib.suppress(UnicodeDecodeError):
+        if "\0" not in (text := command.decode()):
+            return {"text": text}
+    return {"base64": base64.b64encode(command).decode()}
+
+
+def _text(arguments: dict[str, Any]) -> str:
+    return json.dumps(arguments, ensure_ascii=False)

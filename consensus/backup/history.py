@@ -1,0 +1,245 @@
+"""Reads the log and the snapshots in a data directory, without changing it."""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import shutil
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import attrs
+
+from consensus.backup.file import storage_errors
+from consensus.engines.native.proposals.batches import decode_batch, entry_command_count
+from consensus.engines.native.startup.repair import newest_configuration
+from consensus.errors import StorageError, Unsupported
+from consensus.failures.notes import Notes
+from consensus.failures.votes import PREFIX, Ballot, Verdict, Vote
+from consensus.raft.configuration import Configuration
+from consensus.storage.directory import IDENTITY
+from consensus.storage.files import File, FileSystem
+from consensus.storage.recovery import LogDamaged, RecoveredLog, read_log
+from consensus.storage.snapshots import SnapshotStore, StoredMeta
+from consensus.types import Entry, Position
+
+READ_ATTEMPTS: Final = 3
+"""A running member may write or remove a segment while it is read."""
+
+
+class StoredState(NamedTuple):
+    """A snapshot. ``chunks`` returns its data, or raises ``DataDamaged``."""
+
+    position: Position
+    chunks: Callable[[], Iterator[bytes]]
+
+
+@attrs.define
+class History:
+    """What a data directory has of its group's past.
+
+    Args:
+        base_index: the index of the command before ``entries``.
+        entries: the commands with their headers, without gaps.
+        commit_index: the last command of which the member knows that it is committed.
+        snapshots: the oldest first. The log may not continue from each of them.
+        members: the address of each member, if the engine stores them.
+        damage: why the log ends early; empty if it is intact.
+    """
+
+    directory: Path
+    base_index: int
+    entries: list[Entry]
+    commit_index: int
+    snapshots: list[StoredState]
+    members: dict[str, str] = attrs.Factory(dict)
+    damage: str = ""
+
+    @property
+    def last_index(self) -> int:
+        return self.base_index + len(self.entries)
+
+    def entry(self, index: int) -> Entry | None:
+        """Return the command at ``index``; None if the log does not have it."""
+        is_logged = self.base_index < index <= self.last_index
+        return self.entries[index - self.base_index - 1] if is_logged else None
+
+    def continues(self, position: Position) -> bool:
+        """Return whether the log has the commands after a state, and does not contradict it."""
+        entry = self.entry(position.index)
+        return entry.term == position.term if entry else position.index == self.base_index
+
+    def is_in_use(self) -> bool:
+        """Return whether a member runs in the directory."""
+        try:
+            with (self.directory / "lock").open("rb") as lock:
+                fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except OSError as error:
+            return isinstance(error, BlockingIOError)
+        return False
+
+    def verdicts(self) -> dict[int, Verdict]:
+        """Return the group's decisions about failed and skipped commands, by their indexes."""
+        ballots: dict[int, Ballot] = {}
+        for _, index, _, command in self.entries:
+            if command.startswith(PREFIX) and index <= self.commit_index:
+                vote = Vote.decode(command)
+                ballots.setdefault(vote.index, Ballot()).add(vote, index)
+        verdicts = {index: each.verdict for index, each in ballots.items() if each.verdict}
+        for index, note in Notes.read(self.directory).by_index.items():
+            if note.verdict and note.verdict.skips >= verdicts.get(index, note.verdict).skips:
+                verdicts[index] = note.verdict
+        return verdicts
+
+
+def read_history(directory: Path | str, commit_index: int = 0) -> History:
+    """Read a data directory. ``commit_index`` is that of its member, if the member runs.
+
+    Raises:
+        StorageError: it is not a data directory, or cannot be read.
+        Unsupported: it belongs to the engine of another package.
+    """
+    directory = Path(directory)
+    with storage_errors(f"cannot read the data directory {directory}"):
+        try:
+            engine = json.loads((directory / IDENTITY).read_bytes())["engine"]
+        except (FileNotFoundError, NotADirectoryError, ValueError, KeyError, TypeError):
+            raise StorageError(
+                f"{directory} is not the data directory of a member: it has no valid {IDENTITY}"
+            ) from None
+        if engine not in _READERS:
+            raise Unsupported(f"the log of the engine {engine!r} cannot be read")
+        history = _READERS[engine](directory)
+    stored = [each.position for each in history.snapshots if history.continues(each.position)]
+    known = max(commit_index, history.commit_index, *(each.index for each in stored))
+    history.commit_index = min(max(known, history.base_index), history.last_index)
+    # As when the commands are applied, no timestamp is before an earlier one.
+    clocks_ms, latest_ms = {each.index + 1: each.clock_ms for each in stored}, 0
+    for place, entry in enumerate(history.entries):
+        latest_ms = max(latest_ms, entry.clock_ms, clocks_ms.get(entry.index, 0))
+        if latest_ms != entry.clock_ms:
+            history.entries[place] = entry._replace(clock_ms=latest_ms)
+    return history
+
+
+def _read_native(directory: Path) -> History:
+    log, damage = _read_segments(directory / "wal")
+    compacted = log.compacted or []
+    base_index = commit_index = log.base.command_index - sum(map(entry_command_count, compacted))
+    entries: list[Entry] = []
+    for each in (*compacted, *log.entries):
+        if entry_command_count(each):
+            batch = decode_batch(each.data, each.term, base_index + len(entries) + 1)
+            fields = enumerate(zip(batch.clocks_ms, batch.commands, strict=True), batch.index)
+            entries += (Entry(each.term, index, ms, command) for index, (ms, command) in fields)
+        if each.index <= max(log.hard_state.commit_index, log.base.index):
+            commit_index = base_index + len(entries)
+    store = SnapshotStore(_ReadOnlyFiles(directory / "snap"))
+    snapshots = [
+        StoredState(
+            Position(each.command_index, each.raft.term, each.clock_ms),
+            partial(_snapshot_chunks, store, each),
+        )
+        for each in store.readable()
+    ]
+    addresses = {each.id: each.address for each in newest_configuration(log, Configuration()).peers}
+    return History(directory, base_index, entries, commit_index, snapshots, addresses, damage)
+
+
+def _read_segments(path: Path) -> tuple[RecoveredLog, str]:
+    """Return the log up to its first damage, and a description of the damage."""
+    attempt = 0
+    while True:
+        attempt += 1
+        try:
+            log, segments = read_log(_ReadOnlyFiles(path), 0, with_compacted=True)
+        except (LogDamaged, FileNotFoundError) as error:
+            if attempt < READ_ATTEMPTS:
+                continue
+            if not isinstance(error, LogDamaged) or error.recovered.base_missing:
+                raise
+            return error.recovered, str(error)
+        for segment in segments:
+            segment.file.close()
+        return log, ""
+
+
+def _snapshot_chunks(store: SnapshotStore, meta: StoredMeta) -> Iterator[bytes]:
+    store.verify(meta.raft)
+    return store.contents(meta.raft)
+
+
+def _read_pysyncobj(directory: Path) -> History:
+    from consensus.engines.pysyncobj.export import exported
+    from consensus.engines.pysyncobj.journal import SegmentJournal
+
+    with tempfile.TemporaryDirectory(prefix="raftyard-") as temporary:
+        # Opening the journal repairs an interrupted write.
+        copy = Path(temporary, "copy")
+        shutil.copytree(directory, copy, ignore=shutil.ignore_patterns("machines", "machine"))
+        journal = SegmentJournal(copy)
+        committed = journal.getRaftCommitIndex()
+        journal._destroy()
+        with exported(copy) as log:
+            base, entries, commit_index = log.base, list[Entry](), 0
+            snapshots = [StoredState(base, [*log.chunks].__iter__)] if base.index else []
+            for log_index, (term, frame) in enumerate(log.entries, log.base_index + 1):
+                for _, clock_ms, command in frame.proposals if frame else ():
+                    entries.append(Entry(term, base.index + len(entries) + 1, clock_ms, command))
+                if log_index <= committed:
+                    commit_index = base.index + len(entries)
+    return History(directory, base.index, entries, commit_index, snapshots)
+
+
+_READERS: Final = {"native": _read_native, "pysyncobj": _read_pysyncobj}
+
+
+class _ReadOnlyFile(File):
+    """Ignores the repair of an interrupted write, which reading the log includes."""
+
+    def __init__(self, path: Path) -> None:
+        self._file = path.open("rb", buffering=0)
+
+    def read(self, offset: int, size: int) -> bytes:
+        return os.pread(self._file.fileno(), size, offset)
+
+    def size(self) -> int:
+        return os.fstat(self._file.fileno()).st_size
+
+    def close(self) -> None:
+        self._file.close()
+
+    def write(self, offset: int, data: bytes) -> None:
+        pass
+
+    def sync(self) -> None:
+        pass
+
+    def resize(self, size: int) -> None:
+        pass
+
+
+@attrs.frozen
+class _ReadOnlyFiles(FileSystem):
+    """Ignores the removal of obsolete files, which reading the log includes."""
+
+    _path: Path
+
+    def open(self, name: str) -> File:
+        return _ReadOnlyFile(self._path / name)
+
+    def names(self) -> Sequence[str]:
+        return sorted(os.listdir(self._path)) if self._path.exists() else []
+
+    def rename(self, old: str, new: str) -> None:
+        pass
+
+    def remove(self, name: str) -> None:
+        pass
+
+    def sync_names(self) -> None:
+        pass

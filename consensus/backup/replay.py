@@ -1,0 +1,354 @@
+"""Opens a backup, or a past state of a data directory, as objects without a group."""
+
+from __future__ import annotations
+
+import asyncio
+import bdb
+import bisect
+import contextlib
+import datetime
+import json
+import shutil
+import tempfile
+from collections.abc import Collection, Coroutine, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any, Final, Generic, Self, TypeVar
+
+import attrs
+
+from consensus.backup.entries import Describer, LoggedCommand, format_time, parse_time, time_of
+from consensus.backup.file import (
+    BackupInfo,
+    describe_backup,
+    open_backup,
+    storage_errors,
+    write_backup,
+)
+from consensus.backup.history import History, StoredState, read_history
+from consensus.backup.replay_node import ReplayNode
+from consensus.backup.untagged import loads_untagged
+from consensus.errors import ConfigError, DataDamaged, Stopped
+from consensus.failures import notes
+from consensus.failures.votes import NO_EFFECT, Outcome, Verdict
+from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY
+from consensus.machines.adapter import adapter_of
+from consensus.machines.machine_record import FILE_NAME
+from consensus.machines.machine_set import MachineSet
+from consensus.machines.results import EncodedResult, is_failure, raise_error
+from consensus.machines.router import prefix_of
+from consensus.statemachine import StateMachine
+from consensus.storage.directory import stored_group
+from consensus.types import Entry, Position
+
+M = TypeVar("M", bound=StateMachine)
+T = TypeVar("T")
+
+PART_ENTRIES: Final = 1000
+_SKIPPED: Final = Verdict(Outcome.SKIPPED, NO_EFFECT, 0, skips=2**31)
+
+
+def base_states(history: History) -> list[StoredState | None]:
+    """Return the states from which the log continues, the oldest first; None is the initial one."""
+    snapshots = [each for each in history.snapshots if history.continues(each.position)]
+    return [*([] if history.base_index else [None]), *snapshots]
+
+
+def describe_range(history: History) -> str:
+    """Return the indexes and times of the states that a directory's snapshots and log give."""
+    if not (bases := base_states(history)):
+        return "no snapshot from which its log continues"
+    first = _position(bases[0])
+    first_entry, last = history.entry(first.index + 1), history.entry(history.commit_index)
+    times_ms = first.clock_ms or (first_entry and first_entry.clock_ms), last and last.clock_ms
+    times = " to ".join(format_time(time_of(each)) for each in times_ms if each)
+    return f"the states from index {first.index} to {history.commit_index} ({times or 'empty'})"
+
+
+def index_at(history: History, time: datetime.datetime | str) -> int:
+    """Return the index of the last committed command up to a time."""
+    time = parse_time(time)
+    count = bisect.bisect_right(history.entries, time, key=lambda each: time_of(each.clock_ms))
+    is_known = any(time_of(_position(each).clock_ms) <= time for each in base_states(history))
+    if not (count or is_known):
+        raise ConfigError(
+            f"{format_time(time)} is too early: {history.directory} has {describe_range(history)}"
+        )
+    return min(history.base_index + count, history.commit_index)
+
+
+def _newest_intact(bases: list[StoredState | None]) -> StoredState | None:
+    """Return the last state whose checksum is correct, or else the first state."""
+    for each in reversed(bases[1:]):
+        with contextlib.suppress(DataDamaged):
+            if each is not None:
+                each.chunks()
+            return each
+    return bases[0]
+
+
+def _position(state: StoredState | None) -> Position:
+    return state.position if state else Position()
+
+
+class Replay(Generic[M]):
+    """The state of a group at one index, in the objects of this program.
+
+    It changes neither the directory nor the backup, and contacts no member. Commands run as they
+    did on the members, with the same time and random numbers::
+
+        with Replay(Shop(), "m1.raftyard", index=41) as replay:
+            for command in replay:  # applies the following commands one by one
+                if replay.machine.stock["tea"] < 0:
+                    break
+            replay.machine.stock["tea"] = 0
+            replay.save("repaired.backup")
+
+    Args:
+        machine: a new instance of the group's machine, or a ``MachineSet`` of several.
+        directory: a member's data directory, for its snapshots and its log.
+        backup: a backup to begin with, in place of the directory's snapshots.
+        index: the last command to apply at first. By default the backup's index, or else the last
+            command that is known to be committed.
+        time: in place of ``index``, the last command up to this time; without a zone, local time.
+        skip: the indexes of commands to leave out.
+        skip_calls: see ``Replica``.
+        uncommitted: also use the end of the log that is not known to be committed.
+
+    Attributes:
+        machine: the machine. The program may read and change its attributes between commands.
+        result: the result of the last command; as JSON values if a client has sent it. A
+            refusal is ``{"refused": reason}``, and an exception ``{"failed": ...}``.
+
+    Raises:
+        ConfigError: that state is not available; the message names those that are.
+        StorageError: the data cannot be read, or belong to other machines.
+        Halted: a snapshot or a command has failed as it would halt a member.
+    """
+
+    def __init__(
+        self,
+        machine: M,
+        directory: Path | str | None = None,
+        *,
+        backup: Path | str | None = None,
+        index: int | None = None,
+        time: datetime.datetime | str | None = None,
+        skip: Collection[int] = (),
+        skip_calls: Sequence[str] = (),
+        uncommitted: bool = False,
+    ) -> None:
+        if not isinstance(machine, StateMachine):
+            raise TypeError(f"{machine!r} is not an instance of a state machine, as Counter() is")
+        if adapter_of(machine).context is not None:
+            raise ConfigError("this machine has belonged to a member or a replay: create a new one")
+        if index is not None and time is not None:
+            raise ConfigError("give either an index or a time")
+        self.machine = machine
+        self.result: Any = None
+        self._loop = asyncio.new_event_loop()
+        with contextlib.ExitStack() as self._resources:
+            self._resources.callback(self._loop.close)
+            temporary = tempfile.TemporaryDirectory(prefix="raftyard-")
+            self._directory = Path(self._resources.enter_context(temporary))
+            base = self._read(directory, backup)
+            history = self._history
+            if uncommitted:
+                history.commit_index = history.last_index
+            if time is not None:
+                index = index_at(history, time)
+            elif index is None:
+                index = base.position.index if base else history.commit_index
+            self._describer = Describer(history)
+            self._describer.verdicts |= dict.fromkeys(skip, _SKIPPED)
+            if outside := [each for each in skip if not history.entry(each)]:
+                raise ConfigError(f"index {outside[0]} cannot be skipped: it is not in the log")
+            self._start(base, min([index, *(each - 1 for each in skip)]), skip_calls)
+            self.run_to(index)
+            self._resources = self._resources.pop_all()
+
+    def _read(self, directory: Path | str | None, backup: Path | str | None) -> StoredState | None:
+        """Read the directory's history and the description of the group; return the backup."""
+        if directory is not None:
+            self._history = history = read_history(directory)
+            group = stored_group(history.directory)
+            self._cluster, self._members = group.cluster if group else "", history.members
+            with storage_errors(f"cannot read {directory}"), contextlib.suppress(FileNotFoundError):
+                shutil.copyfile(history.directory / FILE_NAME, self._directory / FILE_NAME)
+        if backup is None:
+            if directory is None:
+                raise ConfigError("a replay needs a data directory, a backup, or both")
+            return None
+        reader = self._resources.enter_context(open_backup(backup))
+        info = reader.info
+        position = Position(info.index, info.term, info.clock_ms)
+        if directory is None:
+            self._history = History(self._directory, info.index, [], info.index, [])
+            self._cluster, self._members = info.cluster, info.members
+            if info.machine is not None:
+                (self._directory / FILE_NAME).write_text(json.dumps(info.machine))
+            return StoredState(position, reader.chunks)
+        entry = history.entry(info.index)
+        is_other = info.cluster != self._cluster or (entry and entry.clock_ms != info.clock_ms)
+        if is_other or not history.continues(position):
+            raise ConfigError(
+                f"the log in {directory} does not continue the backup {backup}, which has the "
+                f"index {info.index}. The log has the commands {history.base_index + 1} to "
+                f"{history.last_index}, and both must be from the same group"
+            )
+        history.commit_index = max(history.commit_index, info.index)
+        return StoredState(position, reader.chunks)
+
+    def _start(self, base: StoredState | None, index: int, skip_calls: Sequence[str]) -> None:
+        """Start the node with the newest state that is not after ``index``."""
+        history, adapter = self._history, adapter_of(self.machine)
+        parts = self.machine.machines.values() if isinstance(self.machine, MachineSet) else ()
+        for each in map(adapter_of, parts or [self.machine]):
+            if each.is_durable and not each.own.open_storage and each.position().index:
+                raise ConfigError("a replay would change this machine's files: give it new ones")
+        if base is None:
+            bases = [each for each in base_states(history) if _position(each).index <= index]
+            has_files = adapter.is_durable and (history.directory / MACHINES_DIRECTORY).is_dir()
+            is_latest = has_files and index >= history.commit_index
+            if is_latest and not history.is_in_use():
+                self._copy_machines()
+            elif bases:
+                base = _newest_intact(bases)
+            else:
+                raise self._unavailable(index)
+        decided = {k: notes.Note(verdict=each) for k, each in self._describer.verdicts.items()}
+        (self._directory / notes.FILE_NAME).write_text(notes.Notes(decided).text())
+        self._node = node = ReplayNode(self.machine, self._directory, base, skip_calls)
+        self._resources.callback(lambda: self._run(node.stop()))
+        self._run(node.start())
+        if node.visible_index() > history.commit_index and not base:  # its files are ahead
+            history.commit_index = min(node.visible_index(), history.last_index)
+            self.run_to(history.commit_index)
+        elif self.index > index:
+            raise ConfigError(f"index {index} is before the backup, which has index {self.index}")
+        if self.index < history.base_index:
+            raise self._unavailable(index)
+
+    def _copy_machines(self) -> None:
+        source = self._history.directory
+        with storage_errors(f"cannot copy the machines of {source} to {self._directory}"):
+            shutil.copytree(source / MACHINES_DIRECTORY, self._directory / MACHINES_DIRECTORY)
+            with contextlib.suppress(FileNotFoundError):
+                shutil.copyfile(source / CHECKPOINT_FILE, self._directory / CHECKPOINT_FILE)
+
+    def _unavailable(self, index: int) -> ConfigError:
+        history = self._history
+        if history.directory == self._directory:
+            return ConfigError(f"a backup has only the index {self.index}: add a data directory")
+        advice = ""
+        if index == history.commit_index and history.is_in_use():
+            advice = ". Its member runs: stop it, or save a backup of the running group"
+        elif history.base_index <= index <= history.commit_index:
+            advice = f". Begin with a backup that has an index from {history.base_index} to {index}"
+        elif history.commit_index < index <= history.last_index:
+            advice = ". That command is not known to be committed; --uncommitted uses it anyway"
+        return ConfigError(
+            f"the state at index {index} is not available: {history.directory} has "
+            f"{describe_range(history)}{advice}"
+        )
+
+    def _run(self, work: Coroutine[Any, Any, T]) -> T:
+        """Run the node in the caller's thread, where a debugger is, unless that has a loop."""
+        if self._loop.is_closed():
+            work.close()
+            raise Stopped("the replay was closed")
+        if asyncio._get_running_loop() is None:
+            return self._loop.run_until_complete(work)
+        with ThreadPoolExecutor(1, "raftyard-replay") as thread:
+            return thread.submit(self._loop.run_until_complete, work).result()
+
+    @property
+    def index(self) -> int:
+        """The index of the last command in the state."""
+        return self._node.applied.index
+
+    @property
+    def last_index(self) -> int:
+        """The highest index that the replay can reach."""
+        return self._history.commit_index
+
+    def peek(self) -> LoggedCommand | None:
+        """Return the next command without applying it; None at the end of the log."""
+        entry = self._history.entry(self.index + 1) if self.index < self.last_index else None
+        return entry and self._describer.describe(entry)
+
+    def step(self) -> LoggedCommand | None:
+        """Apply the next command and return it; None at the end of the log."""
+        if (command := self.peek()) is not None:
+            self.run_to(command.index)
+        return command
+
+    def __iter__(self) -> Iterator[LoggedCommand]:
+        """Apply the following commands, and yield each one after it was applied."""
+        return iter(self.step, None)
+
+    def run_to(self, index: int) -> None:
+        """Apply the commands up to ``index``. A replay cannot go back."""
+        if index > self.last_index:
+            raise self._unavailable(index)
+        history = self._history
+        while self.index < index:
+            start = self.index - history.base_index
+            self._apply(history.entries[start : start + min(PART_ENTRIES, index - self.index)])
+
+    def apply(self, command: bytes, machine: str = "") -> Any:
+        """Apply a new command at the next index, in place of the rest of the log.
+
+        It returns the command's result, or raises ``Refused`` or ``CommandFailed``.
+
+        Args:
+            command: as from ``MethodMachine.encode``.
+            machine: the name of its machine, if there are several.
+        """
+        node, history = self._node, self._history
+        command = node.prepare_command(prefix_of(machine) + command if machine else command)
+        index, at = self.index + 1, node.applied
+        entry = Entry(max(1, at.term), index, at.clock_ms or node.clock_ms(), command)
+        history.entries[index - 1 - history.base_index :] = [entry]
+        history.commit_index = index
+        node.forget_verdicts()
+        self._apply([entry])
+        raise_error(self.result)
+        return self.result
+
+    def _apply(self, entries: list[Entry]) -> None:
+        results = self._run(self._node.apply_entries(entries))
+        self.result = results[-1]
+        if type(self.result) is EncodedResult:
+            with contextlib.suppress(ValueError):
+                self.result = loads_untagged(*self.result.values())
+        if any(is_failure(each) and each["failed"]["error"] == "BdbQuit" for each in results):
+            self._node.halt("the debugger has ended a command")
+            raise bdb.BdbQuit
+
+    def save(self, path: Path | str) -> BackupInfo:
+        """Write the current state as a backup; see ``Replica.backup``.
+
+        Raises:
+            SnapshotFailed, StorageError: the state or the file cannot be written.
+        """
+        return self._run(self._save(path))
+
+    async def _save(self, path: Path | str) -> BackupInfo:
+        self._node.check_running()
+        position, snapshot = await self._node.take_snapshot()
+        try:
+            info = describe_backup(position, self._directory, self._members)
+            return write_backup(path, attrs.evolve(info, cluster=self._cluster), snapshot.chunks())
+        finally:
+            snapshot.release()
+
+    def close(self) -> None:
+        """Close the machine, and remove the temporary files. A state in memory stays readable."""
+        self._resources.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exc_info: object) -> None:
+        self.close()

@@ -1,0 +1,117 @@
+"""A node outside any group, to which a program gives the entries of a log one by one."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, Final, cast
+
+from consensus.backup.history import StoredState
+from consensus.engine import EngineHost
+from consensus.engines.local import LocalEngine, LocalLog
+from consensus.errors import ConsensusError, Halted, ProposalDropped, Stopped
+from consensus.node.node import Node
+from consensus.statemachine import StateMachine
+from consensus.types import Committed, Entry, Position, Proposal
+
+_WAIT_S: Final = 365 * 24 * 3600.0
+"""A debugger may stop a command for a long time."""
+_PLACEHOLDER: Final = b"replay"
+
+
+class _ReplayEngine(LocalEngine):
+    """Commits only the ``next_entries``, each in place of a placeholder that the node proposes."""
+
+    def __init__(self, directory: Path, snapshot: StoredState | None) -> None:
+        super().__init__("replay", LocalLog())
+        self.data_directory = directory
+        self._snapshot = snapshot
+        self.next_entries: list[Entry] = []
+
+    async def start(self, host: EngineHost) -> None:
+        position, chunks = host.position(), list[bytes]()
+        if self._snapshot is not None:
+            position, chunks = self._snapshot.position, cast(list[bytes], self._snapshot.chunks())
+        if position.index:
+            self._log.snapshot, self._log.first_index = (position, chunks), position.index + 1
+        await super().start(host)
+
+    def propose(self, proposals: Sequence[Proposal]) -> None:
+        for identity, _, command in proposals:
+            if command == _PLACEHOLDER:
+                term, index, clock_ms, command = self.next_entries.pop()
+                proposal = Proposal(identity, clock_ms, command)
+                self._log.entries.append(Committed.of(term, index, [proposal]))
+            elif self._host is not None:
+                self._host.dropped(identity, ProposalDropped("a replay has no group"))
+        self.wake()
+
+    def compact(self) -> None:
+        pass
+
+    async def save_snapshot(self) -> None:
+        pass
+
+
+class ReplayNode(Node):
+    """Applies entries exactly as a member does, and does none of a member's background work.
+
+    Args:
+        machine, skip_calls: see ``Node``.
+        directory: a temporary data directory.
+        snapshot: the first state; None for the state in ``directory``, or else the initial one.
+    """
+
+    def __init__(
+        self,
+        machine: StateMachine,
+        directory: Path,
+        snapshot: StoredState | None,
+        skip_calls: Sequence[str],
+    ) -> None:
+        self._source = _ReplayEngine(directory, snapshot)
+        super().__init__(machine, self._source, skip_calls=skip_calls)
+
+    async def start(self) -> None:
+        await super().start()
+        self.group.fail(Stopped("a replay has no background work"))
+        self.check_running()
+
+    @property
+    def applied(self) -> Position:
+        return self._applier.applied
+
+    def check_running(self) -> None:
+        """Raise ``Halted`` if the replay cannot continue."""
+        if self._halted_reason:
+            raise Halted(self._halted_reason)
+        if index := self._resolver.paused_index:
+            raise Halted(
+                f"the replay cannot pass index {index}: the command has failed in another way "
+                "than in the group, or the group has not decided about it. Use an earlier index, "
+                f"or skip the command (--skip {index})"
+            )
+
+    def forget_verdicts(self) -> None:
+        """Apply the following entries whatever the group has decided about their indexes."""
+        self._resolver.marked.clear()
+
+    async def apply_entries(self, entries: Sequence[Entry]) -> list[Any]:
+        """Apply the entries after ``applied``, and return their results."""
+        self.check_running()
+        self._source.next_entries = [*reversed(entries)]
+        placeholders = [_PLACEHOLDER] * len(entries)
+        applying = asyncio.create_task(
+            self._proposals.propose_all(placeholders, _WAIT_S, self._loop)
+        )
+        try:
+            await self._applier.wait_paused(entries[-1].index)
+            self.check_running()
+            outcomes = await applying
+        finally:
+            applying.cancel()
+        for each in outcomes:
+            if isinstance(each, ConsensusError):
+                raise each
+        return [each.result for each in outcomes if not isinstance(each, ConsensusError)]

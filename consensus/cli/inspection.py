@@ -1,0 +1,166 @@
+"""``raftyard`` commands that show the log and the state, and write past states as backups."""
+
+from __future__ import annotations
+
+import json
+import sys
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from consensus.backup.entries import LogFilter, format_time, time_of
+from consensus.backup.file import BackupInfo, describe_backup, write_backup
+from consensus.backup.history import History, read_history
+from consensus.backup.replay import Replay, base_states, describe_range, index_at
+from consensus.backup.show import write_backup_json
+from consensus.cli.common import with_client
+from consensus.errors import ConfigError
+from consensus.hosting.loading import load_machine
+from consensus.machines.adapter import adapter_of
+from consensus.machines.machine_set import MachineSet
+from consensus.remote.client import SyncClient
+from consensus.statemachine import StateMachine
+from consensus.types import Consistency
+
+ARGUMENT_CHARACTERS_MAX: Final = 1000
+
+_PATH: Final = click.Path(path_type=Path)
+_INDEX: Final = click.IntRange(min=0)
+_data_dir = click.option(
+    "--data-dir", type=_PATH, help="Read this directory, instead of --endpoints. It is not changed."
+)
+_STATE_OPTIONS: Final = (
+    click.option(
+        "--machine",
+        "machines",
+        metavar="[NAME=]MODULE:MACHINE",
+        multiple=True,
+        help="The machine that applies the log, as for `serve`. Repeat it for several.",
+    ),
+    click.option("--index", type=_INDEX, help="The last command to include."),
+    click.option("--time", metavar="TIME", help="Include the commands up to this ISO 8601 time."),
+    click.option("--from-backup", "backup", type=_PATH, help="Apply the log to this backup."),
+    click.option("--skip", type=_INDEX, multiple=True, help="Leave out the command at this index."),
+    click.option("--skip-call", "skip_calls", metavar="NAME", multiple=True, help="See `serve`."),
+    click.option("--uncommitted", is_flag=True, help="Also use commands that may be uncommitted."),
+)
+
+
+def _state_options(command: Callable[..., None]) -> Callable[..., None]:
+    for option in reversed(_STATE_OPTIONS):
+        option(command)
+    return command
+
+
+@click.command("log")
+@_data_dir
+@click.option("--start-index", type=_INDEX, help="The first index.")
+@click.option("--end-index", type=_INDEX, help="The last index.")
+@click.option("--since", metavar="TIME", help="The earliest time, in ISO 8601.")
+@click.option("--until", metavar="TIME", help="The latest time.")
+@click.option("--command", metavar="NAME", help="A method, a machine, or MACHINE.METHOD.")
+@click.option("--kind", metavar="KIND", help="call, repeat, data, vote, ...")
+@click.option("--contains", metavar="TEXT", help="Text in the JSON of the arguments.")
+@click.option("-n", "--last", type=_INDEX, help="Only so many of the last matching entries.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object in each line.")
+@with_client
+def show_log(client: SyncClient, data_dir: Path | None, as_json: bool, **conditions: Any) -> None:
+    """List the commands in a member's log: index, time, command and arguments."""
+    where = LogFilter(**conditions)
+    for each in client.read_log(where) if data_dir is None else where.select(_history(data_dir)):
+        line = json.dumps(each.to_json()) if as_json else str(each)
+        is_cut = not as_json and len(line) > ARGUMENT_CHARACTERS_MAX
+        click.echo(f"{line[:ARGUMENT_CHARACTERS_MAX]}... (see --json)" if is_cut else line)
+
+
+@click.command()
+@_data_dir
+@_state_options
+@click.option("--serializable", is_flag=True, help="Need no majority; the member may be behind.")
+@with_client
+def state(client: SyncClient, data_dir: Path | None, serializable: bool, **options: Any) -> None:
+    """Print the state of a running group, or of a data directory, as JSON."""
+    with tempfile.TemporaryDirectory(prefix="raftyard-") as temporary:
+        file = Path(temporary, "state.backup")
+        if data_dir is not None:
+            _save(file, _history(data_dir), **options)
+        elif options["index"] is not None or any(options.values()):
+            raise click.UsageError("The options for a past state need --data-dir.")
+        else:
+            consistency = Consistency.SERIALIZABLE if serializable else Consistency.LINEARIZABLE
+            client.backup(file, consistency=consistency)
+        write_backup_json(file, sys.stdout)
+
+
+@click.command()
+@click.argument("file", type=_PATH, required=False)
+@click.option("--data-dir", type=_PATH, required=True, help="It is not changed.")
+@_state_options
+def extract(file: Path | None, data_dir: Path, **options: Any) -> None:
+    """Write the state at an index or time to FILE, from a member's snapshots and log.
+
+    Without FILE, this only prints which states are available.
+    """
+    history = _history(data_dir)
+    click.echo(f"{data_dir} has {describe_range(history)}")
+    bases = base_states(history)
+    if history.entries and (not bases or (bases[0] and history.entry(bases[0].position.index))):
+        click.echo(f"--from-backup accepts backups from index {history.base_index} on")
+    if file is not None:
+        info = _save(file, history, **options)
+        time = f", {format_time(time_of(info.clock_ms))}" if info.clock_ms else ""
+        click.echo(f"saved {file} (index {info.index}{time})")
+
+
+def _history(directory: Path) -> History:
+    history = read_history(directory)
+    if history.damage:
+        _warn(f"the log is read only up to index {history.last_index}: {history.damage}")
+    return history
+
+
+def _save(file: Path, history: History, machines: tuple[str, ...], **options: Any) -> BackupInfo:
+    """Write the state that the options describe as a backup."""
+    index, time = options.pop("index"), options.pop("time")
+    if index is not None and time is not None:
+        raise click.UsageError("Give either --index or --time.")
+    if options["uncommitted"]:
+        history.commit_index = history.last_index
+    if index is None:
+        index = history.commit_index if time is None else index_at(history, time)
+        if index == history.commit_index < history.last_index:
+            _warn(
+                f"the commands after index {index} are left out, because this member does not know "
+                "that they are committed. Use another member's directory, or --uncommitted"
+            )
+    if not machines:
+        stored = [each for each in history.snapshots if each.position.index == index]
+        if options["skip"] or options["backup"] or not stored:
+            raise ConfigError(
+                f"the state at index {index} is not in a snapshot. To apply the log, name the "
+                "group's machine: --machine MODULE:MACHINE"
+            )
+        info = describe_backup(stored[-1].position, history.directory, history.members)
+        return write_backup(file, info, stored[-1].chunks())
+    with tempfile.TemporaryDirectory(prefix="raftyard-") as temporary:
+        machine = _load(machines, Path(temporary))
+        with Replay(machine, history.directory, index=index, **options) as replay:
+            return replay.save(file)
+
+
+def _load(names: tuple[str, ...], directory: Path) -> StateMachine:
+    if len(names) == 1 and "=" not in names[0]:
+        return load_machine(names[0], directory)
+    machines = MachineSet()
+    for number, each in enumerate(names):
+        name, _, path = each.rpartition("=")
+        machine = load_machine(path, directory / str(number))
+        machines.add(name or adapter_of(machine).default_name, machine)
+    return machines
+
+
+def _warn(text: str) -> None:
+    click.echo(f"warning: {text}", err=True)

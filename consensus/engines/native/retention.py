@@ -1,0 +1,64 @@
+"""Decides which snapshots and log segments stay on disk after a compaction.
+
+Raft needs only the newest snapshot and the log from its base on. Older files are the member's
+history, from which ``consensus.backup.replay`` computes past states. They take no memory.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import attrs
+
+from consensus.engines.native.config import DriverConfig
+from consensus.engines.native.snapshots.outgoing import KEPT_SHARE
+from consensus.storage.snapshots import SnapshotStore
+from consensus.storage.wal import WriteAheadLog
+
+
+class _Point(NamedTuple):
+    """The state of a snapshot, or the initial state."""
+
+    log_index: int
+    command_index: int
+
+
+@attrs.frozen
+class Retention:
+    """Keeps ``history_snapshots`` whole intervals between snapshots, and the log since then."""
+
+    _config: DriverConfig
+    _wal: WriteAheadLog
+    _snapshots: SnapshotStore
+
+    def prune(self, base_index: int, stored_index: int) -> None:
+        """Remove the files that are neither needed nor kept. It runs in the thread of the log.
+
+        Args:
+            base_index: Raft needs the entries after it.
+            stored_index: the last entry whose state is in a snapshot, or in the machine's files.
+        """
+        count = self._config.history_snapshots
+        stored = self._snapshots.readable() if count else []
+        points = [_Point(0, 0), *(_Point(each.raft.index, each.command_index) for each in stored)]
+        points = [each for each in points if self._wal.kept_after <= each.log_index <= stored_index]
+        if count and points and points[-1].log_index == stored_index:
+            kept = [each.log_index for each in self._spaced(points)[-count - 1 :]]
+            first = kept[0]
+        else:  # a machine on disk writes no snapshots, so its history is counted in segments
+            ends = [end for end, _ in self._wal.full_segments() if end <= base_index]
+            kept, first = [], base_index if count <= 1 else max(ends[: 1 - count], default=0)
+        self._snapshots.remove_before(stored_index, kept)
+        self._wal.purge_before(min(first, base_index))
+
+    def _spaced(self, points: list[_Point]) -> list[_Point]:
+        """Leave out points soon after another one, so that restarts do not shorten the history."""
+        config, segments = self._config, self._wal.full_segments()
+        spaced = points[:1]
+        for point in points[1:]:
+            last = spaced[-1]
+            size = sum(size for end, size in segments if last.log_index < end <= point.log_index)
+            is_long = 2 * (point.command_index - last.command_index) >= config.snapshot_entries
+            if is_long or 0 < config.log_bytes_max * (1 - KEPT_SHARE) <= size:
+                spaced.append(point)
+        return spaced
