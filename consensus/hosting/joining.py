@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from consensus import errors
@@ -20,6 +20,7 @@ from consensus.types import AddMember, Member, PromoteMember
 FIND_TIMEOUT_S: Final = 30.0
 ASK_TIMEOUT_S: Final = 3.0
 RETRY_S: Final = 0.1
+FOLLOW_INTERVAL_S: Final = 1.0
 
 
 async def ask(settings: MemberSettings, address: str, cluster: str) -> tuple[Member, ...]:
@@ -67,6 +68,33 @@ async def find_group(settings: MemberSettings, cluster: str) -> tuple[str, dict[
                 "new name and address; an address is free again when its member is removed"
             )
     return cluster, {member.id: member.address for member in members}
+
+
+async def follow_members(
+    settings: MemberSettings, engine: NativeEngine, cluster: str, known: Mapping[str, str]
+) -> None:
+    """Connect to the members that the ``known`` ones name, while there is no leader.
+
+    Only the leader accepts a new member or a new address. It may have joined after this member has
+    learned its list of members. This runs until it is cancelled.
+    """
+    found = dict(known)
+    try:
+        while True:
+            await asyncio.sleep(FOLLOW_INTERVAL_S)
+            if engine.status().leader is not None:
+                continue
+            others = {*found.values(), *known.values()} - {settings.address}
+            answers = [ask(settings, address, cluster) for address in others]
+            for members in await asyncio.gather(*answers, return_exceptions=True):
+                if not isinstance(members, BaseException):
+                    found |= {member.id: member.address for member in members}
+            engine.set_contacts({name: at for name, at in found.items() if name not in known})
+    except errors.Stopped:
+        pass
+    finally:
+        with contextlib.suppress(errors.ConsensusError):  # the engine has stopped
+            engine.set_contacts({})
 
 
 async def join(

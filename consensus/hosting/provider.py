@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Final
 
@@ -54,6 +55,7 @@ class _NativeProvider(EngineProvider):
         self._record = HostRecord()
         self._stored: StoredGroup | None = None
         self._forces = False
+        self._cluster = ""
 
     @property
     def is_joining(self) -> bool:
@@ -70,6 +72,7 @@ class _NativeProvider(EngineProvider):
             record.joining = {}
         elif settings.join and not (stored and (stored.origin or record.addresses)):
             cluster, record.joining = await joining.find_group(settings, cluster)
+        self._cluster = cluster
         asked = bool(options.get("force_new_cluster"))
         self._forces = asked and bool(stored) and await should_force(settings, record, cluster)
         if asked and not stored:
@@ -120,15 +123,25 @@ class _NativeProvider(EngineProvider):
         self._record.write(self._settings.directory)
 
     async def _log_moves(self, node: Node) -> None:
-        with self._reporting("addresses") as report:
+        known = {**addresses.logged_addresses(node), **self._record.moved}
+        with self._reporting("addresses") as report, self._following_members(known):
             await addresses.log_moves(node, self.engine, self._record.moved, self._save, report)
 
     async def _join(self, node: Node) -> None:
-        with self._reporting("joining") as report:
+        with self._reporting("joining") as report, self._following_members(self._record.joining):
             await joining.join(node, self.engine, self._settings.address, report)
             self._record.joining = {}
             self._save()
             log.info("joined the group as a voter", name=self._settings.name)
+
+    @contextlib.contextmanager
+    def _following_members(self, known: Mapping[str, str]) -> Iterator[None]:
+        following = joining.follow_members(self._settings, self.engine, self._cluster, known)
+        task = asyncio.create_task(following)
+        try:
+            yield
+        finally:
+            task.cancel()
 
     @contextlib.contextmanager
     def _reporting(self, task: str) -> Iterator[Callable[[str], None]]:

@@ -192,6 +192,10 @@ class NativeEngine(Engine):
         """Connect to these members at other addresses than the stored ones."""
         self._running().peers.redirect(addresses)
 
+    def set_contacts(self, addresses: Mapping[NodeId, str]) -> None:
+        """Let ``request_change`` also reach these members, which the log may not have yet."""
+        self._running().peers.set_contacts(addresses)
+
     async def request_change(self, changes: Sequence[MemberChange], timeout_s: float) -> None:
         """Ask for a change of members without knowing the leader."""
         await self._running().changes.request_from_all(changes, timeout_s)

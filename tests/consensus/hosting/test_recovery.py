@@ -53,6 +53,31 @@ def test_members_join_at_the_same_time_with_one_address(hosts):
         hosts.stop()
 
 
+def test_a_member_joins_although_its_contact_did_not_know_the_leader(hosts, monkeypatch):
+    first, second, third = addresses("a"), addresses("b"), addresses("c")
+    hosts.start("a", first).add("one")
+    hosts.start("b", second, join=first["a"])
+    hosts["b"].wait_ready()
+    hosts["b"].transfer_leadership("b")
+
+    async def outdated(settings, cluster):
+        return cluster, first
+
+    monkeypatch.setattr(joining, "find_group", outdated)
+    assert hosts.start("c", third, join=first["a"]).all() == ["one"]
+
+
+def test_a_member_moves_although_it_does_not_know_the_leader(hosts):
+    old, added = addresses("abc"), addresses("d")
+    hosts.start_all(old).add("before")
+    hosts["a"].transfer_leadership("a")
+    hosts.stop("c")
+    hosts.start("d", hosts["a"].add_member("d", added["d"], learner=True), join=True)
+    hosts["a"].promote_member("d")
+    hosts["a"].transfer_leadership("d")
+    assert hosts.start("c", old | addresses("c")).all() == ["before"]
+
+
 def test_mistakes_in_joining_are_named(hosts, monkeypatch):
     first, second = addresses("a"), addresses("b")
     hosts.start("a", first, secret=SECRET).add("one")

@@ -60,6 +60,7 @@ class Peers:
         self._followed_commit = 0
         self._connected: dict[NodeId, str] = {}
         self._redirected: Mapping[NodeId, str] = {}
+        self._contacts: Mapping[NodeId, str] = {}
         self._unknown: dict[NodeId, None] = {}
         self._feature_levels = {core.node_id: config.transport.feature_level}
         self._removal: asyncio.TimerHandle | None = None
@@ -99,6 +100,12 @@ class Peers:
         """Connect to these members at other addresses than those in the log."""
         self._redirected = dict(addresses)
         self._update_connections()
+
+    def set_contacts(self, addresses: Mapping[NodeId, str]) -> None:
+        """Also connect to these members, which this member's log may not have yet."""
+        if addresses != self._contacts:
+            self._contacts = dict(addresses)
+            self._update_connections()
 
     def stop(self) -> None:
         if self._removal is not None:
@@ -163,6 +170,7 @@ class Peers:
             for node, address in self._config.addresses.items()
             if joining or node in members
         }
+        wanted = {**wanted, **self._contacts}
         for _, configuration in core.log.configurations:
             wanted.update((peer.id, peer.address) for peer in configuration.peers)
         wanted = {node: self._redirected.get(node, address) for node, address in wanted.items()}
