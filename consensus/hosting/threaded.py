@@ -61,6 +61,7 @@ class RunnerThread:
 
     async def _stop(self) -> None:
         try:
+            await self.dispatcher.leave()
             await self.runner.stop()
         finally:
             await self.dispatcher.close()

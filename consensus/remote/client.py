@@ -79,6 +79,7 @@ class Client(RemoteOperations):
 
     async def close(self) -> None:
         """Close all connections."""
+        await self._get_dispatcher().leave()
         await self._route.close()
         await self._get_dispatcher().close()
 
