@@ -62,6 +62,12 @@ class HolderMachine(TimedMachine):
                     signal(self, name, each.owner)
             self._grant_to_next(name, now_ms)
 
+    def _raftyard_postpone(self, by_ms: int) -> None:
+        for name, holder in self._holders.items():
+            self._set_holder(name, attrs.evolve(holder, expires_ms=holder.expires_ms + by_ms))
+            for waiter in self._waiters.get(name, ()):
+                self._set_waiter(name, waiter.postponed(by_ms))
+
     def dump(self) -> Rows:
         waiters = self._waiters
         table = {name: (held, waiters.get(name, ())) for name, held in self._holders.items()}

@@ -46,6 +46,11 @@ class Locks(HolderMachine):
         super().reset()
         self._last_runs: dict[str, int] = {}  # the least recent first
 
+    def _raftyard_postpone(self, by_ms: int) -> None:
+        super()._raftyard_postpone(by_ms)
+        for name in self._last_runs:  # a downtime counts towards an interval
+            self._last_runs[name] += min(by_ms, 0)
+
     def dump(self) -> Rows:
         rows = super().dump()
         if not self._last_runs:

@@ -247,6 +247,12 @@ class Queue(TimedMachine):
     def lapse(self, key: Key, now_ms: int) -> None:
         self._return_item(int(key[0]))
 
+    def _raftyard_postpone(self, by_ms: int) -> None:
+        for identity, item in [*self._items.items()]:
+            if item.receipt or (_mark(item) == DELAYED and by_ms < 0):  # a downtime is a delay too
+                self._take(identity)
+                self._put(identity, attrs.evolve(item, visible_ms=item.visible_ms + by_ms))
+
     def dump(self) -> Rows:
         return Rows.of([self._last_id, self._last_receipt], self._items)
 

@@ -125,6 +125,11 @@ class ServiceRegistry(TimedMachine):
     def lapse(self, key: Key, now_ms: int) -> None:
         self._remove(*key)
 
+    def _raftyard_postpone(self, by_ms: int) -> None:
+        for service, instances in self._services.items():
+            for name, record in instances.items():
+                self._set(service, name, attrs.evolve(record, expires_ms=record.expires_ms + by_ms))
+
     def dump(self) -> Rows:
         table = {
             (service, name): record

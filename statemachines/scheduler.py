@@ -235,6 +235,10 @@ class Scheduler(TimedMachine):
     def lapse(self, key: Key, now_ms: int) -> None:
         self._remove_worker(key[0])
 
+    def _raftyard_postpone(self, by_ms: int) -> None:
+        for name, worker in self._workers.items():
+            self._set_worker(name, attrs.evolve(worker, expires_ms=worker.expires_ms + by_ms))
+
     def dump(self) -> Rows:
         head = [self._last_number, list(self._finished), dict(self._workers)]
         return Rows.of(head, self._tasks)

@@ -193,6 +193,13 @@ class Semaphores(TimedMachine):
                 signal(self, name, waiter.owner)
         self._serve(name, now_ms)
 
+    def _raftyard_postpone(self, by_ms: int) -> None:
+        for name, grants in self._grants.items():
+            for grant in grants.values():
+                self._set(name, attrs.evolve(grant, expires_ms=grant.expires_ms + by_ms))
+            for waiter in self._waiters.get(name, {}).values():
+                self._set_waiter(name, waiter.postponed(by_ms))
+
     def dump(self) -> Rows:
         grants = self._grants
         table: dict[str, tuple[Any, ...]] = {

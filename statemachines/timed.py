@@ -14,10 +14,11 @@ from __future__ import annotations
 
 import abc
 import heapq
-from collections.abc import Iterator
+from collections.abc import Hashable, Iterator
 from typing import Any, Final
 
 from consensus import Entry, Node, command, query
+from consensus.machines.results import refusal_result
 from consensus.node.timers import propose_due_commands
 from statemachines.rows import RowsAdapter, RowsMachine
 
@@ -25,6 +26,23 @@ TICK_INTERVAL_S: Final = 0.5
 """Seconds between two checks of ``tick_while_leading``."""
 
 _STALE_MAX: Final = 64
+
+_ADDED: Final[dict[str, set[str]]] = {
+    "statemachines.election.heartbeat": {"candidate"},
+    "statemachines.election.resign": {"candidate"},
+    "statemachines.lock.acquire": {"answer_ms"},
+    "statemachines.lock.release": {"owner"},
+    "statemachines.lock.renew": {"owner"},
+    "statemachines.queue.ack": {"worker"},
+    "statemachines.queue.claim": {"deliveries_max"},
+    "statemachines.queue.extend": {"worker"},
+    "statemachines.queue.push": {"delay_ms"},
+    "statemachines.queue.release": {"worker", "delay_ms"},
+    "statemachines.semaphore.acquire": {"wait_ms", "answer_ms"},
+    "statemachines.semaphore.release": {"owner"},
+    "statemachines.semaphore.renew": {"owner"},
+}
+"""Arguments that commands have since release 0.3.0."""
 
 Key = tuple[str, ...]
 
@@ -78,6 +96,16 @@ class TimedAdapter(RowsAdapter):
     def takes_only_calls(self) -> bool:
         return getattr(self.own.apply, "__func__", None) is TimedMachine.apply
 
+    def _resolve_logged(self, command: bytes, form: Hashable) -> Any:
+        """Refuse the calls that release 0.1.0 has logged without a check, and has then refused."""
+        resolved = super()._resolve_logged(command, form)
+        if type(resolved) is tuple and self.context is not None and not resolved[1].checked:
+            method, call, _ = resolved
+            function = f"{method.function.__module__}.{method.name}"
+            if not _ADDED.get(function, set()).isdisjoint(call.arguments):
+                return refusal_result(f"release 0.1.0 has refused this call of {method.name}")
+        return resolved
+
 
 class TimedMachine(RowsMachine, adapter=TimedAdapter):
     """A machine that ends what has expired before it runs a command.
@@ -98,6 +126,12 @@ class TimedMachine(RowsMachine, adapter=TimedAdapter):
         for key in self.deadlines.pop_due(entry.clock_ms):
             self.lapse(key, entry.clock_ms)
         return super().apply(entry)
+
+    def _raftyard_next_due_ms(self) -> int | None:
+        return self.deadlines.next_ms()
+
+    def _raftyard_postpone(self, by_ms: int) -> None:
+        """Move the ends of all grants, because the clock has jumped. Subclasses override it."""
 
     def _raftyard_due_commands(self, now_ms: int) -> list[bytes]:
         due_ms = self.deadlines.next_ms()

@@ -30,6 +30,10 @@ class Waiter:
         """Return this waiter after the expiry of a grant."""
         return self
 
+    def postponed(self, by_ms: int) -> Waiter:
+        """Return this waiter after a jump of the clock."""
+        return attrs.evolve(self, gives_up_ms=self.gives_up_ms + by_ms)
+
     def must_answer(self) -> bool:
         """Return whether the owner must repeat its request to keep its place."""
         return False

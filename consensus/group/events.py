@@ -56,8 +56,15 @@ class _History:
     """Position of the last event that was dropped."""
     consumers: dict[str, ConsumerState] = attrs.Factory(dict)
     groups: list[tuple[int, str]] = attrs.Factory(list)
-    """The first position and the identity of each group that has emitted events. It is kept only
-    while there are consumers."""
+    """The first position and the identity of each group that has emitted events. It is kept
+    from the first consumer on."""
+    since_ms: int = 0
+    """When the first consumer was created. In IDs it tells separately founded groups apart."""
+
+    def copy(self) -> _History:
+        return attrs.evolve(
+            self, events=self.events.copy(), consumers={**self.consumers}, groups=[*self.groups]
+        )
 
     def extend(self, events: Iterable[Event]) -> None:
         for position, text in events:
@@ -112,8 +119,6 @@ class EventHistory:
         state = history.consumers.get(name)
         if call.method == "remove":
             history.consumers.pop(name, None)
-            if not history.consumers:
-                history.groups = []
             history.trim(machine)
             return state is not None
         if call.method == "skip":
@@ -122,7 +127,8 @@ class EventHistory:
             if len(history.consumers) >= CONSUMERS_MAX:
                 return refusal_result(f"{machine} has {CONSUMERS_MAX} consumers; remove some first")
             state = ConsumerState(max(history.dropped, self._start))
-            history.groups = history.groups or [(0, group)]
+            if not history.groups:
+                history.groups, history.since_ms = [(0, group)], entry.clock_ms
         if state is None or (state := state.after(call, entry.clock_ms, group)) is None:
             return None
         if state.position >= history.dropped:  # it had received the events before they were dropped
@@ -130,6 +136,15 @@ class EventHistory:
         history.consumers[name] = state
         history.trim(machine)
         return state.position
+
+    def postpone(self, by_ms: int) -> None:
+        """Move the end of each consumer's claim, because the clock has jumped."""
+        for history in self._machines.values():
+            for name, state in history.consumers.items():
+                if state.owner:
+                    history.consumers[name] = attrs.evolve(
+                        state, expires_ms=state.expires_ms + by_ms
+                    )
 
     def consumers(self, machine: str) -> dict[str, ConsumerState]:
         """Return the consumers of a machine by name."""
@@ -142,9 +157,9 @@ class EventHistory:
 
     def event_id(self, machine: str, position: int) -> str:
         """Return the ID of an event of a machine that has consumers. A restore keeps it."""
-        groups = self._machines[machine].groups
+        groups, since_ms = self._machines[machine].groups, self._machines[machine].since_ms
         _, group = groups[bisect.bisect_right(groups, position, key=itemgetter(0)) - 1]
-        return f"{group or 0}-{position}"
+        return f"{since_ms:x}{group}-{position}"
 
     def problems(self) -> Iterator[str]:
         """Yield a message for each consumer that has missed events, or is close to that."""
@@ -177,17 +192,15 @@ class EventHistory:
 
     def snapshot(self) -> StateSnapshot:
         """Return a frozen copy for ``load_steps``."""
-        copies = [
-            (name, each.dropped, list(each.events), dict(each.consumers), list(each.groups))
-            for name, each in self._machines.items()
-        ]
+        copies = [(name, each.copy()) for name, each in self._machines.items()]
 
         def lines() -> Iterator[Any]:
             yield "", self._start, []
-            for name, dropped, events, consumers, groups in copies:
-                if consumers:  # only then, because release 0.2.0 cannot read this line
-                    states = {key: attrs.astuple(each) for key, each in consumers.items()}
-                    yield name, dropped, [], states, groups
+            for name, history in copies:
+                dropped, events = history.dropped, list(history.events)
+                if history.groups:  # only then, because release 0.2.0 cannot read this line
+                    states = {key: attrs.astuple(each) for key, each in history.consumers.items()}
+                    yield name, dropped, [], states, history.groups, history.since_ms
                 for first in range(0, len(events) or 1, LINE_ITEMS):
                     yield name, dropped, events[first : first + LINE_ITEMS]
 
@@ -204,6 +217,7 @@ class EventHistory:
         events: list[Event],
         consumers: dict[str, list[Any]] | None = None,
         groups: Iterable[tuple[int, str]] = (),
+        since_ms: int = 0,
     ) -> None:
         if not machine:
             self._start = dropped
@@ -211,6 +225,7 @@ class EventHistory:
         history = self._machines[machine]
         history.dropped = dropped
         history.extend(events)
-        if consumers:
+        if consumers is not None:
+            history.since_ms = since_ms
             history.consumers = {name: ConsumerState(*each) for name, each in consumers.items()}
             history.groups = [(first, group) for first, group in groups]
