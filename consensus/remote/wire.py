@@ -27,7 +27,7 @@ from consensus.errors import (
 )
 from consensus.machines.calls import encode_call
 from consensus.machines.codec import InvalidValue, ValueCodec
-from consensus.machines.results import EncodedResult
+from consensus.machines.results import EncodedResult, ErrorResult, with_traceback
 from consensus.node.node import PROPOSE_TIMEOUT_S
 from consensus.types import (
     AddMember,
@@ -155,6 +155,8 @@ def encode_result(result: Any, *, allow_nan: bool = True) -> Any:
     """
     if type(result) is EncodedResult:
         return result
+    if type(result) is ErrorResult:
+        result = with_traceback(result)
     if isinstance(result, bytes | bytearray):
         return {"base64": base64.b64encode(result).decode()}
     if not (isinstance(result, dict) and result.keys() in ({"base64"}, {"text", _VALUE})):
