@@ -202,26 +202,26 @@ class MemberChanges:
         self, log_index: int | None, term: int, changes: Sequence[MemberChange]
     ) -> bool:
         """Wait until it is certain whether the change is committed; if so, until it is finished."""
-        core, log = self._driver.core, self._driver.core.log
+        core = self._driver.core  # a snapshot replaces its log
         index = sys.maxsize if log_index is None else log_index
         grows_from_one = log_index is not None and self._grows_from_one(log_index, term)
         await self.until(
             lambda: (
                 core.applied_index >= index
-                or (grows_from_one and log.persisted_index >= index)
-                or (log.term_at(core.applied_index) or 0) > term
+                or (grows_from_one and core.log.persisted_index >= index)
+                or (core.log.term_at(core.applied_index) or 0) > term
             )
         )
-        if grows_from_one and log.persisted_index >= index and log.has(index, term):
+        if grows_from_one and core.log.persisted_index >= index and core.log.has(index, term):
             return True
-        if log_index is None or index < log.snapshot.index:
+        if log_index is None or index < core.log.snapshot.index:
             # The leader did not respond, or the log was compacted since.
-            applied = log.configuration_at(core.applied_index)
+            applied = core.log.configuration_at(core.applied_index)
             made = has_members_of(applied, changes, reusable_ids=core.config.reusable_ids)
         else:
-            made = index <= core.applied_index and log.has(index, term)
+            made = index <= core.applied_index and core.log.has(index, term)
         if made:
-            await self.until(lambda: not log.configuration_at(core.applied_index).joint)
+            await self.until(lambda: not core.log.configuration_at(core.applied_index).joint)
         return made
 
     def _grows_from_one(self, log_index: int, term: int) -> bool:
