@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import attrs
 
-from consensus.backup.history import History, read_history
+from consensus.backup.history import History, paced, read_history
 from consensus.backup.untagged import loads_untagged
 from consensus.errors import ConfigError, InvalidCommand
 from consensus.group import headers
@@ -153,7 +153,7 @@ class LogFilter:
 
     def _in_range(self, history: History) -> Iterator[Entry]:
         """Yield the entries within the indexes and times, the newest first."""
-        for entry in reversed(history.entries):
+        for entry in paced(reversed(history.entries)):
             time = time_of(entry.clock_ms)
             if entry.index < (self.start_index or 0) or time < (self.since or time):
                 return
@@ -182,7 +182,7 @@ class Describer:
         self.verdicts = history.verdicts()
         self._repeats: dict[int, int] = {}
         first: dict[bytes, int] = {}
-        for entry in history.entries:
+        for entry in paced(history.entries):
             if header := _split(entry.command)[0]:
                 start = headers.REPEATED.size if header.startswith(headers.REPEATED_KIND) else 0
                 call = header[start : start + headers.CALLER_END + 8]  # up to its sequence number

@@ -7,10 +7,11 @@ import json
 import os
 import shutil
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 import attrs
 
@@ -27,8 +28,22 @@ from consensus.storage.recovery import LogDamaged, RecoveredLog, read_log
 from consensus.storage.snapshots import SnapshotStore, StoredMeta
 from consensus.types import Entry, Position
 
+T = TypeVar("T")
+
+WORK_S: Final = 0.0005
+PAUSE_S: Final = 0.00005
 READ_ATTEMPTS: Final = 3
 """A running member may write or remove a segment while it is read."""
+
+
+def paced(items: Iterable[T]) -> Iterator[T]:
+    """Yield the items with short pauses, in which a member in this process gets the GIL."""
+    due_s = time.perf_counter() + WORK_S
+    for item in items:
+        yield item
+        if time.perf_counter() >= due_s:
+            time.sleep(PAUSE_S)
+            due_s = time.perf_counter() + WORK_S
 
 
 class StoredState(NamedTuple):
@@ -85,7 +100,7 @@ class History:
     def verdicts(self) -> dict[int, Verdict]:
         """Return the group's decisions about failed and skipped commands, by their indexes."""
         ballots: dict[int, Ballot] = {}
-        for _, index, _, command in self.entries:
+        for _, index, _, command in paced(self.entries):
             if command.startswith(PREFIX) and index <= self.commit_index:
                 vote = Vote.decode(command)
                 ballots.setdefault(vote.index, Ballot()).add(vote, index)
@@ -119,7 +134,7 @@ def read_history(directory: Path | str, commit_index: int = 0) -> History:
     history.commit_index = min(max(known, history.base_index), history.last_index)
     # As when the commands are applied, no timestamp is before an earlier one.
     clocks_ms, latest_ms = {each.index + 1: each.clock_ms for each in stored}, 0
-    for place, entry in enumerate(history.entries):
+    for place, entry in enumerate(paced(history.entries)):
         latest_ms = max(latest_ms, entry.clock_ms, clocks_ms.get(entry.index, 0))
         if latest_ms != entry.clock_ms:
             history.entries[place] = entry._replace(clock_ms=latest_ms)
@@ -131,7 +146,7 @@ def _read_native(directory: Path) -> History:
     compacted = log.compacted or []
     base_index = commit_index = log.base.command_index - sum(map(entry_command_count, compacted))
     entries: list[Entry] = []
-    for each in (*compacted, *log.entries):
+    for each in paced((*compacted, *log.entries)):
         if entry_command_count(each):
             batch = decode_batch(each.data, each.term, base_index + len(entries) + 1)
             fields = enumerate(zip(batch.clocks_ms, batch.commands, strict=True), batch.index)

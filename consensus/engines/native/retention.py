@@ -54,11 +54,12 @@ class Retention:
     def _spaced(self, points: list[_Point]) -> list[_Point]:
         """Leave out points soon after another one, so that restarts do not shorten the history."""
         config, segments = self._config, self._wal.full_segments()
+        long_bytes = (config.log_bytes_max or config.segment_bytes) * (1 - KEPT_SHARE)
         spaced = points[:1]
         for point in points[1:]:
             last = spaced[-1]
             size = sum(size for end, size in segments if last.log_index < end <= point.log_index)
             is_long = 2 * (point.command_index - last.command_index) >= config.snapshot_entries
-            if is_long or 0 < config.log_bytes_max * (1 - KEPT_SHARE) <= size:
+            if is_long or size >= long_bytes:
                 spaced.append(point)
         return spaced

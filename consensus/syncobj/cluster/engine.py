@@ -91,6 +91,7 @@ class SyncObjEngine(NativeEngine):
             election_timeout_ms=election_ms,
             heartbeat_interval_ms=max(heartbeat_ms, 1),
             snapshot_entries=sys.maxsize,  # ``CompactionSchedule`` decides
+            history_snapshots=0,
             strict_reconfig_check=False,
             feature_level=code_version,
             oldest_feature_level=code_version,
