@@ -82,7 +82,9 @@ nav:
           - ORM.md
           - TESTING.md
           - HOSTING.md
+          - SERVICE.md
           - BACKUP.md
+          - INSPECTION.md
           - FAILURES.md
           - PYSYNCOBJ.md
           - EXTENDING.md

@@ -1,0 +1,9 @@
+# kubectl apply --kustomize deploy/machine/kubernetes
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources: [services.yaml, statefulset.yaml]
+images:
+  # Set the name and tag of your image, which has Raftyard and your machine.
+  - name: machine
+    newName: localhost/machine
+    newTag: local

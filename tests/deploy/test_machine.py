@@ -1,0 +1,227 @@
+"""Starts members with the command lines of deploy/machine, as processes on loopback."""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import os
+import re
+import shutil
+import socket
+import subprocess
+import sys
+from pathlib import Path
+
+import httpx
+import pytest
+import yaml
+
+from consensus import SyncClient, proxy
+from statemachines import Map
+from tests.interop import free_ports, require_program
+from tests.waiting import wait_until_sync
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+
+ROOT = Path(__file__).resolve().parents[2]
+DEPLOY = ROOT / "deploy/machine"
+UNIT = (DEPLOY / "raftyard@.service").read_text().replace("/opt/raftyard", sys.prefix)
+SPEC = yaml.safe_load((DEPLOY / "kubernetes/statefulset.yaml").read_text())["spec"]
+(CONTAINER,) = SPEC["template"]["spec"]["containers"]
+SECRET = "a secret of these tests"
+TIMEOUT_S = 120
+
+
+class Hosts(contextlib.ExitStack):
+    """Runs one process for each host name, with a free port for each port of the host."""
+
+    def __init__(self, directory):
+        super().__init__()
+        self.directory = directory
+        self.ports = collections.defaultdict(lambda: free_ports(1)[0])
+        self.processes = {}
+
+    def address(self, host, port):
+        return f"127.0.0.1:{self.ports[host, str(port)]}"
+
+    def localize(self, host, text):
+        text = text.replace("0.0.0.0", host)
+        return re.sub(r"//([\w.-]+):(\d+)", lambda url: f"//{self.address(*url.groups())}", text)
+
+    def start(self, host, command, variables):
+        (self.directory / host).mkdir(parents=True, exist_ok=True)
+        variables = {name: self.localize(host, text) for name, text in variables.items()}
+        process = self.processes[host] = subprocess.Popen(
+            [self.localize(host, word) for word in command],
+            cwd=self.directory / host,
+            env=os.environ | variables | {"PATH": f"{sys.prefix}/bin:{os.environ['PATH']}"},
+        )
+        self.callback(self.enter_context(process).kill)
+        return process
+
+    def stop(self, host, lose_disk=False):
+        self.processes[host].terminate()
+        assert self.processes[host].wait(TIMEOUT_S) == 0
+        if lose_disk:
+            shutil.rmtree(self.directory / host)
+
+    def wait_for(self, path, *hosts):
+        def succeeds(host):
+            assert self.processes[host].poll() is None
+            with contextlib.suppress(httpx.TransportError):
+                url = f"http://{self.address(host, 9001)}{path}"
+                return httpx.get(url, trust_env=False).is_success
+            return False
+
+        wait_until_sync(lambda: all(map(succeeds, hosts)), TIMEOUT_S)
+
+    def client(self, host):
+        return SyncClient([self.address(host, 8001)], secret=SECRET, operation_timeout_s=TIMEOUT_S)
+
+    def value_on(self, host):
+        with self.client(host) as client:
+            return proxy(client, Map, timeout_s=TIMEOUT_S).get("key")
+
+    def put_on(self, host):
+        with self.client(host) as client:
+            proxy(client, Map, timeout_s=TIMEOUT_S).put("key", "kept")
+        assert "kept" in str(value := self.value_on(host))
+        return value
+
+
+def start_unit(hosts, host, group="shop", **overrides):
+    """Expand ``ExecStart`` as systemd does: ``${A}`` is one word, and ``$A`` is split."""
+    variables = dict(re.findall(r"(?m)^Environment=(\w+)=(.*)", UNIT))
+    variables |= dict(re.findall(r"(?m)^(\w+)=(.*)", (DEPLOY / "group.env").read_text()))
+    variables |= {"NAME": host[-1], "CREDENTIALS_DIRECTORY": str(hosts.directory), **overrides}
+    hosts.directory.mkdir(exist_ok=True)
+    (hosts.directory / "secret").write_text(SECRET)
+    line = re.search(r"(?m)^ExecStart=(.*)", UNIT.replace("\\\n", ""))[1]
+    command = []
+    for word in line.replace("/var/lib/raftyard/", "").replace("%i", group).split():
+        if re.fullmatch(r"\$\w+", word):
+            command += variables[word[1:]].split()
+        else:
+            command.append(re.sub(r"\$\{(\w+)\}", lambda used: variables[used[1]], word))
+    return hosts.start(host, command, variables)
+
+
+def pod_host(number):
+    return f"machine-{number}.{SPEC['serviceName']}.test.svc"
+
+
+def start_pod(hosts, number, founding=False):
+    fields = {"metadata.name": f"machine-{number}", "metadata.namespace": "test"}
+    variables = {}
+    for entry in CONTAINER["env"]:
+        match entry:
+            case {"name": name, "value": text}:
+                variables[name] = re.sub(r"\$\((\w+)\)", lambda used: variables[used[1]], text)
+            case {"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}}:
+                variables[name] = fields[path]
+            case {"name": name, "valueFrom": {"secretKeyRef": _}}:
+                variables[name] = SECRET
+            case {"name": name, "valueFrom": {"configMapKeyRef": {"optional": True}}} if founding:
+                variables[name] = "yes"
+    return hosts.start(pod_host(number), CONTAINER["command"], variables)
+
+
+def test_systemd_accepts_the_unit(tmp_path):
+    unit = tmp_path / "raftyard@shop.service"
+    unit.write_text(UNIT)
+    command = [require_program("systemd-analyze"), "verify", "--man=no", unit]
+    assert unit.name not in subprocess.check_output(command, stderr=subprocess.STDOUT, text=True)
+
+
+def test_manifests_match_the_schemas_of_kubernetes():
+    directory = DEPLOY / "kubernetes"
+    names = yaml.safe_load((directory / "kustomization.yaml").read_text())["resources"]
+    command = [Path(sys.executable).with_name("kubernetes-validate"), "--strict", *names]
+    output = subprocess.check_output(command, cwd=directory, text=True)
+    assert output.count("passed for resource") == 4
+
+
+def test_the_unit_founds_a_group_only_on_request(tmp_path, capfd):
+    with Hosts(tmp_path) as hosts, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+        assert start_unit(hosts, "host-a").wait(TIMEOUT_S) != 0
+        assert "forbids this member to found a group" in capfd.readouterr().err
+
+        manager.bind(f"\0machine-test-{os.getpid()}")
+        manager.settimeout(TIMEOUT_S)
+        start_unit(hosts, "host-a", START="", NOTIFY_SOCKET=f"@machine-test-{os.getpid()}")
+        while b"READY=1" not in manager.recv(1000):  # also without a majority
+            pass
+        for host in "host-b", "host-c":
+            start_unit(hosts, host, START="")
+        hosts.wait_for("/health", "host-a", "host-b", "host-c")
+        value = hosts.put_on("host-a")
+
+        hosts.stop("host-b")
+        start_unit(hosts, "host-b")
+        hosts.wait_for("/health", "host-b")
+        hosts.stop("host-c", lose_disk=True)
+        with hosts.client("host-a") as client:
+            client.remove_member("c")
+        joining = {"MEMBERS": "d=http://host-c:7001", "FLAGS": "--join http://host-a:7001"}
+        start_unit(hosts, "host-c", NAME="d", **joining)
+        hosts.wait_for("/health", "host-c")
+        assert hosts.value_on("host-c") == value
+
+
+def test_shards_and_a_restore(tmp_path):
+    page = (ROOT / "docs/SERVICE.md").read_text()
+    exec(re.search(r"```python\n(.*?)```", page, re.DOTALL)[1], example := {})
+    alone = {"MEMBERS": "a=http://host-a:7001"}
+    with Hosts(tmp_path / "0") as first, Hosts(tmp_path / "1") as second:
+        for hosts, group in (first, "shard0"), (second, "shard1"):
+            start_unit(hosts, "host-a", group, START="", **alone)
+            hosts.wait_for("/health", "host-a")
+        groups = [[hosts.address("host-a", 8001)] for hosts in (first, second)]
+        shards = example["Shards"](groups, SECRET)
+        with shards.clients[0] as client, shards.clients[1]:
+            for key in "abcdefgh":
+                shards.of(key).put(key, 1)
+            stored = [{key for key in "abcdefgh" if each.get(key)} for each in shards.maps]
+            assert all(stored) and stored[0] ^ stored[1] == set("abcdefgh")
+            value = first.put_on("host-a")
+            client.backup(tmp_path / "backup")
+
+        for start in f"--restore {tmp_path / 'backup'}", "--no-bootstrap":
+            first.stop("host-a", lose_disk="restore" in start)
+            start_unit(first, "host-a", "shard0", START=start, **alone)
+            first.wait_for("/health", "host-a")
+            assert first.value_on("host-a") == value
+
+
+def test_pods_found_a_group_once_and_then_join_it(tmp_path, capfd):
+    pods = [pod_host(number) for number in range(SPEC["replicas"])]
+    with Hosts(tmp_path) as hosts:
+        with socket.create_server(("127.0.0.1", 0)) as service:
+            hosts.ports["machine.test.svc", "7001"] = service.getsockname()[1]
+            service.settimeout(TIMEOUT_S)
+            early = start_pod(hosts, 1)
+            service.accept()[0].close()  # it asks for a running group, and founds none
+            early.kill()
+            early.wait()
+            assert not list(tmp_path.rglob("identity.json"))
+        hosts.ports["machine.test.svc", "7001"] = hosts.ports[pods[0], "7001"]
+
+        for number in range(len(pods)):
+            start_pod(hosts, number, founding=True)
+        for probe in "startupProbe", "livenessProbe", "readinessProbe":
+            hosts.wait_for(CONTAINER[probe]["httpGet"]["path"], *pods)
+        value = hosts.put_on(pods[0])
+
+        hosts.stop(pods[2], lose_disk=True)
+        assert start_pod(hosts, 2).wait(TIMEOUT_S) != 0
+        assert "it has a member 'machine-2'" in capfd.readouterr().err
+        with hosts.client(pods[0]) as client:
+            client.remove_member("machine-2")
+        start_pod(hosts, 2)
+        hosts.wait_for("/health", pods[2])
+
+        for number in 1, 2:
+            hosts.stop(pods[number])
+            start_pod(hosts, number)
+            hosts.wait_for("/health", pods[number])
+            assert hosts.value_on(pods[number]) == value
