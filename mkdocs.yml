@@ -86,9 +86,14 @@ nav:
           - BACKUP.md
           - INSPECTION.md
           - FAILURES.md
+          - TROUBLESHOOTING.md
           - PYSYNCOBJ.md
           - EXTENDING.md
           - Examples: repository/examples/README.md
+      - Explanations:
+          - CONCEPTS.md
+          - GUARANTEES.md
+          - ALTERNATIVES.md
       - Reference:
           - Overview: REFERENCE.md
           - reference/replica.md
@@ -109,6 +114,7 @@ nav:
           - The raftyard command: reference/commands.md
           - TYPES.md
           - HTTP.md
+          - FILES.md
   - kvstore:
       - Tutorial:
           - Start a cluster: KVSTORE.md

@@ -54,7 +54,10 @@ TOPICS = {
         "consensus.calls consensus.remote consensus.handle",
         "proxy with_options SyncClient Client events Event observe Stream",
     ),
-    "operations": Topic("Backups and health", "consensus.backup consensus.operations"),
+    "operations": Topic(
+        "Backups, inspection and health",
+        "consensus.backup consensus.inspection consensus.operations",
+    ),
     "errors": Topic(
         "Errors", "consensus.errors", "ConsensusError Refused ProposalDropped OutcomeUnknown"
     ),

@@ -85,7 +85,8 @@ class Hosts(contextlib.ExitStack):
     def put_on(self, host):
         with self.client(host) as client:
             proxy(client, Map, timeout_s=TIMEOUT_S).put("key", "kept")
-        assert "kept" in str(value := self.value_on(host))
+        value = self.value_on(host)
+        assert "kept" in str(value)
         return value
 
 
