@@ -125,6 +125,9 @@ class Engine(abc.ABC):
     data_directory: Path | None = None
     """Directory of the log and the snapshots; None if the engine keeps them in memory."""
 
+    forced_term: int = 0
+    """The term in which this member was last forced to form a new cluster; 0 if it never was."""
+
     @property
     @abc.abstractmethod
     def capabilities(self) -> Capabilities:

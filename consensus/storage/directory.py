@@ -33,6 +33,7 @@ _REBUILD_REASON: Final = "distrust"
 _ORIGIN: Final = "origin"
 _HAS_LOG: Final = "has_log"
 _DIRECTORY_IDS: Final = "marks"
+_FORCED_TERM: Final = "forced_term"
 _LOST: Final = "lost"
 _RELEASES: Final = "releases"
 
@@ -132,6 +133,14 @@ class DataDirectory:
     def set_has_log(self) -> None:
         if not self._identity.get(_HAS_LOG):
             self._set(_HAS_LOG, True)
+
+    @property
+    def forced_term(self) -> int:
+        """See ``Engine.forced_term``."""
+        return int(self._identity.get(_FORCED_TERM, 0))
+
+    def set_forced_term(self, term: int) -> None:
+        self._set(_FORCED_TERM, term)
 
     @property
     def directory_ids(self) -> Mapping[str, str]:

@@ -49,6 +49,7 @@ class Storage:
         incarnation: grows with each start of this member; only the last 32 bits are used.
         rebuild_reason: why the state machine must be rebuilt from the other members; empty if not.
         set_rebuild_reason: stores that reason durably; it is called in a job.
+        set_forced_term: stores ``Engine.forced_term`` durably, during the start.
         state_sources: the members that are known to answer a ``RequestState``.
         has_log: whether this member has had a log before, so that an empty one means data loss.
     """
@@ -60,6 +61,7 @@ class Storage:
     incarnation: int
     rebuild_reason: str = ""
     set_rebuild_reason: Callable[[str], None] = lambda reason: None
+    set_forced_term: Callable[[int], None] = lambda term: None
     state_sources: Collection[NodeId] = ()
     has_log: bool = False
 

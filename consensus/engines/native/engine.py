@@ -85,6 +85,7 @@ class NativeEngine(Engine):
         try:
             self._data = self._policy.open_directory(self._config)
             self._member = RunningMember(self._config, self._policy, self._data, host)
+            self.forced_term = self._data.forced_term
             await self._member.start()
         except BaseException:
             await self.stop()

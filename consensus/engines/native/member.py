@@ -159,6 +159,7 @@ class RunningMember:
                 incarnation=data.next_incarnation(at_least=min(int(time.time()), START_TIME_MAX)),
                 rebuild_reason=data.rebuild_reason,
                 set_rebuild_reason=data.set_rebuild_reason,
+                set_forced_term=data.set_forced_term,
                 state_sources=[
                     peer
                     for peer, release in self.releases.items()

@@ -141,6 +141,21 @@ def test_force_new_cluster_acts_once_and_can_stay_in_the_program(hosts):
     assert voters(hosts["a"]) == {"a", "d", "e"}
 
 
+def test_the_term_of_a_forced_new_cluster_is_kept(hosts):
+    def forced_term():
+        return hosts["a"]._started().read(lambda runner: runner.node.engine.forced_term)
+
+    hosts.start_all(members := addresses("ab")).add("before")
+    assert forced_term() == 0
+    earlier = hosts["a"].status().engine.term
+    hosts.stop()
+    hosts.start("a", members, force_new_cluster=True)
+    assert (term := forced_term()) > earlier
+    hosts.stop()
+    hosts.start("a", members)
+    assert forced_term() == term
+
+
 def test_force_new_cluster_does_not_split_a_group(hosts):
     members = addresses("abc")
     hosts.start_all(members)

@@ -105,7 +105,7 @@ class StartUp:
         entries = [entry for entry in recovered.entries if entry.index > base.index]
         self.core = self._new_core(RaftLog(base, entries), recovered.hard_state)
         if config.force_new_cluster:
-            self._force_new_cluster()
+            self._force_new_cluster(storage)
 
     def _await_state(self, recovered: RecoveredLog, reason: str) -> SnapshotMeta:
         """Empty the machine, and keep all other files; return the base of the log."""
@@ -137,12 +137,13 @@ class StartUp:
             applied_index=self.index_map.last_log_index_covered(command_index),
         )
 
-    def _force_new_cluster(self) -> None:
+    def _force_new_cluster(self, storage: Storage) -> None:
         """Make this member the only one of its group, durably."""
         step = force_new_group(self.core)
         if step is None:
             return
         entry, hard_state = step
+        storage.set_forced_term(hard_state.term)
         self._wal.append([entry, hard_state])
         self.index_map.append([entry])
         log = self.core.log
