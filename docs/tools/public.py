@@ -56,7 +56,7 @@ TOPICS = {
     ),
     "operations": Topic(
         "Backups, inspection and health",
-        "consensus.backup consensus.inspection consensus.operations",
+        "consensus.backup consensus.operations",
     ),
     "errors": Topic(
         "Errors", "consensus.errors", "ConsensusError Refused ProposalDropped OutcomeUnknown"
