@@ -1,4 +1,4 @@
-"""Time, random numbers and events for commands. The values are equal on all members.
+"""Time, timers, random numbers and events for commands. The values are equal on all members.
 
 ::
 
@@ -15,23 +15,38 @@ The functions also work in unit tests that call a command directly; see ``testin
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from random import Random
 from typing import Any
 from uuid import UUID
 
+from consensus.machines import timers
 from consensus.machines.running import (
     EPOCH,
     UNIT_TEST,
+    RunningCommand,
     UnitTest,
     running_call,
     running_command,
 )
 from consensus.types import Entry
 
-__all__ = ["emit", "entry", "now", "random", "testing", "time", "uuid4"]
+__all__ = [
+    "cancel",
+    "clock_ms",
+    "emit",
+    "entry",
+    "epoch_ms",
+    "group_id",
+    "now",
+    "random",
+    "schedule",
+    "testing",
+    "time",
+    "uuid4",
+]
 
 
 def entry() -> Entry:
@@ -42,15 +57,98 @@ def entry() -> Entry:
 def now() -> datetime:
     """Return the time at which the running command was proposed, in UTC.
 
-    It has whole milliseconds and never decreases from one command to the next. In a query it is
-    the current time of the member that answers.
+    It has whole milliseconds and follows the wall clocks of a majority, so it can step forward. It
+    decreases only when an operator corrects it. In a query it is the current time of the group.
     """
-    return EPOCH + timedelta(milliseconds=running_call("context.now()").clock_ms())
+    return EPOCH + timedelta(milliseconds=running_call("context.now()").date_ms())
 
 
 def time() -> float:
     """Return ``now`` in seconds since the epoch, like ``time.time``."""
-    return running_call("context.time()").clock_ms() / 1000
+    return running_call("context.time()").date_ms() / 1000
+
+
+def clock_ms() -> int:
+    """Return the clock for durations, which no wall clock moves while the group runs.
+
+    In a command it is ``entry().clock_ms``.
+    """
+    return running_call("context.clock_ms()").clock_ms()
+
+
+def epoch_ms(clock_ms: int) -> int:
+    """Return a time of the clock for durations as a date, in milliseconds since the epoch."""
+    return clock_ms + running_call("context.epoch_ms()").time.offset_ms
+
+
+def group_id() -> str:
+    """Return a text that changes with each restore of a backup and each forced new cluster.
+
+    It is empty in a group that has had neither.
+    """
+    return running_call("context.group_id()").time.group_id
+
+
+def schedule(
+    method: Callable[..., Any],
+    /,
+    *args: Any,
+    at: datetime | None = None,
+    after: timers.Duration | None = None,
+    every: timers.Duration | None = None,
+    key: timers.Key | None = None,
+    **named: Any,
+) -> None:
+    """Call a command of this machine later, once and never early, unless this command raises.
+
+    Example::
+
+        context.schedule(self.close, lot, at=ends, key=lot)
+
+    Args:
+        method: the command. It receives copies of the further arguments.
+        at: a date with a time zone, which ``now`` must reach.
+        after: seconds or a ``timedelta``, which must elapse.
+        every: repeat the call with this period, from ``at``, from ``after`` or after one period.
+        key: names the timer for ``cancel``. It replaces a pending timer with the same key.
+
+    Raises:
+        TypeError: the call does not match a command, or a value has an unsupported type.
+        ValueError: the times contradict each other, or a periodic timer has no key.
+    """
+    running = _running_with_timers("context.schedule()")
+    if at is not None and after is not None:
+        raise ValueError("a timer has either at= or after=")
+    every_ms = 0 if every is None else timers.duration_ms("every=", every)
+    if every is not None and (every_ms <= 0 or key is None):
+        raise ValueError("a periodic timer needs a positive every=, and a key= to cancel it")
+    if at is not None:
+        due_ms = timers.date_ms(at)
+    elif after is not None:
+        due_ms = running.clock_ms() + timers.duration_ms("after=", after)
+    elif every_ms:
+        due_ms = running.clock_ms() + every_ms
+    else:
+        raise ValueError("a timer needs at=, after= or every=")
+    call = running.encode_call(method, args, named)
+    name = "" if key is None else timers.key_text(key)
+    timer = timers.Timer(name, call, at is not None, due_ms, every_ms, first_ms=due_ms)
+    running.add(timers.change_text(*timer))
+
+
+def cancel(key: timers.Key) -> None:
+    """Cancel this machine's timer with that key, if it has one, unless the command raises."""
+    _running_with_timers("context.cancel()").add(timers.change_text(timers.key_text(key)))
+
+
+def _running_with_timers(user: str) -> RunningCommand:
+    running = running_command(user)
+    if not running.time.has_timers:
+        raise RuntimeError(
+            f"{user} does not work in a machine that another one wraps, or that has its own "
+            "position(). Replicate the machine directly, or derive it from DurableMethodMachine"
+        )
+    return running
 
 
 def random() -> Random:
@@ -85,7 +183,7 @@ def testing(now: datetime = datetime(2030, 1, 1, tzinfo=UTC)) -> Iterator[UnitTe
 
         with context.testing() as test:
             order = shop.buy("tea")
-            test.now += timedelta(hours=1)
+            test.advance(timedelta(hours=1))  # also runs the timers
         assert test.events == [order]
     """
     test = UnitTest(now)

@@ -119,6 +119,21 @@ class MachineIdentity:
         return {self.name, *self.former_names}
 
 
+@attrs.define(slots=True)
+class GroupTime:
+    """The values of ``consensus.context`` that entries of the log change.
+
+    Args:
+        offset_ms: ``context.now()`` minus ``Entry.clock_ms``.
+        group_id: see ``context.group_id``.
+        has_timers: False if the group does not run the timers of the machine.
+    """
+
+    offset_ms: int = 0
+    group_id: str = ""
+    has_timers: bool = True
+
+
 @attrs.frozen(slots=True)
 class NodeContext:
     """What a node tells its machine before the first command.
@@ -129,7 +144,8 @@ class NodeContext:
         skipped_calls: names of logged calls that are skipped if the machine does not know them.
         members_are_current: whether all members can read the newest formats of this release.
         clock_ms: the member's clock, for queries.
-        publish: receives the index of a command and its encoded events.
+        group_time: the group's offset and identity, as of the last applied command.
+        publish: receives the index of a command, its encoded events and its changes of timers.
         observe: receives the adapter of a ``MethodMachine``; returns its observer, or None.
         in_set: whether the machine is one of a ``MachineSet``, as in a ``Replica``.
         stores_results: results become part of the state, so they must be equal on all members.
@@ -143,6 +159,7 @@ class NodeContext:
     observe: Callable[[Any], Any] = lambda adapter: None
     in_set: bool = False
     stores_results: bool = False
+    group_time: GroupTime = attrs.Factory(GroupTime)
 
 
 class StateMachine(abc.ABC):
@@ -305,6 +322,12 @@ class StateMachine(abc.ABC):
 
     def _raftyard_due_commands(self, now_ms: int) -> Iterable[bytes]:
         return ()
+
+    def _raftyard_next_due_ms(self) -> int | None:
+        return None
+
+    def _raftyard_postpone(self, by_ms: int) -> None:
+        pass
 
 
 def apply_in_slices(apply: Callable[[Entry], Any], entries: Sequence[Entry]) -> Steps[list[Any]]:

@@ -218,6 +218,9 @@ class SessionMachine(StateMachine):
     def _raftyard_due_commands(self, now_ms: int) -> list[bytes]:
         return [encode_plain(each) for each in adapter_of(self.inner).due_commands(now_ms)]
 
+    def _raftyard_next_due_ms(self) -> int | None:
+        return adapter_of(self.inner).next_due_ms()
+
     def _load(self, rows: list[Any]) -> None:
         self._size = 0
         self._sessions.clear()

@@ -1,4 +1,4 @@
-"""The machine that a node applies: the user's machines, the records of calls, and the events."""
+"""The machine that a node applies: the user's machines, the records of calls, events and timers."""
 
 from __future__ import annotations
 
@@ -24,6 +24,7 @@ from consensus.group import headers
 from consensus.group.consumers import CONSUMERS
 from consensus.group.events import EventHistory
 from consensus.group.records import CallRecords
+from consensus.group.schedule import TIME, Schedule
 from consensus.group.snapshots import CALLS, EVENTS
 from consensus.machines.adapter import Adapter, ReplaceState
 from consensus.machines.calls import decode_call
@@ -33,8 +34,12 @@ from consensus.machines.exceptions import UncertainFailure
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.results import load_result
 from consensus.machines.router import Router
+from consensus.machines.timers import CHANGE
+from consensus.machines.unknown_calls import UnknownCall
+from consensus.runtime.logs import get_logger
 from consensus.statemachine import (
     SLICE_S,
+    GroupTime,
     StateMachine,
     StateSnapshot,
     Step,
@@ -44,6 +49,8 @@ from consensus.statemachine import (
     run_steps,
 )
 from consensus.types import Entry, Position
+
+log = get_logger(__name__)
 
 PART_ENTRIES: Final = 1000
 """A longer batch is applied in parts, because routing it would take too long for one step."""
@@ -90,6 +97,13 @@ class GroupMachine(StateMachine):
         }
         self.records = CallRecords()
         self.events = EventHistory()
+        self.time = GroupTime()
+        self.schedule = Schedule(router, self.time)
+        self.due_changed = asyncio.Event()
+        """Set when the time of the next timer or expiry may have changed."""
+        self._expiring = sorted(name for name, each in router.adapters.items() if each.has_expiries)
+        self._periodic = 0, 0
+        """The index at which a periodic timer has run last, and the number of its next run."""
         self.applied_index = 0
         self._applied_ms = 0
         self._begun_index = 0
@@ -165,6 +179,9 @@ class GroupMachine(StateMachine):
                 yield None
                 deadline_s = monotonic() + SLICE_S
             name, run = pending.pop()
+            if name == TIME and (timer := self._take_timer(run[0])):
+                name, run = timer
+                runs.append(timer)
             if run[0].index in failures or run[0].index in self._resolver.marked:
                 outcomes = [(yield from self._settle(name, run[0], failures.get(run[0].index)))]
             else:
@@ -197,13 +214,61 @@ class GroupMachine(StateMachine):
             self.changed_at[name] = last.index
             if name in self.changes:
                 self.changes.pop(name).set()
+            if name in self._expiring:
+                self.due_changed.set()
             if self._monitor.changed_commands:
                 self._monitor.check_replay(name, run)
 
     def _apply_run(self, name: str, entries: Sequence[Entry]) -> Steps[list[Any]]:
         if name == CONSUMERS:
-            return apply_in_slices(self.events.apply, entries)
+            return apply_in_slices(partial(self.events.apply, group=self.time.group_id), entries)
+        if name == TIME:
+            return apply_in_slices(self._change_time, entries)
         return self._router.apply_steps(name, entries)
+
+    def publish(self, name: str, index: int, texts: Sequence[str]) -> None:
+        """Take the events and the changes of timers of the command at ``index``."""
+        events = []
+        for text in texts:
+            if text.startswith(CHANGE):
+                self.schedule.change(name, text)
+                self.due_changed.set()
+            else:
+                events.append(text)
+        if events:
+            self.events.add(name, index, events, self.time.group_id)
+
+    def _take_timer(self, entry: Entry) -> Run | None:
+        """Return the call of the timer that an entry of ``$time`` runs, if it is still due."""
+        call = decode_call(entry.command)
+        name = self.schedule.current_name(call.arguments["machine"]) if call.method == "run" else ""
+        timers = self.schedule.timers.get(name)
+        timer = timers and timers.take(call.arguments["timer"], entry.clock_ms, self.time.offset_ms)
+        if not (timers and timer):
+            return None
+        if timer.every_ms:
+            self._periodic = entry.index, timers.changes
+        return name, [entry._replace(command=timer.call.encode())]
+
+    def _change_time(self, entry: Entry) -> None:
+        call = decode_call(entry.command)
+        if call.method == "set_offset":
+            self.schedule.set_offset(entry.clock_ms, **call.arguments)
+        elif call.method == "resume":
+            self.schedule.resume(entry.clock_ms, **call.arguments)
+            by_ms = entry.clock_ms - call.arguments["from_ms"]
+            self.events.postpone(by_ms)
+            for name in self._expiring:
+                self._router.adapters[name].postpone(by_ms)
+        elif call.method != "run":
+            raise UnknownCall(f"{TIME}.{call.method} needs a later release of Raftyard")
+        self.due_changed.set()
+
+    def depends_on_clock(self) -> bool:
+        """Return whether a jump of ``Entry.clock_ms`` needs the entry ``resume``."""
+        expiries = (self._router.adapters[name].next_due_ms() for name in self._expiring)
+        has_claims = any(map(self.events.consumers, self._router.adapters))
+        return bool(self.schedule) or has_claims or any(each is not None for each in expiries)
 
     def _results_before(self, failure: UncertainFailure, name: str) -> list[Any]:
         """Return the results before a failed command; halt if the machine has its own batches."""
@@ -215,8 +280,19 @@ class GroupMachine(StateMachine):
     def _settle(self, name: str, entry: Entry, failure: UncertainFailure | None) -> Steps[Any]:
         """Return the result of a command about which the members decide."""
         effect_steps = partial(self._effect_steps, name)
-        apply, is_stored = partial(self._apply_run, name), self._has_stored(name, entry.index)
-        return self._resolver.settle(entry, failure, apply, effect_steps, is_stored=is_stored)
+        is_stored, applied = self._has_stored(name, entry.index), list[Any]()
+
+        def apply(entries: Sequence[Entry]) -> Steps[list[Any]]:
+            applied[:] = yield from self._apply_run(name, entries)
+            return applied
+
+        settle = self._resolver.settle
+        result = yield from settle(entry, failure, apply, effect_steps, is_stored=is_stored)
+        index, number = self._periodic
+        if index == entry.index and not (applied and applied[0] is result):
+            self.schedule.timers[name].remove(number)  # it would stop the group in each period
+            log.error("a periodic timer has ended with a failed or skipped command", index=index)
+        return result
 
     def _has_stored(self, name: str, index: int) -> bool:
         """Return whether a machine has the state after ``index`` on disk, from before its start."""
@@ -224,12 +300,14 @@ class GroupMachine(StateMachine):
 
     def _effect_steps(self, name: str) -> Steps[str]:
         """Return what a failed command has left in a machine; see ``Vote.effect``."""
-        if isinstance(self._router.adapters.get(name), DurableAdapter):
+        if name == TIME or isinstance(self._router.adapters.get(name), DurableAdapter):
             return NO_EFFECT
         hashes = (yield from self._hasher.memory_steps([name])).get(name)
         if hashes is None:
             return UNKNOWN_EFFECT
-        return hashlib.sha256(repr(sorted(hashes.items())).encode()).hexdigest()[:32]
+        timers = self.schedule.timers.get(name)
+        state = sorted(hashes.items()), timers and timers.changes
+        return hashlib.sha256(repr(state).encode()).hexdigest()[:32]
 
     def _route(self, entries: Sequence[Entry]) -> tuple[list[Run], list[Any]]:
         """Return the commands to apply, and the others with the result of ``CallRecords.admit``.
@@ -256,6 +334,11 @@ class GroupMachine(StateMachine):
                 )
             if original != index:
                 repetitions.append((index, name, command, original))
+                continue
+            if name == TIME:  # it sees the effect of all earlier commands, and of no later one
+                current = None
+                durable_runs.clear()
+                runs.append((name, [_new(Entry, (term, index, clock_ms, command))]))
                 continue
             if name != current:
                 current = name
@@ -304,12 +387,14 @@ class GroupMachine(StateMachine):
         return self._codecs.get(name, _PLAIN_CODEC)
 
     def snapshot(self) -> StateSnapshot:
-        if self.records or self.events:
+        if self.records or self.events or self.schedule:
             return self._snapshot_without(())
         return self._router.snapshot()
 
     def _snapshot_without(self, omitted: Collection[str]) -> StateSnapshot:
         sections = {CALLS: self.records.snapshot(), EVENTS: self.events.snapshot()}
+        if self.schedule:
+            sections[TIME] = self.schedule.snapshot(self._applied_ms)
         return self._router.snapshot(sections, omitted)
 
     def restore(self, data: bytes) -> None:
@@ -319,10 +404,13 @@ class GroupMachine(StateMachine):
         self._begun_index = position.index
         records, events = CallRecords(), EventHistory()
         readers = {CALLS: records.load_steps, EVENTS: events.load_steps}
+        schedule = Schedule(self._router, GroupTime())
+        readers[TIME] = schedule.load_steps
         replace_states: ReplaceState = yield from self._router.prepare_restore(
             chunks, position, readers
         )
         replace_states()
+        self.schedule.replace(schedule)
         self._replaced(records, events, position)
 
     def discard(self) -> None:
@@ -330,6 +418,7 @@ class GroupMachine(StateMachine):
             adapter.discard()
         self._router.used = set()
         self._replay.cancel()
+        self.schedule.replace(Schedule(self._router, GroupTime()))
         self._replaced(CallRecords(), EventHistory(), Position())
 
     def _replaced(self, records: CallRecords, events: EventHistory, position: Position) -> None:
@@ -339,6 +428,8 @@ class GroupMachine(StateMachine):
             self._replay.cancel()
         last = Entry(position.term, position.index, position.clock_ms, b"")
         self._applied_runs([(name, []) for name in self._router.adapters], last)
+        self._periodic = 0, 0
+        self.due_changed.set()
         self._monitor.state_replaced()
         self._on_replaced()
 
@@ -359,6 +450,7 @@ class PlainGroupMachine(GroupMachine):
         self, router: Router, monitor: Monitor, resolver: Resolver, replaced: Callable[[], None]
     ) -> None:
         super().__init__(router, monitor, resolver, replaced)
+        self.time.has_timers = False
         self._adapter: Adapter = router.adapters[router.unnamed]
 
     def open_storage(self, directory: Path) -> None:

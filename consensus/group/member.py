@@ -94,9 +94,10 @@ class GroupMember:
         is_set = self.deduplicates and isinstance(machine, MachineSet)
         self._router: Router = self.adapter.machine.router if is_set else Router(self.adapter)
         self._record = MachineRecord(None)
-        self._files = ThreadPool("files", 1)
+        self.files = ThreadPool("files", 1)
+        """Writes the member's small files, in order."""
         adapters = self._router.adapters
-        self.monitor = Monitor(adapters, engine, context.clock_ms, self._files, checking)
+        self.monitor = Monitor(adapters, engine, context.clock_ms, self.files, checking)
         self.admission = Admission(engine, self._router, self.monitor.exchange)
         self.machine = self._new_machine()
         """What the node applies."""
@@ -186,7 +187,8 @@ class GroupMember:
 
     def _attach(self, name: str, adapter: Adapter) -> None:
         router, record = self._router, self._record
-        context = attrs.evolve(self._context, observe=partial(self.monitor.observe, name))
+        observe = partial(self.monitor.observe, name)
+        context = attrs.evolve(self._context, observe=observe, group_time=self.machine.time)
         if not self.deduplicates:
             adapter.attach(
                 attrs.evolve(context, recorded_commands=record.commands, stores_results=True)
@@ -203,7 +205,7 @@ class GroupMember:
         context = attrs.evolve(
             context,
             recorded_commands=record.commands if was_alone else {},
-            publish=lambda index, events: self.machine.events.add(name, index, events),
+            publish=partial(self.machine.publish, name),
             in_set=not router.single,
         )
         adapter.attach(context)
@@ -291,9 +293,9 @@ class GroupMember:
             log.warning("the state was not saved; the next start applies the log", reason=reason)
         finally:
             await asyncio.gather(*self._tasks, return_exceptions=True)
-            if self._files.is_started:
-                await asyncio.wrap_future(self._files.submit(int))  # waits for earlier writes
-            self._files.close()
+            if self.files.is_started:
+                await asyncio.wrap_future(self.files.submit(int))  # waits for earlier writes
+            self.files.close()
 
     def close(self) -> None:
         """Close the machines, after the engine has stopped."""
@@ -303,7 +305,7 @@ class GroupMember:
     async def _save_state(self, between_batches: BetweenBatches) -> None:
         """Let the next start apply none of the commands that were applied so far."""
         if isinstance(self.machine, DurableGroupMachine):
-            await self.machine.checkpoint(between_batches, self._files)
+            await self.machine.checkpoint(between_batches, self.files)
         elif self.monitor.needs_log(self.machine.applied_index):
             log.warning("the state was not saved because of a problem; the log is kept")
         elif self.machine.applied_index > self.machine.restored_index:

@@ -138,6 +138,19 @@ class Adapter(StateMachine):
         """Return the commands that the leader proposes because their time has come."""
         return list(self.machine._raftyard_due_commands(now_ms))
 
+    def next_due_ms(self) -> int | None:
+        """Return the timestamp from which ``due_commands`` returns a command, or None."""
+        return self._plain._raftyard_next_due_ms()
+
+    @property
+    def has_expiries(self) -> bool:
+        """Whether the machine's class can have ``due_commands``."""
+        return type(self._plain)._raftyard_next_due_ms is not StateMachine._raftyard_next_due_ms
+
+    def postpone(self, by_ms: int) -> None:
+        """Move the machine's expiries, because ``Entry.clock_ms`` has jumped."""
+        self._plain._raftyard_postpone(by_ms)
+
     def check_state(self) -> None:
         """Raise ``TypeError`` if the beginning of a snapshot cannot be written."""
         if self.is_durable:

@@ -157,11 +157,11 @@ def _call_directly(machine: Any, mark: MethodMark, function: Function, call: Fun
         return adapter.invoke_directly(call, atomic) if mark.kind == "command" else call(machine)
     if mark.kind == "query":
         return adapter.run_query(lambda: call(machine))
-    running = RunningCommand(machine, direct_entry())
+    running = RunningCommand(machine, direct_entry(), adapter.time)
     running.is_atomic = atomic
     result = Context().run(running.run, adapter.invoke_directly, call, atomic)
     if test := UNIT_TEST.get():
-        test.events += map(adapter.table.codec.loads, running.events)
+        test.record(running)
     return result
 
 

@@ -106,3 +106,7 @@ class MachineSet(StateMachine):
     def _raftyard_due_commands(self, now_ms: int) -> Iterator[bytes]:
         for name, adapter in self.router.adapters.items():
             yield from (prefix_of(name) + each for each in adapter.due_commands(now_ms))
+
+    def _raftyard_next_due_ms(self) -> int | None:
+        times = [adapter.next_due_ms() for adapter in self.router.adapters.values()]
+        return min((each for each in times if each is not None), default=None)

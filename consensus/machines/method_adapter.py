@@ -55,6 +55,7 @@ from consensus.machines.unknown_calls import refuse_logged_call
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import (
     BytesSnapshot,
+    GroupTime,
     Hashes,
     MachineIdentity,
     NodeContext,
@@ -125,6 +126,7 @@ class MethodAdapter(Adapter):
         self.create = create
         self.table: MethodTable = type(machine)._raftyard_methods
         self.observer = AdapterObserver()
+        self.time = GroupTime()
         self.stats: defaultdict[str, CommandStats] = defaultdict(CommandStats)
         self._apply_one = self._run_own_apply if self.own.apply else self.apply_call
         self.ordinary_errors: tuple[type[Exception], ...] = ()
@@ -162,6 +164,7 @@ class MethodAdapter(Adapter):
         if self.context is None:
             isolate_class_attributes(self.machine)
         super().attach(context)
+        self.time = context.group_time
         self.observer = context.observe(self) or AdapterObserver()
 
     def level(self) -> Level:
@@ -172,6 +175,9 @@ class MethodAdapter(Adapter):
 
     def clock_ms(self) -> int:
         return self.context.clock_ms() if self.context else direct_clock_ms()
+
+    def postpone(self, by_ms: int) -> None:
+        self.change_state(super().postpone, by_ms)
 
     # -- commands ------------------------------------------------------------------------------
 
@@ -208,7 +214,7 @@ class MethodAdapter(Adapter):
     def _run_own_apply(self, entry: Entry) -> Any:
         """Call the class's own ``apply``, which may call commands itself."""
         self.freeze_snapshots()
-        running = RunningCommand(self.machine, entry)
+        running = RunningCommand(self.machine, entry, self.time)
         result = Context().run(running.run, self.own.apply or self.apply_call, entry)
         if running.events:
             self.publish(entry.index, running.events)
@@ -250,7 +256,7 @@ class MethodAdapter(Adapter):
         if type(outer) is RunningCommand and outer.machine is self.machine and outer.entry is entry:
             running, run = outer, _call
         else:
-            running, run = RunningCommand(self.machine, entry), Context().run
+            running, run = RunningCommand(self.machine, entry, self.time), Context().run
         result = run(
             self.observer.run_command or self.run_command, running, method, arguments, call
         )
@@ -365,7 +371,7 @@ class MethodAdapter(Adapter):
     def run_query(self, run: Callable[[], Any]) -> Any:
         """Call a function that only reads the state."""
         now_ms = self.clock_ms if self.context else functools.partial(int, self.clock_ms())
-        return Context().run(RunningCall(self.machine, now_ms).run, run)
+        return Context().run(RunningCall(self.machine, now_ms, self.time).run, run)
 
     # -- snapshots and hashes ------------------------------------------------------------------
 
@@ -473,7 +479,7 @@ class MethodAdapter(Adapter):
     def change_state(self, function: Callable[..., T], *args: Any) -> T:
         """Call a function that may change the state and call commands directly."""
         self.freeze_snapshots()
-        running = RunningCall(self.machine, self.clock_ms, may_change=True)
+        running = RunningCall(self.machine, self.clock_ms, self.time, may_change=True)
         return Context().run(running.run, function, *args)
 
 

@@ -17,10 +17,13 @@ from typing import Any, Final
 
 import attrs
 
-from consensus.statemachine import T
+from consensus.errors import InvalidCommand
+from consensus.machines.calls import decode_call
+from consensus.machines.signatures import MethodTable
+from consensus.machines.timers import CHANGE, Duration, Timers, duration_ms
+from consensus.machines.timers import EPOCH as EPOCH
+from consensus.statemachine import GroupTime, T
 from consensus.types import Entry
-
-EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 COMMAND_EVENTS_MAX: Final = 10_000
 COMMAND_EVENT_BYTES_MAX: Final = 8 * 1024 * 1024
@@ -32,13 +35,19 @@ class RunningCall:
     is_atomic = True
     """False in a command that is not declared as atomic."""
 
-    def __init__(self, machine: Any, clock_ms: Callable[[], int], may_change: bool = False) -> None:
+    def __init__(
+        self, machine: Any, clock_ms: Callable[[], int], time: GroupTime, may_change: bool = False
+    ) -> None:
         self.machine = machine
+        self.time = time
         self.may_change = may_change
         self._clock_ms = clock_ms
 
     def clock_ms(self) -> int:
         return self._clock_ms()
+
+    def date_ms(self) -> int:
+        return self.clock_ms() + self.time.offset_ms
 
     def run(self, function: Callable[..., T], /, *args: Any) -> T:
         """Call ``function`` as this call. Pass this method to ``Context.run``."""
@@ -47,14 +56,15 @@ class RunningCall:
 
 
 class RunningCommand(RunningCall):
-    """A command of ``machine``, with the encoded events that it has emitted."""
+    """A command of ``machine``, with its encoded events and its changes of timers."""
 
     may_change = True
     _random: Random | None = None
     _event_bytes = 0
 
-    def __init__(self, machine: Any, entry: Entry) -> None:
+    def __init__(self, machine: Any, entry: Entry, time: GroupTime) -> None:
         self.machine = machine
+        self.time = time
         self.entry = entry
         self.events: list[str] = []
 
@@ -70,28 +80,82 @@ class RunningCommand(RunningCall):
 
     def repetition(self, machine: Any) -> RunningCommand:
         """Return this command, as far as it has run, for a copy of its machine."""
-        other = RunningCommand(machine, self.entry)
+        other = RunningCommand(machine, self.entry, self.time)
         other.events, other._random = list(self.events), copy.copy(self._random)
         return other
 
     def emit(self, event: Any) -> None:
-        text = type(self.machine)._raftyard_methods.codec.dumps(event)
+        self.add(type(self.machine)._raftyard_methods.codec.dumps(event))
+
+    def encode_call(self, method: Any, args: tuple[Any, ...], named: dict[str, Any]) -> str:
+        """Return a call of a command of this machine as it is logged."""
+        table: MethodTable = type(self.machine)._raftyard_methods
+        function = getattr(method, "__func__", None)
+        found = table.get(getattr(function, "__name__", ""))
+        found = found or next((each for each in table if each.function is function), None)
+        if found is None or found.mark.kind != "command" or method.__self__ is not self.machine:
+            raise TypeError(
+                "a timer calls a method with @command of the same machine. Pass the method and "
+                "its arguments, as in context.schedule(self.close, lot, after=60)"
+            )
+        try:
+            call = found.oldest_names(found.name_arguments(args, named))
+            return table.prepare(call.encode(table.codec)).decode()
+        except InvalidCommand as error:
+            raise TypeError(str(error)) from None
+
+    def add(self, text: str) -> None:
+        """Add an encoded event, or a change of a timer."""
         self._event_bytes += len(text)
         if len(self.events) >= COMMAND_EVENTS_MAX or self._event_bytes > COMMAND_EVENT_BYTES_MAX:
             raise ValueError(
                 f"a command can emit {COMMAND_EVENTS_MAX} events "
-                f"of together {COMMAND_EVENT_BYTES_MAX} bytes"
+                f"of together {COMMAND_EVENT_BYTES_MAX} bytes, including its changes of timers"
             )
         self.events.append(text)
 
 
 @attrs.define
 class UnitTest:
-    """The time of commands that are called directly, and the events that they have emitted."""
+    """The time of commands that are called directly, their events and their timers."""
 
     now: datetime
     events: list[Any] = attrs.Factory(list)
     indexes: Iterator[int] = attrs.field(factory=lambda: itertools.count(1), repr=False)
+    _timers: dict[int, tuple[Any, Timers]] = attrs.field(factory=dict, init=False, repr=False)
+
+    def record(self, running: RunningCommand) -> None:
+        """Take the events and timers of a command that has succeeded."""
+        machine = running.machine
+        for text in running.events:
+            if text.startswith(CHANGE):
+                self._timers.setdefault(id(machine), (machine, Timers()))[1].change(text)
+            else:
+                self.events.append(type(machine)._raftyard_methods.codec.loads(text))
+
+    def advance(self, duration: Duration) -> None:
+        """Add seconds or a ``timedelta`` to ``now``, and run each timer at its time.
+
+        An exception of a timer's command is raised here.
+        """
+        if (by_ms := duration_ms("the duration", duration)) < 0:
+            raise ValueError("the time cannot go back")
+        end = self.now + timedelta(milliseconds=by_ms)
+        while firsts := [(*at, k) for k, (_, t) in self._timers.items() for at in t.earliest(0)]:
+            due_ms, number, key = min(firsts, key=lambda each: each[0])
+            if due_ms > _milliseconds(end):
+                break
+            self.now += timedelta(milliseconds=max(0, due_ms - _milliseconds(self.now)))
+            machine, timers = self._timers[key]
+            if timer := timers.take(number, _milliseconds(self.now), 0):
+                call = decode_call(timer.call.encode())
+                method, arguments = type(machine)._raftyard_methods.resolve(call)
+                method.function(machine, **arguments)
+        self.now = end
+
+
+def _milliseconds(moment: datetime) -> int:
+    return (moment.astimezone(UTC) - EPOCH) // timedelta(milliseconds=1)
 
 
 RUNNING: Final[ContextVar[RunningCall | None]] = ContextVar("running call", default=None)
@@ -120,7 +184,7 @@ def direct_clock_ms() -> int:
     test = UNIT_TEST.get()
     if test is None:
         return time.time_ns() // 1_000_000
-    return (test.now.astimezone(UTC) - EPOCH) // timedelta(milliseconds=1)
+    return _milliseconds(test.now)
 
 
 def direct_entry() -> Entry:

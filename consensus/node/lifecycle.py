@@ -24,10 +24,12 @@ from consensus.errors import (
 )
 from consensus.failures.resolver import QUESTION, Resolver
 from consensus.group.member import GroupMember
+from consensus.node import timekeeper
 from consensus.node.applier import Applier
 from consensus.node.leadership import LeaderRetry
 from consensus.node.proposals import ProposalQueue
 from consensus.node.reads import LinearizableReads
+from consensus.node.timers import TimerRunner
 from consensus.runtime import failpoints, forksafety
 from consensus.runtime.clock import Clock, SteadyClock, SystemClock
 from consensus.runtime.deadlines import Deadlines
@@ -105,6 +107,10 @@ class NodeLifecycle:
             machine, engine, context, resolver, checking=checking, compare=compare
         )
         self._admission = self.group.admission
+        self._timekeeper = timekeeper.Timekeeper(
+            engine, self._clock, self._proposals, self._applier, self.group
+        )
+        self.timers = TimerRunner(self.group, self._clock, self._proposals)
         self._is_storage_open = False
         self._reads = LinearizableReads(engine, self._applier, deadlines, READ_TIMEOUT_S)
         self._running = False
@@ -136,6 +142,8 @@ class NodeLifecycle:
         group = self.group
         group.open()
         self._resolver.load()
+        if group.is_compared:
+            self._timekeeper.open()
         if not group.adapter.is_durable:
             self._open_storage()
         # Not for a machine that accepts any bytes, because the call would slow down every proposal.
@@ -147,6 +155,8 @@ class NodeLifecycle:
         await self.engine.start(self)
         self._open_storage()
         group.start(self._applier.run_between_batches, self._task_failed, self._propose_setup)
+        if self._running and group.is_compared:
+            self._timekeeper.start(self._task_failed, self.timers.run)
         with contextlib.suppress(ConsensusError):  # the node has halted
             self._resolver.start(self._applier.engine_started())
             await self._applier.wait_delivered()
@@ -169,7 +179,9 @@ class NodeLifecycle:
         self._running = False
         self._proposals.close()
         self._leader_retry.close()
+        self._timekeeper.close()
         try:
+            await self._timekeeper.wait_closed()
             await self.group.stop(self._finish_commands)
             await self._applier.stop()
         finally:
@@ -202,6 +214,14 @@ class NodeLifecycle:
     def clock_ms(self) -> int:
         """Return the timestamp of a command proposed now, in milliseconds since the epoch."""
         return self._clock.now_ms()
+
+    def date_ms(self) -> int:
+        """Return ``context.now()`` of a command proposed now, in milliseconds since the epoch."""
+        return self._clock.now_ms() + self.group.machine.time.offset_ms
+
+    def clock_deviation_s(self) -> float:
+        """Return how far this member's wall clock is ahead of the time of its group."""
+        return self._timekeeper.deviation_ms / 1000
 
     def status(self) -> NodeStatus:
         """Return the status of this node and what it knows about its group."""
@@ -310,6 +330,7 @@ class NodeLifecycle:
             self.halt(f"{reason}: {error}", reason)
 
     def _fail_reads(self, error: ConsensusError) -> None:
+        self._timekeeper.close()
         self.group.fail(error)
         self._applier.fail(error)
         self._reads.fail(error)
@@ -369,12 +390,16 @@ class NodeLifecycle:
         Raises:
             ReadFailed: this node was created without an ``answer`` handler.
         """
+        if request.startswith(timekeeper.REQUEST):
+            if not self.group.is_compared:
+                raise ReadFailed(timekeeper.NO_HANDLER)
+            return await self._timekeeper.answer(request)
         if self.group.is_compared and request.startswith(reports.REQUEST):
             return self.group.monitor.exchange.answer(request)
         if request.startswith(QUESTION):
             return await self._resolver.answer(request)
         if self._answer is None:
-            raise ReadFailed("the leader's node has no `answer` handler")
+            raise ReadFailed(timekeeper.NO_HANDLER)
         if self._answer_waits:
             await self._applier.wait_delivered()
         return await self._answer(request)

@@ -31,6 +31,7 @@ from consensus.errors import (
     ProposalDropped,
     QueueFull,
     ReadFailed,
+    Unsupported,
 )
 from consensus.machines.query_threads import PendingAnswer
 from consensus.node.lifecycle import PROPOSE_TIMEOUT_S as PROPOSE_TIMEOUT_S
@@ -313,6 +314,31 @@ class Node(NodeLifecycle):
             failed = error
         ask = partial(self.engine.ask_leader, request)
         return await self._leader_retry.run(ask, failed, ends_s, ends_s)
+
+    async def correct_time(self, timeout_s: float = CHANGE_TIMEOUT_S) -> float:
+        """Set ``context.now()`` back to the wall clocks of a majority, if it is ahead of them.
+
+        Durations, such as those of locks, are not affected. It is safe to repeat the call.
+
+        Returns:
+            the step in seconds, which is negative or 0.
+
+        Raises:
+            NotLeader, ReadFailed: the leader has not confirmed the correction.
+            Unsupported: the machine is a plain ``StateMachine``, or the leader is too old.
+            Halted, Stopped: this node takes no part in its group any more.
+        """
+        if not self._running:
+            raise self._not_running()
+        if not self.group.deduplicates:
+            raise Unsupported("a plain StateMachine has only Entry.clock_ms, which never goes back")
+        ends_s = self._loop.time() + timeout_s
+        try:
+            step_ms = await self._timekeeper.correct(timeout_s)
+        except (NotLeader, ReadFailed) as error:
+            step_ms = await self._leader_retry.run(self._timekeeper.correct, error, ends_s, ends_s)
+        await self.read_index(timeout_s)
+        return step_ms / 1000
 
     async def change_membership(
         self, changes: Sequence[MemberChange], timeout_s: float = CHANGE_TIMEOUT_S

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import math
 import secrets
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
@@ -11,13 +12,21 @@ from itertools import count, repeat, takewhile
 from typing import Any, Final
 
 from consensus.engine import Engine
-from consensus.errors import ConsensusError, InvalidCommand, OutcomeUnknown, ProposalDropped
+from consensus.errors import (
+    ConsensusError,
+    InvalidCommand,
+    NotLeader,
+    OutcomeUnknown,
+    ProposalDropped,
+)
 from consensus.failures.votes import PREFIX
 from consensus.runtime.clock import SteadyClock
 from consensus.runtime.deadlines import Deadline, Deadlines
 from consensus.types import Applied, Committed, Proposal, ProposalId
 
 VOTE_TIMEOUT_S: Final = 2.0
+TERM_TIMEOUT_S: Final = 86_400.0
+"""For a proposal of the leader that must not be repeated in its term."""
 
 _new: Final = tuple.__new__
 """Creates a named tuple in a quarter of the time that its constructor takes."""
@@ -87,6 +96,12 @@ class ProposalQueue:
         self.refusal: Callable[[], str] | None = None
         """While it is set, only votes are sent. It returns the reason for the other callers."""
         self._votes: set[bytes] = set()
+        self._clock_valid_until_s = math.inf
+        self._held: dict[int, bytes] = {}
+        """Commands that wait until the member has the time of its group."""
+        self._on_held: Callable[[], None] = lambda: None
+        self._stamps: dict[bytes, int] = {}
+        """Commands that do not wait, with their timestamps."""
 
     def add(
         self, command: bytes, timeout_s: float, applied: asyncio.Future[Applied]
@@ -142,6 +157,52 @@ class ProposalQueue:
         if isinstance(outcome, ConsensusError):
             raise outcome
 
+    async def propose_at(self, command: bytes, clock_ms: int) -> None:
+        """Replicate a command with this timestamp during a ``hold``; raise if it is dropped."""
+        self._stamps[command] = clock_ms
+        try:
+            (outcome,) = await self.propose_all(
+                [command], TERM_TIMEOUT_S, asyncio.get_running_loop()
+            )
+        except asyncio.CancelledError:
+            self._unsent = {k: each for k, each in self._unsent.items() if each is not command}
+            raise
+        finally:
+            del self._stamps[command]
+        if isinstance(outcome, ConsensusError):
+            raise ProposalDropped(str(outcome))
+
+    def hold(self, on_held: Callable[[], None]) -> None:
+        """Let commands wait for ``release``. Without a leader they fail with ``NotLeader``."""
+        self._clock_valid_until_s, self._on_held = -math.inf, on_held
+        if self._held and self._engine.status().leader is None:
+            self._drop_held(NotLeader(None))
+
+    def release(self, valid_until_s: float) -> None:
+        """Stamp commands with the clock until that time of the event loop."""
+        self._clock_valid_until_s = valid_until_s
+        if self._held:
+            loop = asyncio.get_running_loop()
+            if not self._unsent:
+                loop.call_soon(self._send_batch, loop)
+            held, self._held = self._held, {}
+            self._unsent = {k: each for k, each in held.items() if k in self.pending} | self._unsent
+
+    def _hold(self, unsent: dict[int, bytes]) -> int:
+        """Remove the commands that have to wait, and return the timestamp for the others."""
+        for sequence, command in [*unsent.items()]:
+            if command not in self._votes and command not in self._stamps:
+                self._held[sequence] = unsent.pop(sequence)
+        if self._held:
+            self.hold(self._on_held)
+            self._on_held()
+        return max((self._stamps.get(command, 0) for command in unsent.values()), default=0)
+
+    def _drop_held(self, error: ConsensusError) -> None:
+        held, self._held = self._held, {}
+        for sequence in held:
+            self._fail(sequence, error)
+
     def _refuse(self, unsent: dict[int, bytes]) -> None:
         """Remove all commands but votes during a pause, and imitations of votes at any time."""
         for sequence, command in [*unsent.items()]:
@@ -180,6 +241,10 @@ class ProposalQueue:
         if not unsent:
             return
         member, incarnation, now_ms = self._member, self._incarnation, self._clock.now_ms()
+        if now_s > self._clock_valid_until_s:
+            now_ms = self._hold(unsent)
+            if not unsent:
+                return
         self._engine.propose(
             [
                 _new(Proposal, (_new(ProposalId, (member, incarnation, sequence)), now_ms, command))
@@ -216,6 +281,7 @@ class ProposalQueue:
     def close(self) -> None:
         """Send no further batches. Proposals that were not sent fail with ``ProposalDropped``."""
         self._closed = True
+        self._drop_held(ProposalDropped("the node stopped; the proposal was not sent"))
 
     async def wait_idle(self, timeout_s: float) -> None:
         """Wait until no proposal is pending, at most ``timeout_s`` seconds."""
@@ -228,11 +294,14 @@ class ProposalQueue:
 
     def fail_sent(self, error: ConsensusError) -> None:
         """Fail every proposal that was passed to the engine."""
-        for sequence in self.pending.keys() - self._unsent.keys():
+        for sequence in self.pending.keys() - self._unsent.keys() - self._held.keys():
             self._fail(sequence, error)
 
     def _expire(self, timeout: TimeoutGroup, timeout_s: float) -> None:
         for sequence in timeout.sequences:
+            if self._held.pop(sequence, None) is not None:
+                reason = f"this member did not learn the time from its leader in {timeout_s:g} s"
+                self._fail(sequence, ProposalDropped(reason))
             self._fail(sequence, OutcomeUnknown(f"not applied here within {timeout_s:g} s"))
 
     def _fail(self, sequence: int, error: ConsensusError) -> None:

@@ -1,24 +1,103 @@
-"""Proposes the commands that a machine needs when time passes, such as the expiry of a lock."""
+"""Proposes the commands whose time has come: timers, and the expiries of ready-made machines."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import Final
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TYPE_CHECKING, Final
 
 from consensus.errors import ConsensusError
-from consensus.machines.adapter import adapter_of
-from consensus.node.node import Node
+from consensus.group.member import GroupMember
+from consensus.node.proposals import ProposalQueue
+from consensus.runtime.clock import SLEW, SteadyClock
 from consensus.types import Role
 
+if TYPE_CHECKING:
+    from consensus.node.node import Node
+
 INTERVAL_S: Final = 0.25
+SLEEP_MAX_S: Final = 1.0
+"""The clock is read this often while something is pending, because the host may be suspended."""
+PAUSE_S: Final = 0.01
+"""Shortest time between two searches after commands have changed what is pending."""
+RETRY_S: Final = 0.05
+TIMEOUT_S: Final = 7.0
+BATCH_TIMERS: Final = 256
+
+
+class TimerRunner:
+    """Sleeps until the first timer or expiry is due, while its member leads."""
+
+    def __init__(self, group: GroupMember, clock: SteadyClock, proposals: ProposalQueue) -> None:
+        self._group = group
+        self._clock = clock
+        self._proposals = proposals
+        self.propose_expiry: Callable[[bytes], Awaitable[object]] | None = None
+        """None on a bare node, whose machines receive no commands for their expiries."""
+
+    def next_timer_ms(self) -> int | None:
+        """Return the timestamp at which the first timer is due, or None."""
+        return self._group.machine.schedule.next_ms()
+
+    async def propose_due(self) -> bool:
+        """Propose the first commands that are due, and wait for them; return whether any was.
+
+        Raises:
+            ConsensusError: a proposal has failed, so its command may still be due.
+        """
+        now_ms = self._clock.now_ms()
+        timers = self._group.machine.schedule.due_commands(now_ms, BATCH_TIMERS)
+        loop = asyncio.get_running_loop()
+        for outcome in await self._proposals.propose_all(timers, TIMEOUT_S, loop):
+            if isinstance(outcome, ConsensusError):
+                raise outcome
+        if (propose := self.propose_expiry) is None:
+            return bool(timers)
+        expiries = self._group.adapter.due_commands(now_ms)
+        for command in expiries:
+            await propose(command)
+        return bool(timers or expiries)
+
+    async def run(self, leading: asyncio.Event) -> None:
+        """Propose what is due while ``leading`` is set, until cancelled."""
+        changed = self._group.machine.due_changed
+        while await leading.wait():
+            changed.clear()
+            try:
+                if await self.propose_due():
+                    continue
+            except ConsensusError:
+                await asyncio.sleep(RETRY_S)
+                continue
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(self._sleep_s()):
+                    await changed.wait()
+                    await asyncio.sleep(PAUSE_S)
+
+    def _sleep_s(self) -> float | None:
+        expiry_ms = self._group.adapter.next_due_ms() if self.propose_expiry else None
+        times = [each for each in (self.next_timer_ms(), expiry_ms) if each is not None]
+        if not times:
+            return None
+        left_s = (min(times) - self._clock.now_ms()) / 1000 * (1 - SLEW)
+        return min(max(left_s, PAUSE_S / 2), SLEEP_MAX_S)
 
 
 async def propose_due_commands(node: Node, interval_s: float = INTERVAL_S) -> None:
-    """Propose the machine's due commands while ``node`` leads, until it halts."""
-    while not node.is_halted():
-        await asyncio.sleep(interval_s)
-        for command in adapter_of(node.machine).due_commands(node.clock_ms()):
+    """Let ``node`` also propose the expiries of its machines while it leads, until it halts.
+
+    ``interval_s`` is the time between two checks on a bare node whose machine is a plain one.
+    """
+    node.timers.propose_expiry = partial(node.propose, leader_timeout_s=0)
+    node.group.machine.due_changed.set()
+    try:
+        while not (node.group.is_compared or node.is_halted()):  # it has no task for timers
+            await asyncio.sleep(interval_s)
             with contextlib.suppress(ConsensusError):  # it is still due in the next round
                 if node.status().engine.role is Role.LEADER:
-                    await node.propose(command, leader_timeout_s=0)
+                    await node.timers.propose_due()
+        await node.wait_halted()
+    finally:
+        node.timers.propose_expiry = None

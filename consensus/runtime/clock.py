@@ -9,12 +9,12 @@ last longer because of that. Members therefore use a ``SteadyClock``:
 
 - It advances with the monotonic clock, and approaches the wall clock by at most ``SLEW`` of the
   elapsed time: a difference of an hour is gone after four days.
-- It continues from the time of the newest entry if that is ahead. The log's clock thus advances at
-  the rate of real time, even if one member's wall clock is wrong.
-- At start it takes the wall clock, as nothing else tells how long the group was down, or the time
-  of the newest entry if that is ahead. Locks may therefore expire early if a wall clock is ahead
-  when its member starts; one that is behind does no harm.
-- A wall clock before ``UNSET_BEFORE_MS`` was never set. The first plausible time is taken at once.
+- It continues from the time of the newest entry if that is ahead.
+- It starts with the wall clock. A wall clock before ``UNSET_BEFORE_MS`` was never set, so the first
+  plausible time is taken at once.
+
+In a group with a ``MethodMachine`` or a ``Replica``, ``consensus.node.timekeeper`` sets the clock
+to the leader's before it stamps a command, and the wall clocks of a majority replace the member's.
 
 Shifting the wall clock
 -----------------------
@@ -52,7 +52,8 @@ class Clock(Protocol):
     """A source of wall-clock time.
 
     It may also have ``steady_s() -> float``, a monotonic clock in seconds. Without it, as in
-    simulations, every step forward of ``now_ms`` is accepted.
+    simulations, every step forward of ``now_ms`` is accepted. A clock with the attribute
+    ``is_shared = True`` is the same for all members, which then do not compare their clocks.
     """
 
     def now_ms(self) -> int:
@@ -90,9 +91,24 @@ class SteadyClock:
         self._steady_s = steady_s or time.monotonic
         self._read_at_s = self._steady_s()
         self._now_ms: float = wall.now_ms()
+        self.is_shared = self._accept_jumps or bool(getattr(wall, "is_shared", False))
+        self.gap_ms: float | None = None
+        """What the clock still has to gain or lose; None to approach the wall clock."""
+
+    def wall_ms(self) -> int:
+        """Return the wall clock, which may jump."""
+        return self._wall.now_ms()
+
+    def steady_ms(self) -> int:
+        """Return the monotonic clock."""
+        return int(self._steady_s() * 1000)
+
+    def set(self, clock_ms: int) -> None:
+        """Continue from this time, also if it is earlier."""
+        self._read_at_s, self._now_ms = self._steady_s(), clock_ms
 
     def now_ms(self) -> int:
-        """Return the time in milliseconds since the epoch; it never decreases."""
+        """Return the time in milliseconds since the epoch; only ``set`` decreases it."""
         read_at_s = self._steady_s()
         wall_ms = self._wall.now_ms()
         elapsed_ms = (read_at_s - self._read_at_s) * 1000
@@ -101,6 +117,10 @@ class SteadyClock:
         if self._accept_jumps:
             if wall_ms >= self._now_ms:
                 now_ms = wall_ms
+        elif self.gap_ms is not None:
+            gained_ms = min(max(self.gap_ms, -slew_ms), slew_ms)
+            self.gap_ms -= gained_ms
+            now_ms += gained_ms
         elif now_ms < UNSET_BEFORE_MS <= wall_ms:
             now_ms = wall_ms
         else:

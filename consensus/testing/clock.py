@@ -11,6 +11,8 @@ START: Final = datetime(2030, 1, 1, tzinfo=UTC)
 class ManualClock:
     """The time of commands, for ``Replica(clock=...)``. Elections and timeouts use real time."""
 
+    is_shared = True
+
     def __init__(self, start: datetime = START) -> None:
         self._now_ms = round(start.timestamp() * 1000)
 

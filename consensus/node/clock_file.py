@@ -1,0 +1,51 @@
+"""What a member remembers of its group's clock across restarts.
+
+The file relates the group's clock to the host's monotonic clock. Until the host boots again, it
+therefore tells the exact time. After a boot it tells a time that has certainly passed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from consensus.storage.durable import replace_text
+
+FILE_NAME: Final = "clock.json"
+
+_BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
+
+
+class SavedClock(NamedTuple):
+    """The group's clock in ``term``, at a reading of the monotonic clock during the ``boot``."""
+
+    term: int = 0
+    clock_ms: int = 0
+    steady_ms: int = 0
+    boot: str = ""
+
+
+def boot_id() -> str:
+    """Return a text that changes when the host boots; "" if the system has none."""
+    try:
+        return _BOOT_ID.read_text().strip()
+    except OSError:
+        return ""
+
+
+def load_clock(directory: Path) -> SavedClock:
+    """Return the file's content. A missing or damaged file is as good as none."""
+    try:
+        stored = json.loads((directory / FILE_NAME).read_bytes())
+        numbers = int(stored["term"]), int(stored["clock_ms"]), int(stored["steady_ms"])
+        return SavedClock(*numbers, str(stored["boot"]))
+    except (OSError, ValueError, KeyError, TypeError, OverflowError):
+        return SavedClock()
+
+
+def save_clock(directory: Path, saved: SavedClock) -> None:
+    """Replace the file. It blocks. The engine reports a disk that fails."""
+    with contextlib.suppress(OSError):
+        replace_text(directory / FILE_NAME, json.dumps({"format": 1, **saved._asdict()}))
