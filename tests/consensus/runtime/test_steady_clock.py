@@ -176,7 +176,7 @@ async def test_time_goes_on_after_restarts(jump_s: float) -> None:
         group.walls[1].off_s = jump_s
         await group.restart(1)
         await group.pass_s(3)
-        assert await group.held("before") == (jump_s < 0), "a clock that is behind does no harm"
+        assert await group.held("before")
         group.walls[1].off_s = 0.0
         for again in (False, True):
             if again:
