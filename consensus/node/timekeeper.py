@@ -356,7 +356,7 @@ class Timekeeper:
             await applier.wait_paused(index)
         last_term = max([applier.applied.term, *(run.term for run in applier.unapplied()[-1:])])
         is_restored = (applier.applied.index, applier.applied.clock_ms, index) == (1, 0, 1)
-        is_new = is_restored or 0 < last_term < getattr(self._engine, "forced_term", 0)
+        is_new = is_restored or 0 < last_term < self._engine.forced_term
         if clock.is_shared or (is_recent and self._agreed_term >= last_term):
             now_ms: int | None = clock.now_ms()
         else:
