@@ -21,7 +21,6 @@ from consensus.client import SyncClient
 from consensus.errors import ConfigError, OutcomeUnknown, ProposalDropped, ReadFailed, Stopped
 from consensus.hosting.replica import TIMEOUT_S, Replica
 from consensus.launcher.ports import ReservedPorts
-from consensus.machines.adapter import adapter_of
 from consensus.node.node import Node
 from consensus.runtime.loopthread import LoopThread
 from consensus.statemachine import StateMachine
@@ -179,10 +178,22 @@ class ReplicaGroup:
                 return str(name)
 
     def advance(self, duration: float | timedelta) -> None:
-        """Advance the clock by seconds or a ``timedelta``, and apply the expiries that are due."""
-        self.clock.advance(duration)
-        if self.majority():
-            self._replica("")._run(_apply_due_commands)
+        """Advance the clock by seconds or a ``timedelta``, and apply the expiries that are due.
+
+        Each timer runs at its time, a periodic one once in each period.
+        """
+        seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
+        if seconds < 0 or not self.majority():
+            self.clock.advance(duration)
+            return
+        left_ms = round(seconds * 1000)
+        while True:
+            next_ms = self._replica("")._run(_apply_due_commands)
+            if not left_ms:
+                return
+            step_ms = left_ms if next_ms is None else min(max(next_ms, 1), left_ms)
+            self.clock.advance(step_ms / 1000)
+            left_ms -= step_ms
 
     def start(self, *names: str, machines: Machines = (), wait: bool = True) -> None:
         """Start these members, or all stopped ones.
@@ -419,13 +430,15 @@ async def _crash(node: Node) -> None:
     node.halt("the test has crashed this member")
 
 
-async def _apply_due_commands(node: Node) -> None:
+async def _apply_due_commands(node: Node) -> int | None:
+    """Return the milliseconds until the next timer, if there is one."""
     ends_s = time.monotonic() + TIMEOUT_S
     while time.monotonic() < ends_s:
         await node.read_index(TIMEOUT_S)
-        if not (commands := adapter_of(node.machine).due_commands(node.clock_ms())):
-            return
-        for command in commands:
-            with contextlib.suppress(ProposalDropped, OutcomeUnknown):  # then it is still due
-                await node.propose(command)
+        try:
+            if not await node.timers.propose_due():
+                next_ms = node.timers.next_timer_ms()
+                return None if next_ms is None else next_ms - node.clock_ms()
+        except (ProposalDropped, OutcomeUnknown):
+            pass  # the command is still due
     raise AssertionError(f"commands are still due after {TIMEOUT_S:g} s")
