@@ -47,6 +47,7 @@ class MachineDescription(TypedDict):
     classes: dict[str, Shape]
     code: str
     environment: NotRequired[str]
+    capabilities: NotRequired[list[str]]
     format: NotRequired[int]
     initial: NotRequired[dict[str, str]]
     """See ``initial_values``."""
@@ -86,6 +87,9 @@ def _describe_machine(adapter: Adapter) -> MachineDescription:
         "environment": str(adapter.store.environment())
         if isinstance(adapter, DurableAdapter)
         else "",
+        "capabilities": sorted(adapter.store.own_capabilities())
+        if isinstance(adapter, DurableAdapter)
+        else [],
     }
 
 
@@ -126,6 +130,13 @@ def missing_part(program: Program, name: str, call: Call | None) -> str:
         if {*call.arguments, *(call.defaults or ())}.isdisjoint(names):
             return f"requires the argument {names[0]!r} of {name}.{call.method}"
     return call.tagged_text and missing_shape(call.tagged_text, program[name]["classes"])
+
+
+def missing_capabilities(programs: Mapping[str, Program], name: str) -> Iterator[tuple[str, str]]:
+    """Yield a member, and a capability of a machine that it lacks and another member has."""
+    owned = {k: set(it[name].get("capabilities", ())) for k, it in programs.items() if name in it}
+    for member, own in owned.items():
+        yield from ((member, each) for each in sorted(set().union(*owned.values()) - own))
 
 
 def changed_classes(before: Program, after: Program) -> Iterator[tuple[str, str]]:

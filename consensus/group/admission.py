@@ -9,17 +9,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Final
 
 from consensus.checks.exchange import Exchange
-from consensus.checks.programs import missing_part
+from consensus.checks.programs import Program, missing_capabilities, missing_part
 from consensus.engine import Engine
 from consensus.errors import ConsensusError, InvalidCommand, ProposalDropped
 from consensus.group import headers
 from consensus.group.consumers import CONSUMERS
 from consensus.machines.calls import Call, decode_call
-from consensus.machines.durable import durable_adapters
+from consensus.machines.durable import DurableAdapter, durable_adapters
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
 
@@ -90,15 +90,28 @@ class Admission:
         for place, command in enumerate(commands if programs else ()):
             try:
                 name, call = self._decode(command)
-                for member, program in programs.items() if name != CONSUMERS else ():
-                    if lack := missing_part(program, name, call):
-                        raise InvalidCommand(
-                            f"the call was not logged, because the program of member {member} "
-                            f"{lack}. Call it when all members run the same release"
-                        )
+                for member, lack in self._lacks(programs, name, call) if name != CONSUMERS else ():
+                    raise InvalidCommand(
+                        f"the call was not logged, because the program of member {member} "
+                        f"{lack}. Call it when all members run the same release"
+                    )
             except InvalidCommand as error:
                 refused[place] = error
         return refused
+
+    def _lacks(
+        self, programs: dict[str, Program], name: str, call: Call | None
+    ) -> Iterator[tuple[str, str]]:
+        """Yield the members that could not apply a call, with the reason."""
+        for member, program in programs.items():
+            if lack := missing_part(program, name, call):
+                yield member, lack
+        table, adapter = self._exchange.table, self._router.adapters.get(name)
+        if call and isinstance(adapter, DurableAdapter):
+            everyone = {**programs, table.node_id: table.own["program"]}
+            for member, capability in missing_capabilities(everyone, name):
+                if adapter.store.needs_capability(call.method, call.arguments, capability):
+                    yield member, f"has no {capability}"
 
     def _decode(self, command: bytes) -> tuple[str, Call | None]:
         name, inner = self._router.route_logged(headers.split(command)[1])

@@ -51,6 +51,8 @@ class StoreMethods(NamedTuple):
     setup_commands: Callable[[], list[bytes]] = list
     environment: Callable[[], str] = str
     problems: Callable[[], list[str]] = list
+    own_capabilities: Callable[[], list[str]] = list
+    needs_capability: Callable[[str, Mapping[str, Any], str], bool] = lambda *_: False
 
 
 class DurableAdapter(MethodAdapter):
@@ -286,6 +288,17 @@ class DurableMethodMachine(MethodMachine, adapter=DurableAdapter):
     def environment(self) -> str:
         """Return what must be equal on all members, such as the version of a library."""
         return ""
+
+    def own_capabilities(self) -> list[str]:
+        """Name what commands can use and another release may lack, such as SQL functions."""
+        return []
+
+    def needs_capability(self, method: str, arguments: Mapping[str, Any], capability: str) -> bool:
+        """Return whether a command uses a capability that only some members have.
+
+        Such a command is refused before it is logged. This member may be one that lacks it.
+        """
+        return False
 
     def problems(self) -> list[str]:
         """Return texts for ``NodeStatus.problems``."""
