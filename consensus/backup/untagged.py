@@ -36,6 +36,12 @@ def _untag(shared: dict[int, Any], pairs: list[tuple[str, Any]]) -> Any:
             return {"$id": int(name), "value": content}
         case "joined", list(parts):
             return [item for part in parts for item in part]
+        case "rows", list(pairs):
+            return tuple(pairs)
+        case "table", list(parts):
+            found = [pair for part in parts for pair in (part if type(part) is tuple else [part])]
+            content = [[key for key, _ in found], [row for _, row in found]]
+            return _untag(shared, [("$", "dict"), ("$", content)])
         case "columns", _:
             rows = [
                 (at, _untag(shared, [("$", name), ("$", row)])) for at, row in contents_of(content)

@@ -15,16 +15,15 @@
 from __future__ import annotations
 
 import json
-from array import array
 from collections.abc import Hashable, Mapping
-from itertools import accumulate
 from typing import Any, Final
 
 import attrs
 
 from consensus.errors import InvalidCommand
-from consensus.machines.codec import SCALARS, InvalidValue, ValueCodec, dumps_json, dumps_scalar
-from consensus.machines.codec.values import LARGE_CHARACTERS, no_garbage_collection
+from consensus.machines.codec import SCALARS, InvalidValue, ValueCodec, dumps_scalar
+from consensus.machines.codec.pieces import LARGE_BYTES, decoder_for, dumps_in_pieces, nests_deeper
+from consensus.machines.codec.values import ENCODER, LARGE_CHARACTERS, no_garbage_collection
 
 CALL_DEPTH_MAX: Final = 100
 """Deepest nesting of lists and objects in a call. Python's own limit depends on the stack of the
@@ -36,8 +35,6 @@ _START: Final = '{"args":{'
 _ENCODER: Final = json.JSONEncoder(sort_keys=True, separators=(",", ":"))
 _quote: Final = json.encoder.encode_basestring_ascii
 _scan: Final = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
-_NO_STRUCTURE: Final = bytes(set(range(256)) - set(b'"[]{}'))
-_DEPTH_CHANGES: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
 
 
 @attrs.define(slots=True)
@@ -72,7 +69,7 @@ class Call:
             except ValueError:  # an integer with too many digits for JSON
                 text = f'"values":{(codec or ValueCodec()).tagged_text(self.arguments)}'
         elif codec is None:
-            text = f'"args":{dumps_json(self.arguments)}'
+            text = f'"args":{dumps_in_pieces(self.arguments, ENCODER)}'
         elif plain := codec.plain_text(self.arguments):
             text = f'"args":{plain}'
         else:
@@ -108,7 +105,9 @@ def encode_call(method: str, arguments: Mapping[str, Any], *, checked: bool = Fa
     call: dict[str, Any] = {"method": method, "args": dict(arguments)}
     if checked:
         call[CHECKED] = True
-    return _ENCODER.encode(call).encode()
+    if SCALARS.issuperset(map(type, arguments.values())):
+        return _ENCODER.encode(call).encode()
+    return dumps_in_pieces(call, _ENCODER).encode()
 
 
 def decode_call(data: bytes) -> Call:
@@ -119,7 +118,7 @@ def decode_call(data: bytes) -> Call:
     """
     try:
         text = data.decode().strip(" \t\n\r")
-        if len(text) > CALL_DEPTH_MAX and _nests_too_deep(data):
+        if len(text) > CALL_DEPTH_MAX and nests_deeper(data, CALL_DEPTH_MAX):
             raise InvalidCommand(f"not a call: it nests deeper than {CALL_DEPTH_MAX} levels")
         call, arguments_text = _parse(text)
         tagged = "args" not in call
@@ -146,9 +145,11 @@ def split_call(data: bytes) -> tuple[dict[str, Any], Hashable]:
 
     Calls of equal form differ only in the values of their arguments, not in their types.
     """
+    if len(data) > LARGE_BYTES:  # another thread decodes it
+        return {}, None
     try:
         text = data.decode()
-        if text.startswith(_START) and not (len(text) > CALL_DEPTH_MAX and _nests_too_deep(data)):
+        if text.startswith(_START) and not (len(text) > CALL_DEPTH_MAX and nests_deeper(data, CALL_DEPTH_MAX)):
             scan = _scan if len(text) < LARGE_CHARACTERS else _scan_large
             arguments, end = scan(text, len(_START) - 1)
             return arguments, (text[end:], *arguments, *map(type, arguments.values()))
@@ -159,7 +160,8 @@ def split_call(data: bytes) -> tuple[dict[str, Any], Hashable]:
 
 def _scan_large(text: str, start: int) -> Any:
     with no_garbage_collection():
-        return _scan(text, start)
+        scan = _scan if len(text) < LARGE_BYTES else vars(decoder_for(text))["scan_once"]
+        return scan(text, start)
 
 
 def _parse(text: str) -> tuple[Any, str]:
@@ -175,12 +177,3 @@ def _parse(text: str) -> tuple[Any, str]:
     if end != len(text):
         raise ValueError("extra data")
     return call, ""
-
-
-def _nests_too_deep(data: bytes) -> bool:
-    if data.count(b"[") + data.count(b"{") <= CALL_DEPTH_MAX:
-        return False
-    unescaped = data.replace(b"\\\\", b"").replace(b'\\"', b"")
-    structure = unescaped.translate(_DEPTH_CHANGES, _NO_STRUCTURE).replace(b'""', b"")
-    outside_strings = b"".join(structure.split(b'"')[::2])
-    return max(accumulate(array("b", outside_strings)), default=0) > CALL_DEPTH_MAX

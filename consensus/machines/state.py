@@ -149,6 +149,14 @@ def set_state(machine: Any, state: Mapping[str, Any], fresh_machine: Any) -> Non
     _copy_class_attributes(machine)
 
 
+def attributes_of(machine: Any) -> dict[str, Any]:
+    """Return the attributes of an instance, including those in slots."""
+    found = {name: each for name, each in vars(machine).items() if not name.startswith(_NOT_STATE)}
+    if slots := _places_of(type(machine)).slots:
+        found.update(read_slots(machine, slots))
+    return found
+
+
 def changed_class_attributes(machine: Any) -> list[str]:
     """Return the attributes that were changed in the class, which all its machines share."""
     kind = type(machine)

@@ -8,6 +8,7 @@ from consensus.machines.codec.reader import read_steps
 from consensus.machines.codec.registry import register_type
 from consensus.machines.codec.sampling import check_sample
 from consensus.machines.codec.snapshot import JsonSnapshot, snapshot_error
+from consensus.machines.codec.table import Table
 from consensus.machines.codec.values import SCALARS, ValueCodec, dumps_json, dumps_scalar
 
 __all__ = [
@@ -17,6 +18,7 @@ __all__ = [
     "JsonSnapshot",
     "Level",
     "NeedsUpgrade",
+    "Table",
     "ValueCodec",
     "check_sample",
     "dumps_json",

@@ -14,6 +14,7 @@ import attrs
 from consensus.machines.codec import registry
 from consensus.machines.codec.children import CONTAINERS, Siblings, children_of, grouped
 from consensus.machines.codec.models import generic_origin
+from consensus.machines.codec.table import Table
 from consensus.machines.codec.values import SCALARS, ValueCodec
 
 # These numbers are part of the definition of hashes.
@@ -91,6 +92,8 @@ def _batch_of(
         for group in groups:
             if group.kind in (str, bytes, bytearray):
                 batch.weight += sum(map(len, group.objects)) // 32
+            elif group.kind is Table and not codec.canonical:
+                return None
             elif group.kind in CONTAINERS and sum(map(len, group.objects)) > _WEIGHT_MAX:
                 return None
             elif group.kind not in SCALARS:

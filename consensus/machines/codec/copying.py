@@ -20,6 +20,7 @@ from consensus.machines.codec.children import (
 )
 from consensus.machines.codec.conversions import CONVERSIONS, FIRST_CONVERSIONS
 from consensus.machines.codec.levels import Level
+from consensus.machines.codec.table import Table, current_rows
 from consensus.machines.codec.values import SCALARS, SETS, ValueCodec
 
 CLASSLESS_CODEC: Final = ValueCodec(level=Level.TAGGED_2)
@@ -90,6 +91,8 @@ class Copier:
             return new
         if kind in CONVERSIONS:
             return value
+        if kind is Table:
+            return value.__deepcopy__(self.copies)
         form = CLASSLESS_CODEC.form_of(kind)
         try:
             content = form.content_of(value) if form and form.has_children else None
@@ -114,6 +117,11 @@ def is_same(first: Any, second: Any) -> bool:
         seen[id(first), id(second)] = pair
         if kind is not type(second) or (kind in CONTAINERS and len(first) != len(second)):
             return False
+        if kind is Table:
+            rows, others = current_rows(first), current_rows(second)
+            if rows is None or others is None or rows.digest != others.digest:
+                return False
+            continue
         if kind in SETS or not has_children(kind, CLASSLESS_CODEC):
             if not (kind in SCALARS or kind in CONVERSIONS) or first != second:
                 return False

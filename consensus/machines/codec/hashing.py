@@ -23,6 +23,7 @@ from consensus.machines.codec.conversions import is_fixed_zone
 from consensus.machines.codec.errors import in_state
 from consensus.machines.codec.records import UNCHANGED, UNSET, caches_of
 from consensus.machines.codec.sharing import is_mutable
+from consensus.machines.codec.table import Table
 from consensus.machines.codec.values import SCALARS, SETS, ValueCodec
 
 WHOLE_STATE: Final = "state"
@@ -176,6 +177,8 @@ class _StateHasher:
             facts = names
             if (form := self._codec.form_of(kind)) and form.family == "class":
                 self._codec.classes.name_of(kind)  # raises the same error as a snapshot
+        elif kind is Table:
+            facts = [f"{self._codec.rows_of(each).digest:x}" for each in objects]
         elif kind is UUID:
             facts = [each.int for each in objects]
         elif kind is datetime:

@@ -19,7 +19,7 @@ class Level(enum.IntEnum):
     TAGGED_2 = 2
     """Also shared objects, models, paths, addresses and registered types."""
     TAGGED_3 = 3
-    """Also ordinary objects, exceptions, objects inside themselves, and columns."""
+    """Also ordinary objects, exceptions, objects inside themselves, columns and tables."""
     NEWEST = TAGGED_3
 
 
@@ -28,7 +28,7 @@ TRAILERS: Final = ("", '\n"tagged values 1"', '\n"tagged values 2"', '\n"tagged 
 
 _FIRST_TAGS: Final = frozenset({"class", *(kind.__name__ for kind in FIRST_CONVERSIONS)})
 _THIRD_TAGS: Final = frozenset(
-    {"object", "copy", "error", "Pattern", "Random", "empty", "joined", "columns"}
+    {"object", "copy", "error", "Pattern", "Random", "empty", "joined", "columns", "table"}
 )
 TAG: Final = re.compile(r'\{"\$":"([^"]*)","\$":')
 

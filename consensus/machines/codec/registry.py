@@ -10,6 +10,7 @@ from consensus.machines.codec.conversions import CONVERSIONS
 from consensus.machines.codec.forms import Form, object_form, record_form
 from consensus.machines.codec.models import is_struct
 from consensus.machines.codec.records import is_value_class, layout_of
+from consensus.machines.codec.table import Table
 
 T = TypeVar("T")
 
@@ -71,7 +72,7 @@ def register_type(
     if not isinstance(kind, type):
         raise TypeError(f"register_type expects a class, not a {type(kind).__name__}")
     name = name or kind.__name__
-    if kind in CONVERSIONS or kind in (bool, float, str, list, type(None)):
+    if kind in CONVERSIONS or kind in (bool, float, str, list, type(None), Table):
         raise TypeError(f"{kind.__name__} is supported without registration")
     if not re.fullmatch(r"[\w.\[\]-]+", name):
         raise TypeError(f"the name {name!r} must consist of letters, digits, '_', '-' and '.'")

@@ -8,6 +8,7 @@ from typing import Any, Final
 from consensus.machines.codec.children import CONTAINERS, has_children, sample_of
 from consensus.machines.codec.errors import at_step, in_state
 from consensus.machines.codec.levels import Level
+from consensus.machines.codec.table import Table
 from consensus.machines.codec.values import SCALARS, ValueCodec
 
 _OBJECTS_MAX: Final = 500
@@ -42,6 +43,8 @@ def _check(value: Any, codec: ValueCodec, seen: dict[int, Any], outer: tuple[int
     seen[id(value)] = value
     if kind is defaultdict:
         codec.factory_name(value)
+    elif kind is Table:
+        codec.rows_of(value)
     elif kind not in CONTAINERS:
         _, content = codec.split(value)
         if not has_children(kind, codec):

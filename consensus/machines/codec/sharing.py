@@ -10,9 +10,11 @@ from typing import Any, Final
 
 from consensus.machines.codec.children import Siblings, children_of, grouped, has_children
 from consensus.machines.codec.records import layout_of
+from consensus.machines.codec.table import Table
 from consensus.machines.codec.values import SCALARS, ValueCodec
 
 _STEP_OBJECTS: Final = 2_000
+_MUTABLE_LEAVES: Final = (bytearray, Table)
 
 
 def _reference_counts(objects: list[Any]) -> list[int]:
@@ -37,7 +39,7 @@ def is_mutable(value: Any, codec: ValueCodec) -> bool:
     while pending:
         value = pending.pop()
         kind = codec.stored_type(type(value))
-        if kind is bytearray:
+        if kind in _MUTABLE_LEAVES:
             return True
         if not has_children(kind, codec) or id(value) in seen:
             continue
@@ -79,7 +81,7 @@ def find_shared(
             pending.pop()
         stored = {kind: codec.stored_type(kind) for kind in set(map(type, objects)) - SCALARS}
         types.update(stored.values())
-        wanted = {kind for kind in stored if kind is bytearray or has_children(stored[kind], codec)}
+        wanted = {kind for kind in stored if kind in _MUTABLE_LEAVES or has_children(stored[kind], codec)}
         objects = [each for each in objects if type(each) in wanted] if wanted else []
         if codec.classes.machine in wanted:
             objects = [each for each in objects if id(each) not in codec.owner]

@@ -39,6 +39,7 @@ from consensus.machines.codec.levels import TRAILERS, Level, level_of
 from consensus.machines.codec.reader import read_steps
 from consensus.machines.codec.references import References, tag_start
 from consensus.machines.codec.sharing import find_shared
+from consensus.machines.codec.table import Rows, Table, mark_replicated
 from consensus.machines.codec.values import (
     SCALARS,
     SETS,
@@ -77,6 +78,8 @@ class _Part:
     """Where in the state the items are, for error messages."""
     visited: int = 0
     """Approximate bytes of the state that were read for a part without text."""
+    rows: Rows | None = None
+    """The content of a table, which needs no copy."""
 
     @property
     def size(self) -> int:
@@ -112,8 +115,17 @@ class _Encoder:
         self.may_be_unreadable = False
         """Whether only reading the snapshot can show that it is readable."""
 
-    def encode(self, part: _Part) -> str:
-        """Return the JSON text of a part."""
+    def encode(self, part: _Part) -> Iterator[str]:
+        """Yield the JSON text of a part, in pieces that take one step."""
+        if part.rows is None:
+            with no_garbage_collection():
+                text = self._text(part)
+            yield text
+            return
+        for number, group in enumerate(part.rows.groups()):
+            yield f"{',' if number else ''}{tag_start('rows')}[{group}]}}"
+
+    def _text(self, part: _Part) -> str:
         text = part.text
         if part.items:
             items = pickle.loads(part.items)
@@ -178,6 +190,13 @@ class _Encoder:
             path = (*path, "")
         if kind in SCALARS:
             yield _Part(self._items_text([value], (*path, ""), None))
+        elif kind is Table:
+            with _errors_at(path):
+                rows = codec.rows_of(value)
+            mark_replicated(value)
+            yield _Part(f"{tag_start('table')}[")
+            yield _Part(rows=rows, visited=BATCH_BYTES + 1 if rows.size else 0)
+            yield _Part("]}")
         elif kind is list and has_columns:
             yield from self._freeze_joined(value, path)
         elif kind is list or (
@@ -384,14 +403,12 @@ class JsonSnapshot(StateSnapshot):
     def _encoded_chunks(self) -> Iterator[bytes]:
         text, number = "", 0
         while number < len(self._parts) or self._freeze_next():
-            if number < len(self._parts):
-                with no_garbage_collection():
-                    text += self._encoder.encode(self._parts[number])
-                number += 1
-            if len(text) >= BATCH_BYTES:
-                for start in range(0, len(text), CHUNK_CHARACTERS):
-                    yield text[start : start + CHUNK_CHARACTERS].encode()
-                text = ""
+            for piece in self._encoder.encode(self._parts[number]):
+                if len(text := text + piece) >= BATCH_BYTES:
+                    for start in range(0, len(text), CHUNK_CHARACTERS):
+                        yield text[start : start + CHUNK_CHARACTERS].encode()
+                    text = ""
+            number += 1
         if self._error is not None:
             raise self._error
         text += TRAILERS[self._encoder.level]

@@ -15,11 +15,10 @@ import contextlib
 import copy
 import enum
 import functools
-import gc
 import json
 import marshal
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from datetime import timezone
 from itertools import chain, repeat
 from typing import Any, Final
@@ -42,7 +41,10 @@ from consensus.machines.codec.errors import (
 )
 from consensus.machines.codec.forms import BY_TAG, Form, standard_form
 from consensus.machines.codec.levels import TAG, TRAILERS, Level
+from consensus.machines.codec.pieces import is_large, joined_text
+from consensus.machines.codec.pieces import no_garbage_collection as no_garbage_collection
 from consensus.machines.codec.references import ReadObjects, References, tag_start
+from consensus.machines.codec.table import RowGroup, Rows, Table, encoded_rows, table_of
 from consensus.runtime.logs import get_logger
 
 log = get_logger("consensus.methods")
@@ -52,25 +54,14 @@ SETS: Final = (set, frozenset)
 LARGE_CHARACTERS: Final = 64 * 1024
 """From this length on, a text is worth preparations that make its parsing faster."""
 
-dumps_json: Final = json.JSONEncoder(separators=(",", ":")).encode
+ENCODER: Final = json.JSONEncoder(separators=(",", ":"))
+dumps_json: Final = ENCODER.encode
 
 _CLASS_FAMILIES: Final = ("class", "record", "type", "object", "copy", "error")
 _FILLED: Final = (list, deque, set, dict, OrderedDict, Counter, defaultdict)
 _NOT_FILLED: Final = "a {} contains itself; refer to the outer object by a key instead"
 _set_attribute: Final = object.__setattr__
 _quote: Final = json.encoder.encode_basestring_ascii
-
-
-@contextlib.contextmanager
-def no_garbage_collection() -> Iterator[None]:
-    """Disable garbage collection: many new objects trigger it, and it scans the whole state."""
-    was_enabled = gc.isenabled()
-    gc.disable()
-    try:
-        yield
-    finally:
-        if was_enabled:
-            gc.enable()
 
 
 def dumps_scalar(value: Any) -> str:
@@ -146,6 +137,18 @@ class ValueCodec:
         codec.owner = {id(machine): machine}
         return codec
 
+    def for_rows(self) -> ValueCodec:
+        """Return the codec for the rows of tables, whose texts are also hashed."""
+        if self.classes.row_codec is None:
+            self.classes.row_codec = ValueCodec(self.classes, canonical=True)
+        codec: ValueCodec = self.classes.row_codec
+        return codec
+
+    def rows_of(self, table: Table[Any, Any]) -> Rows:
+        """Return the encoded content of a table."""
+        self._require(Level.TAGGED_3, "a Table")
+        return encoded_rows(table, self.for_rows())
+
     def dumps(self, value: Any) -> str:
         """Return the text of a value.
 
@@ -154,7 +157,8 @@ class ValueCodec:
         """
         if type(value) in SCALARS:
             return self.text(value)
-        return self.plain_text(value) or self.tagged_text(value)
+        may_be_plain = isinstance(value, list | dict | str | int | float)
+        return (may_be_plain and self.plain_text(value)) or self.tagged_text(value)
 
     def loads(self, text: str) -> Any:
         """Return the value of a text or snapshot, or raise ``ValueError`` or ``InvalidValue``."""
@@ -184,15 +188,20 @@ class ValueCodec:
         try:
             if _is_small_json(value, 2):
                 return dumps_json(value)
-            text = dumps_json(value)  # first: marshal takes exponential time for nested sets
-            if self.exact:
-                marshal.dumps(value)  # refuses instances of subclasses
-            with no_garbage_collection():
-                if json.loads(text) == value:
-                    return text
+            if type(value) in (list, dict) and is_large(value):
+                return joined_text(value, ENCODER, self._plain_piece)
+            return self._plain_piece(value)
         except (TypeError, ValueError, RecursionError):
-            pass
-        return None
+            return None
+
+    def _plain_piece(self, value: Any) -> str:
+        text = dumps_json(value)  # first: marshal takes exponential time for nested sets
+        if self.exact:
+            marshal.dumps(value)  # refuses instances of subclasses
+        with no_garbage_collection():
+            if json.loads(text) != value:
+                raise TypeError("JSON changes the value")
+        return text
 
     def tagged_text(self, value: Any) -> str:
         """Return the text of any value; see ``dumps``."""
@@ -270,6 +279,8 @@ class ValueCodec:
             start = references.begin(value)
         if kind is list or (kind is dict and self.are_names(value)):
             text = self.container_text(value, references, ITEM)
+        elif kind is Table:
+            text = f"{tag_start('table')}[{','.join(self.rows_of(value).groups())}]}}"
         else:
             tag, content = self.split(value)
             if kind in SETS and not references:
@@ -327,7 +338,7 @@ class ValueCodec:
             if type(value) is tuple:
                 return all(map(is_leaf, value))
             form = self.form_of(kind := self.stored_type(type(value)))
-            is_container = kind in _FILLED or kind in (frozenset, bytearray)
+            is_container = kind in _FILLED or kind in (frozenset, bytearray, Table)
             return kind in SCALARS or not (is_container or form is None or form.has_children)
 
         tag, content = self.split(record)
@@ -513,6 +524,10 @@ class ValueCodec:
                 return list(chain.from_iterable(content))
             case "columns" if shared is not None:
                 return columns.values_of(name, content, self.object_of, shared)
+            case "rows" if shared is not None:
+                return RowGroup(content, self.for_rows())
+            case "table":
+                return table_of(content, self.for_rows())
             case "zone":
                 return timezone(*content)
             case "factory":

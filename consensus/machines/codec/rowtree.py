@@ -1,0 +1,107 @@
+"""An immutable B-tree of texts. A change copies one path, so a copy of the tree is its root.
+
+The shape of a tree depends on its history and differs between members. Only its items count.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from itertools import chain
+from typing import Any, Final
+
+Order = tuple[Any, ...]
+Tree = tuple[int, tuple[Order, ...], tuple[Any, ...]]
+"""The height, the highest key in each child, and the children. Those at height 0 are the texts.
+The garbage collector stops scanning plain tuples that contain only immutable values."""
+
+EMPTY: Final[Tree] = (0, (), ())
+CHILDREN_MAX: Final = 64
+
+
+def find(tree: Tree, key: Order) -> str | None:
+    """Return the text of a key."""
+    while True:
+        height, keys, children = tree
+        if (at := bisect_left(keys, key)) == len(keys):
+            return None
+        if not height:
+            return children[at] if keys[at] == key else None
+        tree = children[at]
+
+
+def with_text(tree: Tree, key: Order, text: str | None) -> Tree:
+    """Return the tree in which a key has this text, or is missing if it is None."""
+    tree = of_nodes(_changed(tree, key, text))
+    while tree[0] and len(tree[2]) == 1:
+        tree = tree[2][0]
+    return tree
+
+
+def _changed(tree: Tree, key: Order, text: str | None) -> list[Tree]:
+    height, keys, children = tree
+    at = bisect_left(keys, key)
+    new: Sequence[Any]
+    if height:
+        at = min(at, len(keys) - 1)
+        end, new = at + 1, _changed(children[at], key, text)
+        new_keys = tuple([node[1][-1] for node in new])
+    else:
+        end = at + (keys[at : at + 1] == (key,))
+        new_keys, new = ((), ()) if text is None else ((key,), (text,))
+    if new_keys != keys[at:end]:
+        keys = keys[:at] + new_keys + keys[end:]
+    children = (*children[:at], *new, *children[end:])
+    if len(keys) <= CHILDREN_MAX:
+        return [(height, keys, children)] if keys else []
+    half = len(keys) // 2
+    return [(height, keys[:half], children[:half]), (height, keys[half:], children[half:])]
+
+
+def nodes_of(height: int, keys: Sequence[Order], children: Sequence[Any]) -> list[Tree]:
+    """Return the nodes for children in ascending order."""
+    return [
+        (height, tuple(keys[at : at + CHILDREN_MAX]), tuple(children[at : at + CHILDREN_MAX]))
+        for at in range(0, len(keys), CHILDREN_MAX)
+    ]
+
+
+def of_nodes(nodes: list[Tree]) -> Tree:
+    """Return the tree of nodes that have the same height and are in ascending order."""
+    while len(nodes) > 1:
+        nodes = nodes_of(nodes[0][0] + 1, [node[1][-1] for node in nodes], nodes)
+    return nodes[0] if nodes else EMPTY
+
+
+def items(
+    tree: Tree, start: Order | None = None, stop: Order | None = None, reverse: bool = False
+) -> Iterator[tuple[Order, str]]:
+    """Return the keys from ``start`` to before ``stop`` with their texts."""
+    height, keys, children = tree
+    first = 0 if start is None else bisect_left(keys, start)
+    end = len(keys) if stop is None else bisect_left(keys, stop) + bool(height)
+    step = -1 if reverse else 1
+    if not height:
+        return zip(keys[first:end][::step], children[first:end][::step], strict=True)
+    parts = (items(child, start, stop, reverse) for child in children[first:end][::step])
+    return chain.from_iterable(parts)
+
+
+def differing_keys(one: Tree, other: Tree, nodes_max: int) -> set[Order] | None:
+    """Return the keys whose texts differ; None if more than ``nodes_max`` nodes differ."""
+    sides = [{id(one): one}, {id(other): other}]
+    while True:
+        sides = [{at: sides[n][at] for at in sides[n].keys() - sides[1 - n].keys()} for n in (0, 1)]
+        if sum(map(len, sides)) > nodes_max:
+            return None
+        if not (height := max((node[0] for side in sides for node in side.values()), default=0)):
+            break
+        for side in sides:
+            for at in [at for at, node in side.items() if node[0] == height]:
+                children = side.pop(at)[2]
+                side.update(zip(map(id, children), children, strict=True))
+    texts = [
+        {id(text): key for _, keys, each in side.values() for key, text in zip(keys, each, strict=True)}
+        for side in sides
+    ]
+    return {texts[n][at] for n in (0, 1) for at in texts[n].keys() - texts[1 - n].keys()}

@@ -1,0 +1,23 @@
+"""The running call as tables see it. ``running`` has the rest, and imports the codec."""
+
+from __future__ import annotations
+
+from contextvars import ContextVar
+from typing import Any, Final
+
+
+class TableUser:
+    """A command, or a query unless ``may_change``."""
+
+    machine: Any
+    may_change: bool
+    tables: Any = None
+    """The ``UsedTables`` of a command. Its ``finish`` must be called at the end."""
+    reads: dict[int, set[Any]] | None = None
+    """What a query has read, by the ``id`` of each table."""
+    reads_clock = False
+
+
+CURRENT: Final[ContextVar[Any]] = ContextVar("running call", default=None)
+WATCHED: Final[ContextVar[list[TableUser] | None]] = ContextVar("watched queries", default=None)
+"""Set by a watch, to receive the queries that its task runs."""

@@ -1,0 +1,176 @@
+"""Large calls and results are decoded, checked and copied outside the event loop.
+
+The work takes seconds, during which the member must send heartbeats. Only the methods of the
+machine run on the event loop. Commands wait while a result is copied, because the result may be a
+part of the state.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import time
+from collections.abc import AsyncIterator, Callable, Sequence
+from concurrent.futures import Future, wait
+from functools import partial
+from typing import Any
+
+from consensus.machines.codec import SCALARS
+from consensus.machines.codec.pieces import LARGE_BYTES as LARGE_BYTES
+from consensus.machines.codec.pieces import is_large as is_large
+from consensus.runtime.threadpool import ThreadPool
+from consensus.statemachine import SLICE_S, Steps, T, note_failed_entry
+from consensus.types import Entry
+
+
+def submit(function: Callable[..., T], /, *args: Any) -> Future[T]:
+    """Call a function in a new thread, with the context variables of the caller."""
+    pool = ThreadPool("large values", 1)
+    try:
+        return pool.submit(contextvars.copy_context().run, function, *args)
+    finally:
+        pool.close()
+
+
+def thread_steps(function: Callable[..., T], /, *args: Any) -> Steps[T]:
+    """Return the result of a function that runs in another thread."""
+    yield (done := submit(function, *args))
+    return done.result()
+
+
+async def outside_loop(is_needed: bool, function: Callable[..., T], /, *args: Any) -> T:
+    """Return the result of a function, which runs in another thread if that is needed."""
+    return await asyncio.wrap_future(submit(function, *args)) if is_needed else function(*args)
+
+
+@contextlib.asynccontextmanager
+async def idle_timeout(seconds: float) -> AsyncIterator[None]:
+    """Like ``asyncio.timeout``, but extended while the event loop computes, as for a snapshot."""
+    loop = asyncio.get_running_loop()
+
+    async def extend(timeout: asyncio.Timeout) -> None:
+        while True:
+            began_s = time.thread_time()
+            await asyncio.sleep(seconds / 10)
+            if time.thread_time() - began_s > seconds / 100 and not timeout.expired():
+                timeout.reschedule(loop.time() + seconds)
+
+    async with asyncio.timeout(seconds) as timeout:
+        task = loop.create_task(extend(timeout))
+        try:
+            yield
+        finally:
+            task.cancel()
+
+
+class LargeChecks:
+    """Checks large commands in another thread. Later commands wait, so the order is kept."""
+
+    def __init__(self) -> None:
+        self.is_allowed = False
+        """Whether the checks are those of the framework, which any thread may run."""
+        self.waiting = 0
+        self._turn = asyncio.Lock()
+
+    async def run(self, size: int, check: Callable[..., T], /, *args: Any) -> T:
+        """Return the result of ``check``, for commands of together ``size`` bytes."""
+        self.waiting += 1
+        try:
+            async with self._turn:
+                return await outside_loop(self.is_allowed and size > LARGE_BYTES, check, *args)
+        finally:
+            self.waiting -= 1
+
+
+class LargeWork:
+    """The large calls and results of one machine in memory."""
+
+    def __init__(self) -> None:
+        self.copies: list[Future[Any]] = []
+        """Results that still refer to the state."""
+        self._decoded: tuple[bytes, Future[Any]] | None = None
+        self._postponed: list[Callable[[], object]] | None = None
+        """Queries that run again after the waiting command, so that they cannot starve it."""
+
+    def apply_steps(
+        self,
+        apply: Callable[[Entry], Any],
+        decode: Callable[[bytes], Any] | None,
+        entries: Sequence[Entry],
+    ) -> Steps[list[Any]]:
+        """Do the work of ``apply_in_slices``; ``decoded`` returns the results of ``decode``."""
+        results: list[Any] = []
+        deadline_s = time.monotonic() + SLICE_S
+        for entry in entries:
+            if results and time.monotonic() > deadline_s:
+                yield None
+                deadline_s = time.monotonic() + SLICE_S
+            if len(entry.command) > LARGE_BYTES and decode:
+                yield (done := submit(decode, entry.command))
+                self._decoded = entry.command, done
+            if self.copies:
+                yield from self._wait_for_copies()
+            try:
+                results.append(apply(entry))
+            except BaseException as error:
+                note_failed_entry(error, entry, results)
+                raise
+        return results
+
+    def decoded(self, command: bytes) -> Future[Any] | None:
+        """Return the decoding of a command once, if another thread has done it."""
+        found, self._decoded = self._decoded, None
+        return found[1] if found and found[0] is command else None
+
+    def answer(
+        self, run: Callable[[], Any], copy: Callable[[Any], Any], query: Callable[[], Any]
+    ) -> Any:
+        """Return the copy of the result of ``run``, or a future if that result is large.
+
+        Args:
+            run: the method of the query.
+            copy: copies or encodes its result.
+            query: answers the same request again.
+        """
+        result = run()
+        if type(result) in SCALARS or not is_large(result):
+            return copy(result)
+        if self._postponed is None:
+            self.copies = [*(each for each in self.copies if not each.done()), submit(copy, result)]
+            return self.copies[-1]
+        answer: Future[Any] = Future()
+        loop = asyncio.get_running_loop()
+        self._postponed.append(partial(loop.call_soon, _answer, answer, query))
+        return answer
+
+    def finish_copies(self) -> None:
+        """Block until no result refers to the state."""
+        while self.copies:
+            if not (copy := self.copies.pop()).cancelled():
+                wait([copy])
+
+    def _wait_for_copies(self) -> Steps[None]:
+        self._postponed = postponed = []
+        try:
+            yield from (each for each in self.copies if not each.done())
+            self.finish_copies()
+        finally:
+            self._postponed = None
+            for schedule in postponed:
+                schedule()
+
+
+def _answer(answer: Future[Any], query: Callable[[], Any]) -> None:
+    def pass_on(done: Future[Any]) -> None:
+        if (error := done.exception()) is None:
+            answer.set_result(done.result())
+        else:
+            answer.set_exception(error)
+
+    if answer.set_running_or_notify_cancel():
+        try:
+            result = query()
+        except Exception as error:
+            return answer.set_exception(error)
+        result.add_done_callback(pass_on) if type(result) is Future else answer.set_result(result)

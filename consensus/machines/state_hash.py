@@ -1,0 +1,18 @@
+"""``StateMachine.state_hash`` in steps."""
+
+from __future__ import annotations
+
+from consensus.machines.adapter import Adapter
+from consensus.machines.machine_set import MachineSet
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.statemachine import Steps, digest_steps
+
+
+def state_hash_steps(adapter: Adapter) -> Steps[bytes]:
+    """Return the result of ``state_hash``. A method that the machine defines runs in one step."""
+    if adapter.own.state_hash:
+        return adapter.state_hash()
+    if isinstance(adapter, MethodAdapter):
+        own = adapter.own.snapshot
+        return (yield from digest_steps(own() if own else adapter.json_snapshot(share=False)))
+    return (yield from digest_steps(adapter.snapshot()))
