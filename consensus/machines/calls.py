@@ -149,7 +149,9 @@ def split_call(data: bytes) -> tuple[dict[str, Any], Hashable]:
         return {}, None
     try:
         text = data.decode()
-        if text.startswith(_START) and not (len(text) > CALL_DEPTH_MAX and nests_deeper(data, CALL_DEPTH_MAX)):
+        if text.startswith(_START) and not (
+            len(text) > CALL_DEPTH_MAX and nests_deeper(data, CALL_DEPTH_MAX)
+        ):
             scan = _scan if len(text) < LARGE_CHARACTERS else _scan_large
             arguments, end = scan(text, len(_START) - 1)
             return arguments, (text[end:], *arguments, *map(type, arguments.values()))

@@ -61,6 +61,8 @@ def _objects(values: Iterable[Any], codec: ValueCodec) -> Iterator[Any]:
         yield value
         if has_children(type(value), codec):
             try:
-                pending += [each for _, each in sample_of(value, codec) if type(each) not in SCALARS]
+                pending += [
+                    each for _, each in sample_of(value, codec) if type(each) not in SCALARS
+                ]
             except TypeError:  # the check of the state reports it
                 continue

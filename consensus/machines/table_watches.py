@@ -80,7 +80,9 @@ class _Watches:
         self._by_range: defaultdict[tuple[int, Read], _Sleepers] = defaultdict(set)
         self._task: asyncio.Task[None] | None = None
 
-    async def sleep(self, reads: Reads, changed: Callable[[int], Awaitable[int]], index: int) -> None:
+    async def sleep(
+        self, reads: Reads, changed: Callable[[int], Awaitable[int]], index: int
+    ) -> None:
         self._compare()
         own = {id(table) for table, _ in self._tables.values()}
         if self._others is None or not own.issuperset(reads):
@@ -124,7 +126,9 @@ class _Watches:
         before, others = self._tables, self._others
         attributes = attributes_of(self._machine)
         names = [name for name, value in attributes.items() if type(value) is Table]
-        self._tables = {name: (attributes[name], current_rows(attributes.pop(name))) for name in names}
+        self._tables = {
+            name: (attributes[name], current_rows(attributes.pop(name))) for name in names
+        }
         self._others = None
         if not (is_large(attributes, OTHER_OBJECTS_MAX) or changed_class_attributes(self._machine)):
             with contextlib.suppress(TypeError):

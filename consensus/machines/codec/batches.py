@@ -92,9 +92,9 @@ def _batch_of(
         for group in groups:
             if group.kind in (str, bytes, bytearray):
                 batch.weight += sum(map(len, group.objects)) // 32
-            elif group.kind is Table and not codec.canonical:
-                return None
-            elif group.kind in CONTAINERS and sum(map(len, group.objects)) > _WEIGHT_MAX:
+            elif (group.kind is Table and not codec.canonical) or (
+                group.kind in CONTAINERS and sum(map(len, group.objects)) > _WEIGHT_MAX
+            ):
                 return None
             elif group.kind not in SCALARS:
                 if group.kind not in CONTAINERS:

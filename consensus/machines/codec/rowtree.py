@@ -101,7 +101,11 @@ def differing_keys(one: Tree, other: Tree, nodes_max: int) -> set[Order] | None:
                 children = side.pop(at)[2]
                 side.update(zip(map(id, children), children, strict=True))
     texts = [
-        {id(text): key for _, keys, each in side.values() for key, text in zip(keys, each, strict=True)}
+        {
+            id(text): key
+            for _, keys, each in side.values()
+            for key, text in zip(keys, each, strict=True)
+        }
         for side in sides
     ]
     return {texts[n][at] for n in (0, 1) for at in texts[n].keys() - texts[1 - n].keys()}

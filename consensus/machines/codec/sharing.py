@@ -81,7 +81,9 @@ def find_shared(
             pending.pop()
         stored = {kind: codec.stored_type(kind) for kind in set(map(type, objects)) - SCALARS}
         types.update(stored.values())
-        wanted = {kind for kind in stored if kind in _MUTABLE_LEAVES or has_children(stored[kind], codec)}
+        wanted = {
+            kind for kind in stored if kind in _MUTABLE_LEAVES or has_children(stored[kind], codec)
+        }
         objects = [each for each in objects if type(each) in wanted] if wanted else []
         if codec.classes.machine in wanted:
             objects = [each for each in objects if id(each) not in codec.owner]
