@@ -96,7 +96,7 @@ class LargeWork:
     def apply_steps(
         self,
         apply: Callable[[Entry], Any],
-        decode: Callable[[bytes], Any] | None,
+        decode: Callable[[bytes, None], Any] | None,
         entries: Sequence[Entry],
     ) -> Steps[list[Any]]:
         """Do the work of ``apply_in_slices``; ``decoded`` returns the results of ``decode``."""
@@ -107,7 +107,7 @@ class LargeWork:
                 yield None
                 deadline_s = time.monotonic() + SLICE_S
             if len(entry.command) > LARGE_BYTES and decode:
-                yield (done := submit(decode, entry.command))
+                yield (done := submit(decode, entry.command, None))
                 self._decoded = entry.command, done
             if self.copies:
                 yield from self._wait_for_copies()
@@ -151,7 +151,8 @@ class LargeWork:
                 wait([copy])
 
     def _wait_for_copies(self) -> Steps[None]:
-        self._postponed = postponed = []
+        postponed: list[Callable[[], object]] = []
+        self._postponed = postponed
         try:
             yield from (each for each in self.copies if not each.done())
             self.finish_copies()
@@ -172,5 +173,9 @@ def _answer(answer: Future[Any], query: Callable[[], Any]) -> None:
         try:
             result = query()
         except Exception as error:
-            return answer.set_exception(error)
-        result.add_done_callback(pass_on) if type(result) is Future else answer.set_result(result)
+            answer.set_exception(error)
+            return
+        if type(result) is Future:
+            result.add_done_callback(pass_on)
+        else:
+            answer.set_result(result)

@@ -134,7 +134,8 @@ class _Watches:
             with contextlib.suppress(TypeError):
                 self._others = type(self._machine)._raftyard_methods.codec.dumps(attributes)
         if others is None or others != self._others or before.keys() != self._tables.keys():
-            return _wake(self.sleepers)
+            _wake(self.sleepers)
+            return
         for name, (table, rows) in self._tables.items():
             former, old = before[name]
             if former is not table or old is None or rows is None:
@@ -144,16 +145,18 @@ class _Watches:
 
     def _wake_readers(self, table: int, old: Rows, new: Rows) -> None:
         if (keys := rowtree.differing_keys(old.tree, new.tree, CHANGED_NODES_MAX)) is None:
-            return _wake(self.sleepers)
+            _wake(self.sleepers)
+            return
         if old.size != new.size:
             _wake(self._by_key.get((table, None), set()))
         for key in keys:
             _wake(self._by_key.get((table, (key, None)), set()))
         ordered = sorted(keys)
         for (other, read), sleepers in self._by_range.items():
-            if other == table and read and read[1] is not None:
-                if bisect_left(ordered, read[0]) < bisect_left(ordered, read[1]):
-                    _wake(sleepers)
+            if other != table or read is None or read[1] is None:
+                continue
+            if bisect_left(ordered, read[0]) < bisect_left(ordered, read[1]):
+                _wake(sleepers)
 
 
 def _wake(sleepers: _Sleepers) -> None:
