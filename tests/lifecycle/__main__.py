@@ -87,6 +87,7 @@ def run_all(options: argparse.Namespace) -> Iterator[Report]:
         for examples in subject.examples.values():
             examples.draw(next(seeds_of(options)) // SEEDS_PER_EXAMPLES)
     gc.freeze()
+    gc.set_threshold(20_000)
     running: set[Future[Report]] = set()
     with ProcessPoolExecutor(options.jobs, multiprocessing.get_context("fork")) as pool:
         for seed in seeds_of(options):
