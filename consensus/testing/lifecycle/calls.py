@@ -90,6 +90,9 @@ def attempt(run: Run, caller: Caller, call: Call) -> Call:
     except Violation:
         raise
     except (errors.CommandFailed, errors.Refused) as error:
+        name = run.subjects[call.machine].machine.__name__
+        if not call.is_command and str(error).startswith((f"{name}.{call.method}: ", "not a call")):
+            return call  # the member has refused the arguments, and the query has not run
         answer = Answer.of_error(error)
         if "its result" in str(error):  # the method ran, but this caller cannot receive its result
             answer = answer._replace(exact=None)

@@ -7,7 +7,7 @@ import inspect
 import re
 import types
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, cast
 
 from consensus.errors import ConfigError
 from consensus.machines.adapter import adapter_of
@@ -124,11 +124,9 @@ def derive(kind: Any, *methods: Callable[..., Any]) -> Any:
 
 def create_observed(release: Release) -> StateMachine:
     """Return a new machine that reports to its entry in ``OBSERVERS``."""
-    machine: StateMachine
     if not issubclass(class_of(release), MethodMachine):  # it has no adapter of its own
-        machine = create(release, _observed_class)
-        return machine
-    machine = release()
+        return cast(StateMachine, create(release, _observed_class))
+    machine = cast(StateMachine, create(release, lambda kind: kind))
     adapter = adapter_of(machine)
     for function in _reporting(type(adapter), lambda _: id(machine)):
         setattr(adapter, function.__name__, types.MethodType(function, adapter))
