@@ -57,7 +57,11 @@ plugins:
             extensions: [docs.tools.signatures]
             preload_modules: [consensus]
             docstring_section_style: list
-            docstring_options: {warn_missing_types: false, warn_unknown_params: false}
+            docstring_options:
+              returns_multiple_items: false
+              returns_named_value: false
+              warn_missing_types: false
+              warn_unknown_params: false
             group_by_category: false
             members_order: source
             merge_init_into_class: true

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dis
 import inspect
 import json
 import sqlite3
@@ -53,9 +54,9 @@ def _topic(key: str) -> Iterator[str]:
         yield "\n".join(["| name | is the same as |", "|---|---|", *aliases])
 
 
-def _selection(item: Any) -> dict[str, list[str]]:
+def _selection(item: Any) -> dict[str, Any]:
     """Select a class's own members, and those of bases that the reference does not describe."""
-    if not inspect.isclass(item):
+    if not (inspect.isclass(item) and is_definition(item)):
         return {}
     described = [base for base in item.__mro__[1:] if base in main_paths()]
     hidden = [
@@ -63,11 +64,24 @@ def _selection(item: Any) -> dict[str, list[str]]:
         for base in item.__mro__[1:]
         if is_definition(base) and not any(base in each.__mro__ for each in described)
     ]
-    names = {name for base in hidden for name in (*vars(base), *inspect.get_annotations(base))}
+    names = dict.fromkeys(name for owner in (item, *hidden) for name in _members(owner))
+    shown = [name for name in names if name[0] != "_" and name not in INTERNAL.get(item, ())]
     return {
-        "inherited_members": sorted(name for name in names if name[0] != "_"),
-        "filters": ["!^_", *(f"!^{name}$" for name in sorted(INTERNAL.get(item, ())))],
+        "members": shown,
+        "inherited_members": shown,
+        "show_bases": not set(item.__bases__) & set(hidden),
     }
+
+
+def _members(owner: type) -> list[str]:
+    """Return the names of a class's fields, methods, and attributes that its constructor sets."""
+    constructor = getattr(vars(owner).get("__init__"), "__code__", None)
+    assigned = [
+        each.argval
+        for each in (dis.get_instructions(constructor) if constructor else ())
+        if each.opname == "STORE_ATTR"
+    ]
+    return [*inspect.get_annotations(owner), *vars(owner), *assigned]
 
 
 def _options() -> Iterator[str]:
