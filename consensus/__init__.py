@@ -57,7 +57,7 @@ if TYPE_CHECKING:
     from consensus.machines.codec import InvalidValue, register_type
     from consensus.machines.durable import DurableMethodMachine
     from consensus.machines.machine_set import MachineSet
-    from consensus.methods import MethodMachine, Refused, command, query
+    from consensus.methods import MethodMachine, Refused, command, migration, query
     from consensus.node.node import Node
     from consensus.operations import Health
     from consensus.replica import Replica
@@ -70,6 +70,7 @@ if TYPE_CHECKING:
         Consistency,
         EngineStatus,
         Entry,
+        MachineVersion,
         Member,
         MemberChange,
         NodeId,
@@ -123,6 +124,7 @@ __all__ = [
     "LoggedCommand",
     "MachineCaller",
     "MachineSet",
+    "MachineVersion",
     "Member",
     "MemberChange",
     "MemberExists",
@@ -163,6 +165,7 @@ __all__ = [
     "command",
     "context",
     "events",
+    "migration",
     "observe",
     "proxy",
     "query",

@@ -46,6 +46,7 @@ __all__ = [
     "testing",
     "time",
     "uuid4",
+    "version",
 ]
 
 
@@ -165,6 +166,18 @@ def uuid4() -> UUID:
     return UUID(int=running_command("context.uuid4()").random().getrandbits(128), version=4)
 
 
+def version() -> int:
+    """Return the machine's active version: in a command, the one at its place in the log.
+
+    Example::
+
+        if context.version() >= 2:
+            self.sold += 1
+    """
+    adapter = running_call("context.version()").machine._raftyard_adapter
+    return int(adapter.versions.active)
+
+
 def emit(event: Any) -> None:
     """Send a copy of ``event`` to the machine's subscribers, unless the command raises.
 
@@ -176,8 +189,12 @@ def emit(event: Any) -> None:
 
 
 @contextmanager
-def testing(now: datetime = datetime(2030, 1, 1, tzinfo=UTC)) -> Iterator[UnitTest]:
+def testing(
+    now: datetime = datetime(2030, 1, 1, tzinfo=UTC), version: int | None = None
+) -> Iterator[UnitTest]:
     """Give commands that are called directly a fixed time and repeatable random numbers.
+
+    ``version`` replaces the machine's declared version as the result of ``context.version()``.
 
     Example::
 
@@ -186,7 +203,7 @@ def testing(now: datetime = datetime(2030, 1, 1, tzinfo=UTC)) -> Iterator[UnitTe
             test.advance(timedelta(hours=1))  # also runs the timers
         assert test.events == [order]
     """
-    test = UnitTest(now)
+    test = UnitTest(now, version=version)
     token = UNIT_TEST.set(test)
     try:
         yield test

@@ -4,5 +4,6 @@ from consensus.errors import Refused
 from consensus.machines.calls import encode_call
 from consensus.machines.decorators import command, query
 from consensus.machines.method_machine import MethodMachine
+from consensus.machines.versions import migration
 
-__all__ = ["MethodMachine", "Refused", "command", "encode_call", "query"]
+__all__ = ["MethodMachine", "Refused", "command", "encode_call", "migration", "query"]

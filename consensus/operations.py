@@ -133,6 +133,17 @@ class Operations(abc.ABC):
         """
 
     @abc.abstractmethod
+    async def activate_versions(self, timeout_s: float | None = None) -> dict[str, int]:
+        """Activate the declared version of each machine; return the active versions by name.
+
+        Classes with ``auto_activate=False`` wait for this call. It also repeats a migration that
+        has failed. Afterwards a release with an earlier version cannot be started.
+
+        Raises:
+            InvalidCommand: a member lacks the version, or a migration has failed.
+        """
+
+    @abc.abstractmethod
     async def skip_entry(self, index: int) -> None:
         """Let the group continue without the command at which members have halted or paused.
 
@@ -274,6 +285,7 @@ class BlockingOperations:
 
     backup = blocking(Operations.backup)
     read_log = blocking(Operations.read_log)
+    activate_versions = blocking(Operations.activate_versions)
     skip_entry = blocking(Operations.skip_entry)
     transfer_leadership = blocking(Operations.transfer_leadership)
     list_members = blocking(Operations.list_members)

@@ -97,6 +97,9 @@ class ClassOptions:
     adapter: Any = None
     halt_on_error: bool = False
     atomic: bool = False
+    version: int = 1
+    oldest_version: int = 1
+    auto_activate: bool = True
 
 
 @attrs.frozen(slots=True)

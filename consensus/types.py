@@ -259,6 +259,19 @@ class EngineStatus:
 
 
 @attrs.frozen(slots=True)
+class MachineVersion:
+    """The versions of a machine on one member.
+
+    Args:
+        active: the version that the group has activated, as far as the member has applied the log.
+        declared: the version of the member's class.
+    """
+
+    active: int
+    declared: int
+
+
+@attrs.frozen(slots=True)
 class NodeStatus:
     """The status of a node.
 
@@ -272,6 +285,7 @@ class NodeStatus:
         problems: what needs attention although the node runs, such as a state that differs from
             that of other members or cannot be stored.
         paused_index: index of the command at which the node is paused, or 0. ``problems`` says why.
+        versions: the versions of each method machine, by its name.
     """
 
     engine: EngineStatus
@@ -282,3 +296,4 @@ class NodeStatus:
     removed: bool = False
     problems: tuple[str, ...] = ()
     paused_index: int = 0
+    versions: Mapping[str, MachineVersion] = attrs.field(factory=dict, hash=False)

@@ -30,9 +30,19 @@ class StateDifferences:
                 self._found[name] = {
                     f"{machine}.{part}": _describe(at_index, index, machine, part)
                     for machine, part in _differing(at_index, programs, table.node_id, name)
+                    if not _is_left_over(at_index, table, name, machine, part)
                 }
         self._found = {name: found for name, found in self._found.items() if name in table.others}
         return {topic: text for found in self._found.values() for topic, text in found.items()}
+
+
+def _is_left_over(
+    hashes: Mapping[NodeId, StateHashes], table: ReportTable, other: NodeId, machine: str, part: str
+) -> bool:
+    """Return whether only one of two members has an attribute, and its class does not use it."""
+    reports = {table.node_id: table.own, other: table.others[other]}
+    holders = [report for member, report in reports.items() if part in hashes[member][machine]]
+    return len(holders) == 1 and part in holders[0].get("unused", {}).get(machine, ())
 
 
 def _differing(

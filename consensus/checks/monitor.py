@@ -27,6 +27,7 @@ from consensus.checks.programs import (
     changed_classes,
     changed_commands,
     describe_program,
+    unreadable_attributes,
 )
 from consensus.checks.replay import ReplayCheck
 from consensus.checks.reports import ReportTable, StateHashes
@@ -103,7 +104,10 @@ class Monitor:
             self.replay.load(directory, program)
         self.changed_commands = set(changed_commands(self._previous, program))
         self.problems.replace("class", dict(changed_classes(self._previous, program)))
-        for warning in changed_attributes(self._previous, program):
+        for warning in (
+            *changed_attributes(self._previous, program),
+            *unreadable_attributes(self._previous, self._adapters),
+        ):
             log.warning(warning)
 
     def observe(self, machine: str, adapter: MethodAdapter) -> MachineObserver | None:
@@ -217,6 +221,11 @@ class Monitor:
             if own["hashes"] and own["hashes"][-1][0] == hashes[0]:
                 self._report_changes(own["hashes"][-1][1], hashes[1])
             own["hashes"] = [*own["hashes"], hashes][-REPORTED_HASHES:]
+        own["unused"] = {
+            name: self._observers[each].unused
+            for name, each in self._adapters.items()
+            if each in self._observers
+        }
         own["trace"] = [(index, before, after) for index, _, before, after in self._traced]
         own["version"] += 1
         self._has_new_trace = False

@@ -71,6 +71,8 @@ class MachineObserver(AdapterObserver):
         self._outside = OutsideVariables(adapter.machine, commands, own)
         self.needs_log = False
         """Whether the log has data that a snapshot would lack."""
+        self.unused: list[str] = []
+        """The attributes of the last snapshot that the class never names."""
         self._unstorable = ""
         """Why the state cannot be stored, according to the status."""
         self._untold = ""
@@ -165,7 +167,8 @@ class MachineObserver(AdapterObserver):
             "store attributes in slots"
         )
         self._report("lost slots", problem if lost else "")
-        unused, new = map(", ".join, renamed_attributes(self._adapter.machine, state))
+        self.unused, missing = renamed_attributes(self._adapter.machine, state)
+        unused, new = ", ".join(self.unused), ", ".join(missing)
         problem = (
             f"the snapshot of {self._name} has {unused}, which the class does not use, and lacks "
             f"{new}, which now have their initial values. If an attribute was renamed, move its "

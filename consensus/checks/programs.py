@@ -2,19 +2,14 @@
 
 from __future__ import annotations
 
-import ast
-import functools
-import hashlib
-import inspect
-import sys
+import contextlib
 from collections.abc import Iterator, Mapping
-from types import CodeType
-from typing import Any, Final, NotRequired, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from consensus.machines.adapter import Adapter
 from consensus.machines.calls import Call
-from consensus.machines.code import has_stable_commands, own_functions
 from consensus.machines.durable import DurableAdapter
+from consensus.machines.fingerprints import fingerprint, has_changed
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.shapes import (
     Shape,
@@ -25,6 +20,7 @@ from consensus.machines.shapes import (
     shapes_of,
 )
 from consensus.machines.signatures import Method, matches_types
+from consensus.machines.versions import PREFIX
 
 FORMAT: Final = 2
 """Rises when a release of Raftyard changes what it reports or hashes. 0.2.0 has no such key."""
@@ -49,6 +45,7 @@ class MachineDescription(TypedDict):
     environment: NotRequired[str]
     capabilities: NotRequired[list[str]]
     format: NotRequired[int]
+    version: NotRequired[int]
     initial: NotRequired[dict[str, str]]
     """See ``initial_values``."""
 
@@ -76,6 +73,8 @@ def _describe_machine(adapter: Adapter) -> MachineDescription:
         if method.mark.kind == "command"
         for name in (method.name, *method.mark.former_names)
     }
+    for version in range(2, adapter.versions.declared + 1):
+        commands[f"{PREFIX}{version}"]["code"] = adapter.versions.code(version)
     classes = shapes_of(adapter.table.codec.classes)
     state = {} if adapter.is_durable or adapter.own.dump_state else adapter.dump_state()
     return {
@@ -83,6 +82,7 @@ def _describe_machine(adapter: Adapter) -> MachineDescription:
         "classes": classes,
         "initial": initial_values(state, adapter.table.codec.for_state_of(adapter.machine)),
         "format": FORMAT,
+        "version": adapter.versions.declared,
         "code": fingerprint(kind, "__init__"),
         "environment": str(adapter.store.environment())
         if isinstance(adapter, DurableAdapter)
@@ -121,6 +121,10 @@ def missing_part(program: Program, name: str, call: Call | None) -> str:
     command = commands.get(call.method)
     if command is None:
         return f"has no command {name}.{call.method}"
+    if call.method.startswith(PREFIX) and has_changed(
+        str(call.arguments.get("code")), command["code"]
+    ):
+        return f"has another migration for {name}.{call.method}"
     for argument, value in call.arguments.items():
         if command["arguments"] is not None and argument not in command["arguments"]:
             return f"has no argument {argument!r} in {name}.{call.method}"
@@ -152,63 +156,36 @@ def changed_attributes(before: Program, after: Program) -> Iterator[str]:
     """Yield a warning for each attribute whose initial value has changed."""
     for name in sorted(before.keys() & after.keys()):
         old, new = before[name].get("initial", {}), after[name].get("initial", {})
-        yield from changed_initial_values(name, old, new)
+        if before[name].get("version", 1) == after[name].get("version", 1):
+            yield from changed_initial_values(name, old, new)
+
+
+def unreadable_attributes(before: Program, adapters: Mapping[str, Adapter]) -> Iterator[str]:
+    """Yield a warning for each initial value that the machine's former version cannot read."""
+    for name in sorted(before.keys() & adapters.keys()):
+        adapter, former = adapters[name], before[name]
+        if not isinstance(adapter, MethodAdapter) or adapter.is_durable or adapter.own.dump_state:
+            continue
+        is_newer = adapter.versions.declared > former.get("version", 1)
+        for attribute, value in adapter.dump_state().items() if is_newer else ():
+            with contextlib.suppress(TypeError, ValueError):  # ``check_state`` reports it
+                if lack := missing_shape(adapter.table.codec.dumps(value), former["classes"]):
+                    yield (
+                        f"the former release {lack}, which __init__ puts into {name}.{attribute}, "
+                        "so it cannot read this member's snapshots. Create the value in the "
+                        "migration"
+                    )
 
 
 def changed_commands(one: Program, other: Program) -> Iterator[tuple[str, str]]:
-    """Yield the machine and the name of each command whose code differs between two programs."""
+    """Yield the machine and the name of each command whose code differs between two programs.
+
+    Commands of another version are expected to differ.
+    """
     for name in one.keys() & other.keys():
+        if one[name].get("version", 1) != other[name].get("version", 1):
+            continue
         ours, theirs = one[name]["commands"] or {}, other[name]["commands"] or {}
         for method in ours.keys() & theirs.keys():
             if has_changed(ours[method]["code"], theirs[method]["code"]):
                 yield name, method
-
-
-def fingerprint(machine: type, method: str) -> str:
-    """Return a hash of a method and of the functions that it names; see ``has_changed``.
-
-    Comments, layout, docstrings, annotations and the names of parameters do not count. Neither does
-    code with ``has_stable_commands``.
-    """
-    functions = own_functions(machine, [method])
-    codes = [each.__code__ for each in functions if not has_stable_commands(each.__module__)]
-    try:
-        kind, texts = "source", sorted(map(_source_text, codes))
-    except (OSError, SyntaxError):
-        kind, texts = sys.implementation.cache_tag, sorted(map(_bytecode_text, codes))
-    return f"{kind}:{hashlib.sha256(ascii(texts).encode()).hexdigest()[:16]}"
-
-
-def has_changed(one: str, other: str) -> bool:
-    """Return whether two fingerprints can be compared, and differ."""
-    return one != other and one.partition(":")[0] == other.partition(":")[0]
-
-
-@functools.lru_cache(maxsize=4096)
-def _source_text(code: CodeType) -> str:
-    """Return a function's syntax tree. ``ast.dump`` differs between versions of Python."""
-    source = inspect.getsource(code)
-    tree = ast.parse(f"if 1:\n{source}" if source[0].isspace() else source)
-    definition = next((each for each in ast.walk(tree) if isinstance(each, ast.FunctionDef)), tree)
-    body = definition.body[ast.get_docstring(definition) is not None :]
-    parameters = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
-
-    def reduced(node: Any) -> Any:
-        if isinstance(node, list):
-            return [reduced(each) for each in node]
-        if isinstance(node, ast.Name) and node.id in parameters:
-            return parameters.index(node.id)
-        if isinstance(node, ast.JoinedStr):  # some versions add empty parts
-            return reduced([each for each in node.values if getattr(each, "value", 0) != ""])
-        if not isinstance(node, ast.AST):
-            return node
-        fields = [each for each in ast.iter_fields(node) if each[1] not in (None, [])]
-        return type(node).__name__, [(k, reduced(v)) for k, v in fields if k != "annotation"]
-
-    return ascii(reduced(body))
-
-
-def _bytecode_text(value: Any) -> str:
-    if isinstance(value, CodeType):
-        return ascii([value.co_code, value.co_names, *map(_bytecode_text, value.co_consts)])
-    return ascii(sorted(map(ascii, value)) if isinstance(value, frozenset) else value)

@@ -12,7 +12,7 @@ import math
 import time
 from collections.abc import Collection, Mapping
 from pathlib import Path
-from typing import Any, Final, TypedDict
+from typing import Any, Final, NotRequired, TypedDict
 
 from consensus.checks.programs import Program
 from consensus.runtime.logs import get_logger
@@ -38,6 +38,8 @@ class MemberReport(TypedDict):
     """The latest hashes with their indexes."""
     trace: list[tuple[int, int, int]]
     """In checking mode: the latest commands' indexes, with checksums before and after them."""
+    unused: NotRequired[dict[str, list[str]]]
+    """The attributes of each machine that only a snapshot has, as after a rollback."""
 
 
 class ReportTable:
@@ -94,7 +96,7 @@ class ReportTable:
 
     def _merge(self, table: Mapping[str, Any]) -> None:
         for name, report in table["reports"].items():
-            if not report.keys() >= MemberReport.__required_keys__:
+            if not report.keys() >= {"version", "program", "hashes", "trace"}:
                 raise ValueError("a report is incomplete")
             if name == self.node_id:
                 if report["version"] > self.own["version"]:  # the clock was set back

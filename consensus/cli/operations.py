@@ -119,6 +119,17 @@ def skip(client: SyncClient, index: int | None, directories: tuple[Path, ...], f
     click.echo(f"warning: {notes.SKIP_WARNING}", err=True)
 
 
+@click.command()
+@with_client
+def activate(client: SyncClient) -> None:
+    """Activate the version that each machine declares, and run its migrations.
+
+    Afterwards a release with an earlier version cannot be started.
+    """
+    for name, version in client.activate_versions().items():
+        click.echo(f"{name}: version {version} is active")
+
+
 @click.command("transfer-leadership")
 @click.argument("name", required=False)
 @with_client
@@ -158,7 +169,15 @@ def status(client: SyncClient, as_json: bool) -> None:
 def _status_row(endpoint: str, fields: dict[str, Any]) -> list[str]:
     row = [str(fields.get(key, "")) for key in ("name", "role", "term", "leader", "applied_index")]
     state = fields.get("error") or fields.get("halted") or "; ".join(fields.get("problems", ()))
-    return [endpoint.removeprefix("http://"), *row, state.removeprefix(f"{endpoint} ") or "ok"]
+    versions = [
+        f"{name} {each['active']}"
+        + (f" (has {each['declared']})" if each["declared"] > each["active"] else "")
+        for name, each in fields.get("versions", {}).items()
+        if each["declared"] > 1
+    ]
+    state = state.removeprefix(f"{endpoint} ") or "ok"
+    state += f"; versions: {', '.join(versions)}" if versions else ""
+    return [endpoint.removeprefix("http://"), *row, state]
 
 
-COMMANDS = (status, backup, snapshot, skip, transfer_leadership, health)
+COMMANDS = (status, backup, snapshot, skip, activate, transfer_leadership, health)

@@ -135,7 +135,7 @@ class Resolver:
     def start(self, at_start: EngineStatus) -> None:
         """Begin the background work, after the engine has started."""
         if not self._engine.has_state:
-            self._spawn("join", partial(self._abstain_while_empty, at_start))
+            self._spawn("join", partial(self._vote_while_empty, at_start))
 
     def close_steps(self, delivered_index: int) -> Steps[None]:
         """Note that the rest of the log was not applied. No command may be applied afterwards."""
@@ -406,16 +406,23 @@ class Resolver:
                     break
             await asyncio.sleep(RETRY_S)
 
-    async def _abstain_while_empty(self, at_start: EngineStatus) -> None:
-        """Abstain where the leader is paused. It sends this member no state before the verdict."""
+    async def _vote_while_empty(self, at_start: EngineStatus) -> None:
+        """Vote where the leader is paused. It sends this member no state before the verdict."""
+        limit = at_start.log_index if self._notes.applied_max is None else self._notes.applied_max
+        voted: set[int] = {0}
         while True:
             await asyncio.sleep(ASK_INTERVAL_S)
             with contextlib.suppress(ConsensusError, ValueError):
                 if self._engine.has_state:
                     return
                 index = int(await self._engine.ask_leader(QUESTION, ASK_TIMEOUT_S))
-                if index > at_start.log_index and not self._engine.has_state:
+                if index in voted or self._engine.has_state:
+                    continue
+                if index > limit or self._awaits_verdict(index):
                     await self._abstain(index)
+                else:
+                    await self._vote_through_leader(index, Outcome.UNSURE)
+                voted.add(index)
 
     async def _abstain(self, index: int) -> None:
         """Promise not to apply a command before its verdict, which this member has not reached."""
@@ -424,9 +431,12 @@ class Resolver:
             self.marked.add(index)
             await wait_steps(self._store(self._notes.applied_max))
         if self._awaits_verdict(index):
-            # The leader proposes it, because a member without a state cannot.
-            vote = Vote(index, self._engine.node_id, Outcome.ABSTAINED)
-            await self._engine.ask_leader(QUESTION + vote.encode(), ASK_TIMEOUT_S)
+            await self._vote_through_leader(index, Outcome.ABSTAINED)
+
+    async def _vote_through_leader(self, index: int, outcome: Outcome) -> None:
+        """Let the leader propose a vote, because a member without a state cannot."""
+        vote = Vote(index, self._engine.node_id, outcome)
+        await self._engine.ask_leader(QUESTION + vote.encode(), ASK_TIMEOUT_S)
 
     async def _save_state(self, index: int) -> None:
         """Keep replays away from a failed command, which may not fail in the same way again."""

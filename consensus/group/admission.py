@@ -10,18 +10,20 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from typing import Final
+from typing import Any, Final
 
 from consensus.checks.exchange import Exchange
 from consensus.checks.programs import Program, missing_capabilities, missing_part
 from consensus.engine import Engine
-from consensus.errors import ConsensusError, InvalidCommand, ProposalDropped
+from consensus.errors import ConsensusError, InvalidCommand, ProposalDropped, ReadFailed
 from consensus.group import headers
 from consensus.group.consumers import CONSUMERS
 from consensus.machines.calls import Call, decode_call
 from consensus.machines.durable import DurableAdapter, durable_adapters
 from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.results import ErrorResult
 from consensus.machines.router import Router
+from consensus.machines.versions import is_activation, is_migration
 
 RETRY_S: Final = 0.05
 START_S: Final = 3.0
@@ -133,8 +135,13 @@ class Admission:
         self._setup_progress.set()
         self._setup_progress = asyncio.Event()
 
-    async def propose_setup(self, propose: Callable[[bytes], Awaitable[object]]) -> None:
-        """Propose setup commands until cancelled. Every member does; repetitions have no effect."""
+    async def propose_setup(
+        self, propose: Callable[[bytes], Awaitable[object]], catch_up: Callable[[], Awaitable[None]]
+    ) -> None:
+        """Propose setup commands until cancelled. Every member does; repetitions have no effect.
+
+        ``catch_up`` applies all committed commands, or raises ``ReadFailed``.
+        """
         await self._exchange.known.wait()
         self._known_at_s = time.monotonic()
         while True:
@@ -144,7 +151,11 @@ class Admission:
                 await self._setup_wanted.wait()
                 continue
             if command := self._next_setup_command():
-                await propose(command)
+                with contextlib.suppress(ReadFailed):
+                    if is_activation(command):  # a former release could not replay a needless one
+                        await catch_up()
+                    if command == self._next_setup_command():
+                        await propose(command)
             if command == self._next_setup_command():
                 await asyncio.sleep(RETRY_S)
 
@@ -169,13 +180,42 @@ class Admission:
     def _awaits_reports(self) -> bool:
         return self._known_at_s is None or time.monotonic() < self._known_at_s + REPORTS_S
 
-    def _setup_commands(self) -> list[bytes]:
-        """Return the first setup command of each machine that has one."""
-        return [
-            self._router.logged(name, command)
-            for name, adapter in durable_adapters(self._router.adapters).items()
-            for command in list(adapter.store.setup_commands())[:1]
-        ]
+    def _setup_commands(self, *, on_request: bool = False) -> list[bytes]:
+        """Return the next setup command of each machine: its scripts first, then its versions."""
+        router, commands = self._router, []
+        stores = durable_adapters(router.adapters)
+        for name, versions in router.versions.items():
+            # Checkpoints of release 0.2.0 do not record the use of a machine on disk.
+            is_new = name not in router.used and not router.adapters[name].position().index
+            activation = versions.pending_command(is_new=is_new, on_request=on_request)
+            is_held = activation is None and versions.active < versions.declared
+            scripts = stores[name].store.setup_commands() if name in stores and not is_held else []
+            pending = [activation, *scripts] if is_new else [*scripts, activation]
+            commands += [router.logged(name, each) for each in pending if each][:1]
+        return commands
+
+    async def activate(self, propose: Callable[[bytes], Awaitable[Any]]) -> None:
+        """Propose all setup commands, also those that wait for an operator.
+
+        Raises:
+            InvalidCommand: a member lacks a version, or a migration has failed.
+        """
+        while commands := self._setup_commands(on_request=True):
+            if silent := self._silent_members():
+                raise InvalidCommand(f"the program of member {silent[0]} is not known: start it")
+            if type(result := await propose(commands[0])) is ErrorResult:
+                raise InvalidCommand(str(result.get("refused") or result["failed"]["error"]))
+
+    def _silent_members(self) -> list[str]:
+        """Return the members that have never reported their programs."""
+        programs = self._exchange.table.programs()
+        return [each.id for each in self._engine.status().members if each.id not in programs]
 
     def _next_setup_command(self) -> bytes | None:
-        return next((each for each in self._setup_commands() if not self._refusals([each])), None)
+        """Return the first setup command that all members can apply."""
+        for command in self._setup_commands():
+            if not (
+                self._refusals([command]) or (is_migration(command) and self._silent_members())
+            ):
+                return command
+        return None

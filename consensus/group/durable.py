@@ -22,6 +22,7 @@ from consensus.errors import DataDamaged, StateUnavailable, StorageError
 from consensus.group.machine import GroupMachine
 from consensus.machines.durable import durable_adapters
 from consensus.machines.exceptions import UncertainFailure
+from consensus.machines.frames import used_machines
 from consensus.machines.results import load_result
 from consensus.runtime.logs import get_logger
 from consensus.runtime.threadpool import ThreadPool
@@ -122,6 +123,10 @@ class DurableGroupMachine(GroupMachine):
         checkpoint = read_checkpoint(directory)
         if checkpoint is not None and self._is_complete(checkpoint):
             run_steps(super().restore_steps(checkpoint.chunks, checkpoint.position))
+            used = map(self._router.current_name, used_machines(checkpoint.chunks))
+            self._router.used |= self._durable.intersection(used)
+            for name in self._router.used & self._router.versions.keys():
+                self._router.versions[name].check(self._router.versions[name].active)
             self._position, self._required = checkpoint.position, dict(checkpoint.required)
         elif checkpoint is not None:
             log.error("a machine has lost data that it had on disk", directory=str(directory))

@@ -25,7 +25,7 @@ from consensus.group.consumers import CONSUMERS
 from consensus.group.events import EventHistory
 from consensus.group.records import CallRecords
 from consensus.group.schedule import TIME, Schedule
-from consensus.group.snapshots import CALLS, EVENTS
+from consensus.group.snapshots import CALLS, EVENTS, VERSIONS, LinesSnapshot, read_lines
 from consensus.machines.adapter import Adapter, ReplaceState
 from consensus.machines.calls import decode_call
 from consensus.machines.codec import ValueCodec
@@ -292,6 +292,7 @@ class GroupMachine(StateMachine):
         if index == entry.index and not (applied and applied[0] is result):
             self.schedule.timers[name].remove(number)  # it would stop the group in each period
             log.error("a periodic timer has ended with a failed or skipped command", index=index)
+        self._router.used.update(self._router.adapters.keys() & {name})  # also if it has not run
         return result
 
     def _has_stored(self, name: str, index: int) -> bool:
@@ -387,7 +388,7 @@ class GroupMachine(StateMachine):
         return self._codecs.get(name, _PLAIN_CODEC)
 
     def snapshot(self) -> StateSnapshot:
-        if self.records or self.events or self.schedule:
+        if self.records or self.events or self.schedule or self._activated():
             return self._snapshot_without(())
         return self._router.snapshot()
 
@@ -395,7 +396,14 @@ class GroupMachine(StateMachine):
         sections = {CALLS: self.records.snapshot(), EVENTS: self.events.snapshot()}
         if self.schedule:
             sections[TIME] = self.schedule.snapshot(self._applied_ms)
+        if activated := self._activated():
+            sections[VERSIONS] = LinesSnapshot(lambda: activated)
         return self._router.snapshot(sections, omitted)
+
+    def _activated(self) -> list[tuple[str, int]]:
+        """Return the machines whose active version is not the first, with that version."""
+        versions = sorted(self._router.versions.items())
+        return [(name, each.active) for name, each in versions if each.active > 1]
 
     def restore(self, data: bytes) -> None:
         run_steps(self.restore_steps([data], Position()))
@@ -403,20 +411,35 @@ class GroupMachine(StateMachine):
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
         self._begun_index = position.index
         records, events = CallRecords(), EventHistory()
-        readers = {CALLS: records.load_steps, EVENTS: events.load_steps}
         schedule = Schedule(self._router, GroupTime())
-        readers[TIME] = schedule.load_steps
-        replace_states: ReplaceState = yield from self._router.prepare_restore(
-            chunks, position, readers
-        )
+        router, active = self._router, dict[str, int]()
+
+        def load_version(stored_name: str, version: int) -> None:
+            if (name := router.current_name(stored_name)) in router.versions:
+                router.versions[name].check(version)  # before the state is decoded
+                active[name] = version
+
+        readers = {
+            CALLS: records.load_steps,
+            EVENTS: events.load_steps,
+            TIME: schedule.load_steps,
+            VERSIONS: lambda lines: read_lines(lines, load_version),
+        }
+        replace_states: ReplaceState = yield from router.prepare_restore(chunks, position, readers)
         replace_states()
         self.schedule.replace(schedule)
+        for name, versions in router.versions.items():
+            versions.active = active.get(name, 1)
+            if name in router.used:
+                versions.check(versions.active)
         self._replaced(records, events, position)
 
     def discard(self) -> None:
         for adapter in self._router.adapters.values():
             adapter.discard()
         self._router.used = set()
+        for versions in self._router.versions.values():
+            versions.active = 1
         self._replay.cancel()
         self.schedule.replace(Schedule(self._router, GroupTime()))
         self._replaced(CallRecords(), EventHistory(), Position())

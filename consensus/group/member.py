@@ -36,9 +36,11 @@ from consensus.machines.machine_record import MachineRecord
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
+from consensus.machines.versions import Versions
 from consensus.runtime.logs import get_logger
 from consensus.runtime.threadpool import ThreadPool
 from consensus.statemachine import NodeContext, StateMachine, Steps
+from consensus.types import MachineVersion
 
 log = get_logger(__name__)
 
@@ -57,6 +59,10 @@ def _takes_calls(adapter: Adapter) -> bool:
         return isinstance(adapter, DurableAdapter) or not adapter.is_durable
     names = ("prepare_command", "apply", "apply_batch", "query", "snapshot")
     return all(getattr(type(adapter.machine), name) is getattr(MachineSet, name) for name in names)
+
+
+def _no_steps() -> Steps[None]:
+    yield from ()
 
 
 class GroupMember:
@@ -105,6 +111,7 @@ class GroupMember:
         self._failure: ConsensusError | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self._running: list[Adapter] = []
+        self._activated = asyncio.Event()
         self._resources = contextlib.ExitStack()
 
     async def wait_changed(self, name: str, after_index: int) -> int:
@@ -138,6 +145,19 @@ class GroupMember:
             if isinstance(adapter, MethodAdapter)
             for method, stats in adapter.stats.copy().items()
         }
+
+    def versions(self) -> dict[str, MachineVersion]:
+        """Return the versions of each method machine."""
+        return {name: each.status() for name, each in self._router.versions.items()}
+
+    def problems(self) -> list[str]:
+        """Return what the checks have found, and the migrations that have failed."""
+        failures = (each.problem() for each in self._router.versions.values())
+        return [
+            *self.monitor.problems.texts(),
+            *self.machine.events.problems(),
+            *filter(None, failures),
+        ]
 
     def members_are_current(self) -> bool:
         """Return whether all members can read the formats of this release."""
@@ -210,6 +230,11 @@ class GroupMember:
         )
         adapter.attach(context)
         adapter.remember_initial_state()
+        if isinstance(adapter, MethodAdapter):
+            router.versions[name] = adapter.versions = Versions(type(adapter.machine))
+            adapter.versions.active = 1
+            if not adapter.is_durable:  # a checkpoint follows soon
+                adapter.versions.attempted = self._activated.set
 
     def open_storage(self) -> None:
         """Open the states on disk. The engine must have locked the data directory."""
@@ -234,6 +259,7 @@ class GroupMember:
         between_batches: BetweenBatches,
         fail: Callable[[Exception], None],
         propose: Callable[[bytes], Awaitable[object]],
+        catch_up: Callable[[], Awaitable[None]],
     ) -> None:
         """Record the machines and start the background work, after the engine has started."""
 
@@ -258,7 +284,11 @@ class GroupMember:
         works = self.monitor.start(lambda: between_batches(self.machine.begin_hashing()))
         if isinstance(self.machine, DurableGroupMachine):
             works.append(partial(self._write_checkpoints, between_batches))
-            works.append(partial(self.admission.propose_setup, propose))
+        has_versions = any(each.declared > 1 for each in self._router.versions.values())
+        if has_versions:
+            works.append(partial(self._save_activations, between_batches))
+        if has_versions or isinstance(self.machine, DurableGroupMachine):
+            works.append(partial(self.admission.propose_setup, propose, catch_up))
             self.admission.update_setup()
         self._tasks = [asyncio.create_task(run(work)) for work in works]
 
@@ -312,6 +342,16 @@ class GroupMember:
             for adapter in self._router.adapters.values():
                 adapter.check_state()
             await self._engine.save_snapshot()
+
+    async def _save_activations(self, between_batches: BetweenBatches) -> None:
+        """Save the state after a migration, so that no later release has to run it again."""
+        while await self._activated.wait():
+            self._activated.clear()
+            self.admission.update_setup()
+            with contextlib.suppress(SnapshotFailed, TypeError):  # the monitor reports the cause
+                await between_batches(_no_steps())
+                if self._engine.data_directory is not None and not self.monitor.replayed_changes:
+                    await self._save_state(between_batches)
 
     async def _write_checkpoints(self, between_batches: BetweenBatches) -> None:
         cost_s = 0.0

@@ -11,6 +11,7 @@ from consensus.statemachine import StateSnapshot, Steps
 
 CALLS: Final = "$calls"
 EVENTS: Final = "$events"
+VERSIONS: Final = "$versions"
 LINE_ITEMS: Final = 200
 
 

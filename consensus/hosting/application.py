@@ -53,6 +53,7 @@ def describe(status: NodeStatus, notes: Sequence[str] = ()) -> dict[str, Any]:
         "applied_index": status.applied_index,
         "pending_proposals": status.pending_proposals,
         "halted": status.halted,
+        "versions": {name: attrs.asdict(each) for name, each in status.versions.items()},
         "paused_index": status.paused_index,
         "problems": list(status.problems),
         "members": [
@@ -81,6 +82,7 @@ class ClientApplication(MonitoringApplication):
             ("POST", "/snapshot"): self._snapshot,
             ("POST", "/leader"): self._transfer_leadership,
             ("POST", "/rebuild"): self._rebuild,
+            ("POST", "/activate"): self._activate_versions,
             ("POST", "/skip"): self._skip_entry,
             **self.routes,
         }
@@ -152,6 +154,10 @@ class ClientApplication(MonitoringApplication):
     async def _rebuild(self, request: Request) -> dict[str, Any]:
         await self._operations.rebuild(_timeout_s(request))
         return {"outcome": CHANGED}
+
+    async def _activate_versions(self, request: Request) -> dict[str, Any]:
+        versions = await self._operations.activate_versions(_timeout_s(request))
+        return {"outcome": CHANGED, "versions": versions}
 
     async def _skip_entry(self, request: Request) -> dict[str, Any]:
         if type(index := request.get("index")) is not int:

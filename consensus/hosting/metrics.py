@@ -111,6 +111,14 @@ def _member(runner: Runner) -> Iterator[Metric]:
         ("learners", "Members without a vote.", learners),
     ):
         yield GaugeMetricFamily(f"raftyard_{name}", text, value)
+    for kind, text in (
+        ("active", "The version that the group has activated."),
+        ("declared", "The version of this member's class."),
+    ):
+        family = GaugeMetricFamily(f"raftyard_machine_{kind}_version", text, labels=["machine"])
+        for machine, versions in status.versions.items():
+            family.add_metric([machine], getattr(versions, kind))
+        yield family
     yield CounterMetricFamily("raftyard_rebuilds", "Rebuilds from other members.", runner.rebuilds)
 
 

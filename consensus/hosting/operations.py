@@ -158,6 +158,11 @@ class LocalOperations(Operations):
         except TimeoutError:
             raise ReadFailed(f"the log was not read within {timeout_s:g} s") from None
 
+    async def activate_versions(self, timeout_s: float | None = None) -> dict[str, int]:
+        node = self._runner.node
+        await node.activate_versions(timeout_s or self._timeout_s)
+        return {name: each.active for name, each in node.group.versions().items()}
+
     async def skip_entry(self, index: int) -> None:
         node = self._runner.node
         if not node.stopped_at or node.engine.data_directory is None:

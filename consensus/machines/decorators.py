@@ -155,12 +155,14 @@ def _call_directly(machine: Any, mark: MethodMark, function: Function, call: Fun
     atomic = mark.is_atomic(type(machine))
     if RUNNING.get() is not None:  # a part of another machine, whose context it shares
         return adapter.invoke_directly(call, atomic) if mark.kind == "command" else call(machine)
+    test = UNIT_TEST.get()
+    adapter.versions.active = (test and test.version) or adapter.versions.declared
     if mark.kind == "query":
         return adapter.run_query(lambda: call(machine))
     running = RunningCommand(machine, direct_entry(), adapter.time)
     running.is_atomic = atomic
     result = Context().run(running.run, adapter.invoke_directly, call, atomic)
-    if test := UNIT_TEST.get():
+    if test:
         test.record(running)
     return result
 

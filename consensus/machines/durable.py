@@ -18,6 +18,7 @@ from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.method_machine import MethodMachine
 from consensus.machines.query_threads import QueryThreads
 from consensus.machines.results import dump_result, load_result
+from consensus.machines.versions import is_activation
 from consensus.runtime.threadpool import ThreadPool
 from consensus.statemachine import NodeContext, Step, Steps, note_failed_entry
 from consensus.types import Entry, Position
@@ -114,7 +115,7 @@ class DurableAdapter(MethodAdapter):
 
     def _apply_transaction(self, entries: Sequence[Entry], failure: Any = None) -> list[Any]:
         """Apply and commit the first entries; ``failure`` is the known result of the last one."""
-        results = []
+        results, version = [], self.versions.active
         self.store.begin_batch()
         try:
             for entry in entries:
@@ -126,6 +127,7 @@ class DurableAdapter(MethodAdapter):
             self._commit(entries[: len(results)], results)
         except BaseException as error:
             self.store.abort_batch()
+            self.versions.active = version
             if isinstance(error, UncertainError):  # from the commit
                 raise self._uncertain_failure(error, decode_call(entry.command)) from None
             if not isinstance(error, RolledBack) or is_known:
@@ -176,6 +178,9 @@ class DurableAdapter(MethodAdapter):
         for entry in entries:
             result, events = self._stored.pop(entry.index, (None, ()))
             results.append(load_result(result, None))
+            if is_activation(entry.command) and (result or "").isdigit():
+                self.versions.check(int(result or 0))
+                self.versions.active = int(result or 0)
             if events:
                 super().publish(entry.index, events)
         return results

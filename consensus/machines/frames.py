@@ -2,7 +2,8 @@
 
 The first frame is a header with the version and the names of the sections. Each section is the
 snapshot of a machine, followed by an empty frame. Version 2 also has sections of the framework,
-whose names begin with ``$``.
+whose names begin with ``$``. Version 3 has sections that release 0.2.0 would ignore, so that it
+refuses the snapshot.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ FORMAT: Final = "MachineSet"
 FRAME_BYTES: Final = 32 * 1024
 FRAME_BYTES_MAX: Final = 252 * 1024
 _LENGTH: Final = struct.Struct("<I")
+_SECTIONS_OF_VERSION_2: Final = frozenset({"$calls", "$events"})
 _MAGIC: Final = f'["{FORMAT}", '.encode()
 
 
@@ -49,7 +51,8 @@ class FramedSnapshot(StateSnapshot):
         return chain.from_iterable(each.freeze_steps() for each in self._sections.values())
 
     def chunks(self) -> Iterator[bytes]:
-        version = 2 if any(name.startswith("$") for name in self._sections) else 1
+        own = {name for name in self._sections if name.startswith("$")}
+        version = 3 if own - _SECTIONS_OF_VERSION_2 else 2 if own else 1
         yield _frame(json.dumps([FORMAT, version, list(self._sections), self._used]).encode())
         for snapshot in self._sections.values():
             # Frames have a fixed size, so that equal states have equal bytes on all members.
@@ -86,7 +89,7 @@ def read_sections(chunks: Iterable[bytes]) -> Iterator[Section]:
         return
     frames = _read_frames(whole)
     _, version, names, used, *_ = json.loads(next(frames))
-    if version not in (1, 2):
+    if version not in (1, 2, 3):
         raise ValueError(f"a snapshot of version {version} needs a later release of Raftyard")
     for name in names:
         section = iter(frames.__next__, b"")
@@ -95,6 +98,12 @@ def read_sections(chunks: Iterable[bytes]) -> Iterator[Section]:
             pass
     for _ in rest:  # the source verifies its checksum at the end
         pass
+
+
+def used_machines(chunks: Iterable[bytes]) -> list[str]:
+    """Return the machines that have applied a command, also those without a section."""
+    _, _, _, used, *_ = json.loads(next(_read_frames(chunks)))
+    return list(used)
 
 
 def _frame(data: bytes | bytearray) -> bytes:

@@ -8,6 +8,7 @@ They exist for overrides that call ``super()``, and for unit tests.
 from __future__ import annotations
 
 import contextlib
+import copy
 import functools
 import traceback
 from collections import defaultdict
@@ -52,6 +53,7 @@ from consensus.machines.state import (
     set_state,
 )
 from consensus.machines.unknown_calls import refuse_logged_call
+from consensus.machines.versions import Versions
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import (
     BytesSnapshot,
@@ -127,6 +129,7 @@ class MethodAdapter(Adapter):
         self.table: MethodTable = type(machine)._raftyard_methods
         self.observer = AdapterObserver()
         self.time = GroupTime()
+        self.versions = Versions(type(machine))
         self.stats: defaultdict[str, CommandStats] = defaultdict(CommandStats)
         self._apply_one = self._run_own_apply if self.own.apply else self.apply_call
         self.ordinary_errors: tuple[type[Exception], ...] = ()
@@ -143,6 +146,7 @@ class MethodAdapter(Adapter):
 
     def for_copy(self, machine: Any) -> Self:
         adapter = type(self)(machine, self.create)
+        adapter.versions = copy.copy(self.versions)
         object.__setattr__(machine, "_raftyard_adapter", adapter)
         return adapter
 

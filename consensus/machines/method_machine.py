@@ -9,10 +9,12 @@ from typing import Any, ClassVar, Self, cast
 import attrs
 
 from consensus.machines.adapter import adapter_of
+from consensus.machines.decorators import command
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.running import RUNNING, RunningCommand
+from consensus.machines.running import RUNNING, RunningCommand, running_command
 from consensus.machines.signatures import MethodTable
 from consensus.machines.state import get_state, isolate_class_attributes
+from consensus.machines.versions import PREFIX, migrations_of
 from consensus.statemachine import Hashes, StateMachine, StateSnapshot, Step, Steps
 from consensus.types import Entry, Position
 
@@ -29,6 +31,16 @@ class _RunningEntry:
 
 def _adapter(machine: MethodMachine) -> MethodAdapter:
     return cast(MethodAdapter, adapter_of(machine))
+
+
+def _activation(version: int) -> Any:
+    def activate(self: MethodMachine, code: str) -> int:
+        """Activate a version. Members call this themselves."""
+        adapter, index = _adapter(self), running_command("an activation").entry.index
+        return adapter.versions.activate(self, version, code, index, adapter.reset)
+
+    activate.__name__ = f"{PREFIX}{version}"
+    return command(atomic=True)(activate)
 
 
 class MethodMachine(StateMachine, adapter=MethodAdapter):
@@ -57,6 +69,11 @@ class MethodMachine(StateMachine, adapter=MethodAdapter):
     equally on all members. Two class arguments change this, as in
     ``class Ledger(MethodMachine, atomic=True)``: ``atomic`` undoes the changes, and
     ``halt_on_error`` halts the members at every exception except ``Refused``.
+
+    A release that changes the effect of commands or the form of the state declares a higher
+    ``version``; see ``migration`` and ``context.version``. The group activates it when all members
+    have it, or with ``auto_activate=False`` on an operator's command. ``oldest_version`` is the
+    oldest version whose commands and state the class can still handle.
     """
 
     __slots__ = ("_raftyard_adapter",)
@@ -75,13 +92,28 @@ class MethodMachine(StateMachine, adapter=MethodAdapter):
         return machine
 
     def __init_subclass__(
-        cls, *, halt_on_error: bool | None = None, atomic: bool | None = None, **options: Any
+        cls,
+        *,
+        halt_on_error: bool | None = None,
+        atomic: bool | None = None,
+        version: int | None = None,
+        oldest_version: int | None = None,
+        auto_activate: bool | None = None,
+        **options: Any,
     ) -> None:
         super().__init_subclass__(**options)
-        if halt_on_error is not None:
-            cls._raftyard_options = attrs.evolve(cls._raftyard_options, halt_on_error=halt_on_error)
-        if atomic is not None:
-            cls._raftyard_options = attrs.evolve(cls._raftyard_options, atomic=atomic)
+        arguments: dict[str, Any] = {
+            "halt_on_error": halt_on_error,
+            "atomic": atomic,
+            "version": version,
+            "oldest_version": oldest_version,
+            "auto_activate": auto_activate,
+        }
+        given = {name: value for name, value in arguments.items() if value is not None}
+        cls._raftyard_options = attrs.evolve(cls._raftyard_options, **given)
+        migrations_of(cls)  # raises for wrong declarations
+        for number in range(2, cls._raftyard_options.version + 1):
+            setattr(cls, f"{PREFIX}{number}", _activation(number))
         cls._raftyard_methods = MethodTable(cls, json_only=cls._raftyard_options.adapter.json_only)
 
     @classmethod

@@ -19,6 +19,7 @@ from consensus.machines.frames import FORMAT, FramedSnapshot, read_sections
 from consensus.machines.machine_record import MachineRecord
 from consensus.machines.results import refusal_result
 from consensus.machines.unknown_calls import UnknownCall
+from consensus.machines.versions import Versions
 from consensus.statemachine import MachineIdentity, StateSnapshot, Steps
 from consensus.types import Entry, Position
 
@@ -56,6 +57,8 @@ class Router:
         """The name of that machine in snapshots that it has written alone."""
         self._names: dict[bytes, str] = {}
         self.skipped: frozenset[str] = frozenset()
+        self.versions: dict[str, Versions] = {}
+        """Those of the method machines, once they belong to a node."""
         self.used: set[str] = set()
         """Machines that have applied a command. A member may lack the others."""
 
@@ -85,6 +88,11 @@ class Router:
             self.former_name = self.adapters[self.unnamed].default_name
         if record.is_set:
             self.check_recorded(record.commands)
+
+    def current_name(self, stored: str) -> str:
+        """Return the name of the machine that a snapshot calls ``stored``."""
+        is_former = stored not in self.adapters and stored in ("", self.former_name)
+        return self.default() if is_former else stored
 
     def check_recorded(self, recorded: Mapping[str, Sequence[str]]) -> None:
         """Raise ``StorageError`` unless this router has the machines that a set has recorded."""
@@ -187,7 +195,10 @@ class Router:
             UnknownCall: this member lacks the machine.
         """
         if name in self.adapters:
-            self.used.add(name)
+            if name not in self.used:
+                self.used.add(name)
+                if name in self.versions:
+                    self.versions[name].begin(entries[0])
             return (yield from self.adapters[name].apply_steps(entries))
         if name in self.skipped:
             return [refusal_result(f"skipped: there is no machine {name!r}")] * len(entries)
@@ -216,9 +227,7 @@ class Router:
         """Read a snapshot in steps; return the function that replaces all states in one step."""
         prepared, used = [], set()
         for section in read_sections(chunks):
-            name = section.name
-            if name not in self.adapters and name in ("", self.former_name):
-                name = self.default()
+            name = self.current_name(section.name)
             if name in self.adapters:
                 steps = self.adapters[name].prepare_restore(section.chunks, position)
                 prepared.append((yield from steps))

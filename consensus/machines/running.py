@@ -122,6 +122,7 @@ class UnitTest:
     now: datetime
     events: list[Any] = attrs.Factory(list)
     indexes: Iterator[int] = attrs.field(factory=lambda: itertools.count(1), repr=False)
+    version: int | None = None
     _timers: dict[int, tuple[Any, Timers]] = attrs.field(factory=dict, init=False, repr=False)
 
     def record(self, running: RunningCommand) -> None:

@@ -12,6 +12,7 @@ from __future__ import annotations
 from consensus.machines.calls import Call
 from consensus.machines.results import refusal_result
 from consensus.machines.signatures import MethodTable
+from consensus.machines.versions import PREFIX, missing_version
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import NodeContext
 
@@ -39,6 +40,9 @@ def refuse_logged_call(
     if call.method in context.skipped_calls:
         log.warning("skipped a logged call", call=call.method, reason=reason)
         return refusal_result(f"skipped: {reason}")
+    if call.checked and call.method.startswith(PREFIX):
+        version = call.method.removeprefix(PREFIX)
+        raise UnknownCall(missing_version(methods.machine.__name__, version))
     if call.checked or _was_known(call, methods, context):
         if methods.get(call.method) is None:
             declaration = f'@command(renamed_from="{call.method}")'

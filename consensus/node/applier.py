@@ -139,8 +139,8 @@ class Applier:
     async def stop(self) -> None:
         """Apply no further batch, and record that for the next start. The engine still runs."""
         self._is_stopping = True
-        with contextlib.suppress(ConsensusError):  # the node has halted, or the disk has failed
-            if self._progress is not None and not self._failed:
+        with contextlib.suppress(ConsensusError):  # the disk has failed
+            if self._progress is not None:
                 await wait_steps(self._resolver.close_steps(self.delivered_index))
 
     def close(self) -> None:

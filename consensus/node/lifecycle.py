@@ -154,7 +154,12 @@ class NodeLifecycle:
             self._prepare_command = group.machine.prepare_command
         await self.engine.start(self)
         self._open_storage()
-        group.start(self._applier.run_between_batches, self._task_failed, self._propose_setup)
+        group.start(
+            self._applier.run_between_batches,
+            self._task_failed,
+            self._propose_setup,
+            lambda: self._reads.wait(READ_TIMEOUT_S),
+        )
         if self._running and group.is_compared:
             self._timekeeper.start(self._task_failed, self.timers.run)
         with contextlib.suppress(ConsensusError):  # the node has halted
@@ -234,10 +239,10 @@ class NodeLifecycle:
             removed=self._removed,
             problems=(
                 *filter(None, [self._resolver.problem()]),
-                *self.group.monitor.problems.texts(),
-                *self.group.machine.events.problems(),
+                *self.group.problems(),
             ),
             paused_index=self._resolver.paused_index,
+            versions=self.group.versions(),
         )
 
     def watch_status(self) -> AsyncIterator[EngineStatus]:

@@ -340,6 +340,15 @@ class Node(NodeLifecycle):
         await self.read_index(timeout_s)
         return step_ms / 1000
 
+    async def activate_versions(self, timeout_s: float = PROPOSE_TIMEOUT_S) -> None:
+        """Activate the declared version of each machine; see ``Replica.activate_versions``."""
+
+        async def propose(command: bytes) -> Any:
+            return (await self.propose(command, timeout_s)).result
+
+        await self.read_index(timeout_s)
+        await self._admission.activate(propose)
+
     async def change_membership(
         self, changes: Sequence[MemberChange], timeout_s: float = CHANGE_TIMEOUT_S
     ) -> None:

@@ -120,6 +120,12 @@ class RemoteOperations(Operations):
         answer = await self._on_any_member(read, timeout_s, ready=False)
         return [*map(LoggedCommand.from_json, answer["entries"])]
 
+    async def activate_versions(self, timeout_s: float | None = None) -> dict[str, int]:
+        def activate(endpoint: str, left_s: float) -> Awaitable[Answer]:
+            return self._post(endpoint, "/activate", {}, left_s)
+
+        return dict((await self._on_any_member(activate, timeout_s, ready=True))["versions"])
+
     async def skip_entry(self, index: int) -> None:
         requests = [self._post(each, "/skip", {"index": index}, None) for each in self._endpoints]
         answers = await asyncio.gather(*requests, return_exceptions=True)

@@ -3,11 +3,18 @@
 from __future__ import annotations
 
 import dataclasses
+import errno
 from datetime import date
 from typing import Any
 
 from consensus import MachineSet, MethodMachine, Refused, command, query
 from statemachines import Counter, Locks
+
+
+def _failure(text: str) -> Exception:
+    error = MemoryError(text)
+    error.__cause__ = OSError(errno.EIO, "Input/output error")
+    return error
 
 
 @dataclasses.dataclass(frozen=True)
@@ -39,7 +46,7 @@ class Shop(MethodMachine):
 
     @command
     def fail(self, text: str, halt: bool = False) -> None:
-        raise (MemoryError if halt else KeyError)(text)
+        raise _failure(text) if halt else KeyError(text)
 
     @command
     def keep_range(self) -> None:

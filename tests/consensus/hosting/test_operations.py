@@ -122,6 +122,12 @@ class Command:
         lines = self.run("log", "--json", "--command", where.command).splitlines()
         return [LoggedCommand.from_json(json.loads(line)) for line in lines]
 
+    def activate_versions(self):
+        return {
+            name: int(each)
+            for name, each in re.findall(r"(\w+): version (\d+)", self.run("activate"))
+        }
+
     def skip_entry(self, index):
         self.run("skip", index)
 
@@ -230,6 +236,8 @@ def test_each_operation_through_each_host(operated, hosts, tmp_path):
 
     with group.raises(InvalidCommand, "has stopped at no command"):
         group.skip_entry(1)
+
+    assert group.activate_versions() == {"Notes": 1}
 
     group.rebuild()
     wait_until_sync(group.health, 30, "a is healthy")

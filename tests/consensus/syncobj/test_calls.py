@@ -111,7 +111,7 @@ def test_slow_constructor_does_not_overwrite_restored_state(nodes: Nodes) -> Non
 
 def test_address_or_directory_in_use_is_reported(nodes: Nodes) -> None:
     nodes.start(0).waitReady()
-    with pytest.raises(SyncObjException, match="directory of its own"):
+    with pytest.raises(SyncObjException, match="use another directory"):
         nodes.start(0)
     with pytest.raises(SyncObjException, match="BindError"):
         nodes.start(0, journalFile=None, maxBindRetries=1).waitBinded()

@@ -30,7 +30,7 @@ from consensus import (
 )
 from consensus.engines.pysyncobj import PySyncObjEngine, serializer, unreachable
 from consensus.testing import RecordingMachine
-from tests.consensus.links import PeerLink
+from tests.consensus.links import Link
 from tests.interop import free_ports
 from tests.waiting import wait_until
 
@@ -208,7 +208,7 @@ async def test_an_isolated_leader_steps_down_and_its_proposals_are_dropped(
         for one in NAMES:
             for other in NAMES:
                 if group.members[one] > group.members[other]:  # this one dials
-                    link = await stack.enter_async_context(PeerLink(group.members[other]))
+                    link = await stack.enter_async_context(Link(group.members[other]))
                     links[frozenset((one, other))] = link
         for name in NAMES:
             dial = {

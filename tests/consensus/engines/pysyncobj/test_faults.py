@@ -16,7 +16,7 @@ import pytest
 from consensus import ConsensusError, Node, ProposalDropped
 from consensus.engines.pysyncobj import PySyncObjEngine
 from consensus.testing import RecordingMachine
-from tests.consensus.links import PeerLink
+from tests.consensus.links import Link
 from tests.interop import free_ports
 from tests.waiting import wait_until
 
@@ -34,7 +34,7 @@ class Trial:
         self.directory = directory
         ports = free_ports(3)
         self.members = {name: f"127.0.0.1:{port}" for name, port in zip(NAMES, ports, strict=True)}
-        self.links: dict[frozenset[str], PeerLink] = {}
+        self.links: dict[frozenset[str], Link] = {}
         self.nodes: dict[str, Node] = {}
         self.applied: dict[bytes, int] = {}
         self.dropped: set[bytes] = set()
@@ -46,7 +46,7 @@ class Trial:
         for one in NAMES:
             for other in NAMES:
                 if self.members[one] > self.members[other]:  # this one dials
-                    link = await stack.enter_async_context(PeerLink(self.members[other]))
+                    link = await stack.enter_async_context(Link(self.members[other]))
                     self.links[frozenset((one, other))] = link
 
     async def start(self, name: str) -> None:

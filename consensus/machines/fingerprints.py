@@ -1,0 +1,63 @@
+"""Hashes of a method's code, which show whether two programs run the same."""
+
+from __future__ import annotations
+
+import ast
+import functools
+import hashlib
+import inspect
+import sys
+from types import CodeType
+from typing import Any
+
+from consensus.machines.code import has_stable_commands, own_functions
+
+
+def fingerprint(machine: type, method: str) -> str:
+    """Return a hash of a method and of the functions that it names; see ``has_changed``.
+
+    Comments, layout, docstrings, annotations and the names of parameters do not count. Neither does
+    code with ``has_stable_commands``.
+    """
+    functions = own_functions(machine, [method])
+    codes = [each.__code__ for each in functions if not has_stable_commands(each.__module__)]
+    try:
+        kind, texts = "source", sorted(map(_source_text, codes))
+    except (OSError, SyntaxError):
+        kind, texts = sys.implementation.cache_tag, sorted(map(_bytecode_text, codes))
+    return f"{kind}:{hashlib.sha256(ascii(texts).encode()).hexdigest()[:16]}"
+
+
+def has_changed(one: str, other: str) -> bool:
+    """Return whether two fingerprints can be compared, and differ."""
+    return one != other and one.partition(":")[0] == other.partition(":")[0]
+
+
+@functools.lru_cache(maxsize=4096)
+def _source_text(code: CodeType) -> str:
+    """Return a function's syntax tree. ``ast.dump`` differs between versions of Python."""
+    source = inspect.getsource(code)
+    tree = ast.parse(f"if 1:\n{source}" if source[0].isspace() else source)
+    definition = next((each for each in ast.walk(tree) if isinstance(each, ast.FunctionDef)), tree)
+    body = definition.body[ast.get_docstring(definition) is not None :]
+    parameters = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
+
+    def reduced(node: Any) -> Any:
+        if isinstance(node, list):
+            return [reduced(each) for each in node]
+        if isinstance(node, ast.Name) and node.id in parameters:
+            return parameters.index(node.id)
+        if isinstance(node, ast.JoinedStr):  # some versions add empty parts
+            return reduced([each for each in node.values if getattr(each, "value", 0) != ""])
+        if not isinstance(node, ast.AST):
+            return node
+        fields = [each for each in ast.iter_fields(node) if each[1] not in (None, [])]
+        return type(node).__name__, [(k, reduced(v)) for k, v in fields if k != "annotation"]
+
+    return ascii(reduced(body))
+
+
+def _bytecode_text(value: Any) -> str:
+    if isinstance(value, CodeType):
+        return ascii([value.co_code, value.co_names, *map(_bytecode_text, value.co_consts)])
+    return ascii(sorted(map(ascii, value)) if isinstance(value, frozenset) else value)

@@ -1,0 +1,214 @@
+"""Versions of a method machine: which one is active, and the commands that activate the next.
+
+A class with ``version=3`` gets the commands ``activate_version_2`` and ``activate_version_3``. The
+group logs no command that some member lacks, so an activation waits for the end of a rolling
+upgrade. The scripts of a SQL machine are commands of the same kind.
+"""
+
+from __future__ import annotations
+
+import inspect
+import re
+import traceback
+from collections.abc import Callable
+from typing import Any, Final, TypeVar
+
+from consensus.errors import Refused, StorageError, UncertainError
+from consensus.machines.calls import Call
+from consensus.machines.exceptions import Origin, origin_of
+from consensus.machines.fingerprints import fingerprint, has_changed
+from consensus.runtime.logs import get_logger, without_message
+from consensus.types import Entry, MachineVersion
+
+log = get_logger("consensus.methods")
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+PREFIX: Final = "activate_version_"
+_NEW: Final = "new"
+"""Replaces the fingerprint of a migration in the first command of a new machine."""
+_MIGRATION: Final = "_raftyard_migration"
+_ACTIVATION: Final = re.compile(rb'"method":"activate_version_\d+"\}\Z')
+
+
+def migration(version: int) -> Callable[[F], F]:
+    """Mark the method that changes the state of the version before into that of ``version``.
+
+    It runs once, at the same index on all members, like an atomic command. If it raises, nothing
+    changes, and the version before stays active. A new group runs no migration.
+
+    Example::
+
+        class Shop(MethodMachine, version=2):
+            @migration(2)
+            def count_orders(self) -> None:
+                self.sold = len(self.orders)
+    """
+    if type(version) is not int or version < 2:
+        raise TypeError("write @migration(2), with the version that the migration leads to")
+
+    def decorate(function: F) -> F:
+        setattr(function, _MIGRATION, version)
+        return function
+
+    return decorate
+
+
+def migrations_of(kind: Any) -> dict[int, str]:
+    """Return the name of the migration to each version.
+
+    Raises:
+        TypeError: the class arguments and the migrations do not fit together.
+    """
+    options, found = kind._raftyard_options, dict[int, str]()
+    numbers = (options.oldest_version, options.version)
+    if (
+        any(type(each) is not int for each in numbers)
+        or not 1 <= numbers[0] <= numbers[1] <= 10_000
+    ):
+        raise TypeError(
+            f"{kind.__name__} needs whole numbers with 1 <= oldest_version <= version <= 10000"
+        )
+    members = {name: each for base in reversed(kind.__mro__) for name, each in vars(base).items()}
+    for name, member in members.items():
+        if inspect.isfunction(member) and (version := getattr(member, _MIGRATION, 0)):
+            if version > options.version:
+                raise TypeError(
+                    f"{name} migrates to version {version}: declare that version, as in "
+                    f"class {kind.__name__}(MethodMachine, version={version})"
+                )
+            if found.setdefault(version, name) != name:
+                raise TypeError(f"{found[version]} and {name} both migrate to version {version}")
+    return found
+
+
+def is_activation(command: bytes) -> bool:
+    """Return whether a logged call activates a version."""
+    return _ACTIVATION.search(command[-40:]) is not None
+
+
+def is_migration(command: bytes) -> bool:
+    """Return whether a logged call activates a version of a machine that has been used."""
+    return is_activation(command) and f'"code":"{_NEW}"'.encode() not in command
+
+
+class MigrationChanged(UncertainError):
+    """The log activates a version with another migration than this program has."""
+
+
+class Versions:
+    """The versions of one machine of the class ``kind``. Without a node, the newest is active."""
+
+    def __init__(self, kind: Any) -> None:
+        options = kind._raftyard_options
+        self._kind = kind
+        self.declared: int = options.version
+        self.oldest: int = options.oldest_version
+        self.is_automatic: bool = options.auto_activate
+        self.active: int = self.declared
+        self._migrations = migrations_of(kind) if self.declared > 1 else {}
+        self._first_index = 0
+        self._failure = 0, ""
+        """The version whose migration has failed since this start, and where."""
+        self.attempted: Callable[[], None] = lambda: None
+        """Called after each attempt to activate a version, in the thread of the commands."""
+
+    def status(self) -> MachineVersion:
+        return MachineVersion(self.active, self.declared)
+
+    def pending_command(self, *, is_new: bool, on_request: bool = False) -> bytes | None:
+        """Return the command that activates the next version, if it is due.
+
+        Args:
+            is_new: the machine has applied no command.
+            on_request: an operator has asked for it.
+        """
+        version = self.declared if is_new else self.active + 1
+        is_due = is_new or (self.is_automatic and self._failure[0] != version)
+        if self.active >= self.declared or not (is_due or on_request):
+            return None
+        arguments = {"code": _NEW if is_new else self.code(version)}
+        return Call(f"{PREFIX}{version}", arguments, checked=True, atomic=True).encode(None)
+
+    def code(self, version: int) -> str:
+        """Return the fingerprint of the migration to ``version``."""
+        name = self._migrations.get(version)
+        return fingerprint(self._kind, name) if name else "source:none"
+
+    def begin(self, first: Entry) -> None:
+        """Note the first command of the machine; raise ``StorageError`` if it is too old."""
+        self._first_index = first.index
+        if is_migration(first.command) or not is_activation(first.command):
+            self.check(self.active)
+
+    def check(self, version: int) -> None:
+        """Raise ``StorageError`` unless this release can use the data of ``version``."""
+        name = self._kind.__name__
+        if version > self.declared:
+            raise StorageError(missing_version(name, version))
+        if version < self.oldest:
+            raise StorageError(
+                f"the data are of version {version} of {name}, and this release needs at least "
+                f"version {self.oldest}. First run a release that can migrate them, and stop it "
+                "cleanly"
+            )
+
+    def activate(
+        self, machine: Any, version: int, code: str, index: int, reset: Callable[[], None]
+    ) -> int:
+        """Do the work of the command at ``index``, and return the active version.
+
+        Several members may have proposed it. ``reset`` gives the machine its initial state.
+        """
+        if index == self._first_index and code == _NEW:
+            self.check(version)
+            reset()  # a snapshot may have held the initial state of an earlier release
+            self.active = max(self.active, version)
+            self.attempted()
+        elif version == self.active + 1 and code != _NEW:
+            if has_changed(code, self.code(version)):
+                # Whether it has succeeded is known only to the members that have run that code.
+                raise MigrationChanged(f"the migration to version {version} has changed")
+            self._migrate(machine, version)
+        return self.active
+
+    def _migrate(self, machine: Any, version: int) -> None:
+        self.active = version
+        try:
+            if name := self._migrations.get(version):
+                getattr(machine, name)()
+        except BaseException as error:
+            self.active = version - 1
+            frame = traceback.extract_tb(error.__traceback__)[-1]
+            self._failure = version, f"{type(error).__name__} at {frame.filename}:{frame.lineno}"
+            log.error("a migration has failed", version=version, exc_info=without_message(error))
+            ordinary = getattr(self._kind, "ordinary_errors", ())
+            if (
+                isinstance(error, Exception)
+                and origin_of(error, self._kind, ordinary) is Origin.COMMAND
+            ):
+                raise Refused(self.problem()) from None  # also with halt_on_error
+            raise
+        finally:
+            self.attempted()
+
+    def problem(self) -> str:
+        """Return why the next version cannot be activated, or ""."""
+        version, place = self._failure
+        if version != self.active + 1:
+            return ""
+        return (
+            f"the migration of {self._kind.__name__} to version {version} has failed with {place}. "
+            f"It has changed nothing, and version {self.active} stays active. Correct the "
+            "migration and start all members with it, or correct the data and run `raftyard "
+            "activate`"
+        )
+
+
+def missing_version(machine: str, version: int | str) -> str:
+    """Return why a release of a machine cannot use the data of its group."""
+    return (
+        f"the group has activated version {version} of {machine}, which this release does not "
+        "have. An activation cannot be undone: start this member with the newer release. Its data "
+        "are intact"
+    )
