@@ -171,6 +171,20 @@ class Operations(abc.ABC):
         """
 
     @abc.abstractmethod
+    async def correct_time(self, timeout_s: float | None = None) -> float:
+        """Set ``context.now()`` back to the wall clocks of a majority, if it is ahead of them.
+
+        Durations, such as those of locks, are not affected. It is safe to repeat the call.
+
+        Returns:
+            the step in seconds, which is negative or 0.
+
+        Raises:
+            NotLeader, ReadFailed: the leader has not confirmed the correction.
+            Unsupported: the machine is a plain ``StateMachine``, or the leader is too old.
+        """
+
+    @abc.abstractmethod
     async def list_members(self) -> tuple[Member, ...]:
         """Return the members as this member knows them, or the most current one that answers."""
 
@@ -288,6 +302,7 @@ class BlockingOperations:
     activate_versions = blocking(Operations.activate_versions)
     skip_entry = blocking(Operations.skip_entry)
     transfer_leadership = blocking(Operations.transfer_leadership)
+    correct_time = blocking(Operations.correct_time)
     list_members = blocking(Operations.list_members)
     members = blocking(Operations.members)
     change_membership = blocking(Operations.change_membership)

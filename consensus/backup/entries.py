@@ -18,6 +18,7 @@ from consensus.backup.history import History, paced, read_history
 from consensus.backup.untagged import loads_untagged
 from consensus.errors import ConfigError, InvalidCommand
 from consensus.group import headers
+from consensus.group.schedule import TIME
 from consensus.machines.calls import decode_call
 from consensus.machines.machine_record import MachineRecord
 from consensus.machines.running import EPOCH
@@ -53,7 +54,7 @@ class LoggedCommand:
         index, term, time: those of the entry.
         kind: "call" of a method; "repeat" for a call that was not applied, because it has the
             number or idempotency key of the entry ``repeats``; "data" for other bytes; or the kind
-            of an entry of the framework, such as "vote".
+            of an entry of the framework, such as "vote" or "timer".
         machine, command: the names of the machine and of the method; "" if there are none.
         arguments: as JSON values. For "data", the key is "text" or "base64".
         verdict: "failed", "skipped" or "applied" if the members have voted about the command.
@@ -211,19 +212,30 @@ class Describer:
         prefix, _, rest = command.partition(b" ")
         name = prefix.decode(errors="replace")
         # A member with a single machine can be in a group whose other members have a set.
-        is_call = bool(record.commands) and name.isidentifier() and rest.startswith(b"{")
+        is_call = bool(record.commands or name.startswith("$"))
+        is_call = is_call and name.removeprefix("$").isidentifier() and rest.startswith(b"{")
         if is_call or (record.is_set and name in record.commands):
             machine, command = name, rest
         elif record.is_set and len(record.commands) == 1:
             (machine,) = record.commands
-        try:
-            call = decode_call(command)
-            fields = loads_untagged(command.decode())
-            defaults = {k: loads_untagged(each) for k, each in (call.defaults or {}).items()}
-            arguments = {**defaults, **fields["values" if call.tagged_text else "args"]}
-        except (InvalidCommand, ValueError, TypeError, LookupError, AttributeError):
+        if not (call := describe_call(command)):
             return {"kind": "data", "machine": machine, "arguments": _data(command)}
-        return {"kind": "call", "machine": machine, "command": call.method, "arguments": arguments}
+        kind = machine[1:] if machine.startswith("$") else "call"
+        if (machine, call["command"]) == (TIME, "run"):
+            kind = "timer"
+        return {"kind": kind, "machine": machine, **call}
+
+
+def describe_call(command: bytes) -> dict[str, Any]:
+    """Return the fields ``command`` and ``arguments`` of a call; none for other bytes."""
+    try:
+        call = decode_call(command)
+        fields = loads_untagged(command.decode())
+        defaults = {k: loads_untagged(each) for k, each in (call.defaults or {}).items()}
+        arguments = {**defaults, **fields["values" if call.tagged_text else "args"]}
+    except (InvalidCommand, ValueError, TypeError, LookupError, AttributeError):
+        return {}
+    return {"command": call.method, "arguments": arguments}
 
 
 def _split(command: bytes) -> tuple[bytes, bytes]:

@@ -17,7 +17,14 @@ from typing import Any, Final, Generic, Self, TypeVar
 
 import attrs
 
-from consensus.backup.entries import Describer, LoggedCommand, format_time, parse_time, time_of
+from consensus.backup.entries import (
+    Describer,
+    LoggedCommand,
+    describe_call,
+    format_time,
+    parse_time,
+    time_of,
+)
 from consensus.backup.file import (
     BackupInfo,
     describe_backup,
@@ -275,7 +282,12 @@ class Replay(Generic[M]):
     def peek(self) -> LoggedCommand | None:
         """Return the next command without applying it; None at the end of the log."""
         entry = self._history.entry(self.index + 1) if self.index < self.last_index else None
-        return entry and self._describer.describe(entry)
+        command = entry and self._describer.describe(entry)
+        if command and command.kind == "timer":  # only the state has its method and arguments
+            machine, number = command.arguments["machine"], command.arguments["timer"]
+            if call := describe_call(self._node.timer_call(machine, number)):
+                return attrs.evolve(command, machine=machine, **call)
+        return command
 
     def step(self) -> LoggedCommand | None:
         """Apply the next command and return it; None at the end of the log."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final, cast
@@ -75,6 +76,8 @@ class ReplayNode(Node):
 
     async def start(self) -> None:
         await super().start()
+        self._timekeeper.close()
+        self._proposals.release(math.inf)
         self.group.fail(Stopped("a replay has no background work"))
         self.check_running()
 
@@ -92,6 +95,13 @@ class ReplayNode(Node):
                 "than in the group, or the group has not decided about it. Use an earlier index, "
                 f"or skip the command (--skip {index})"
             )
+
+    def timer_call(self, machine: str, number: int) -> bytes:
+        """Return the call of a pending timer; b"" if there is no such timer."""
+        schedule = self.group.machine.schedule
+        timers = schedule.timers.get(schedule.current_name(machine))
+        timer = timers.pending.get(number) if timers else None
+        return timer.call.encode() if timer else b""
 
     def forget_verdicts(self) -> None:
         """Apply the following entries whatever the group has decided about their indexes."""

@@ -139,6 +139,13 @@ def transfer_leadership(client: SyncClient, name: str | None) -> None:
     click.echo(f"{leader} is the leader")
 
 
+@click.command("correct-time")
+@with_client
+def correct_time(client: SyncClient) -> None:
+    """Set the group's time back to the wall clocks of a majority."""
+    click.echo(f"the time of the group was set back by {abs(client.correct_time()):.3f} s")
+
+
 @click.command()
 @with_client
 def health(client: SyncClient) -> None:
@@ -180,4 +187,4 @@ def _status_row(endpoint: str, fields: dict[str, Any]) -> list[str]:
     return [endpoint.removeprefix("http://"), *row, state]
 
 
-COMMANDS = (status, backup, snapshot, skip, activate, transfer_leadership, health)
+COMMANDS = (status, backup, snapshot, skip, activate, transfer_leadership, correct_time, health)

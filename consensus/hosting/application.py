@@ -81,6 +81,7 @@ class ClientApplication(MonitoringApplication):
             ("POST", "/log"): self._read_log,
             ("POST", "/snapshot"): self._snapshot,
             ("POST", "/leader"): self._transfer_leadership,
+            ("POST", "/correct-time"): self._correct_time,
             ("POST", "/rebuild"): self._rebuild,
             ("POST", "/activate"): self._activate_versions,
             ("POST", "/skip"): self._skip_entry,
@@ -90,7 +91,13 @@ class ClientApplication(MonitoringApplication):
             self.routes["GET", "/state"] = self._state
 
     async def _status(self, _: None) -> dict[str, Any]:
-        return describe(self._runner.status(), self._runner.node.engine.capabilities.notes)
+        node = self._runner.node
+        return {
+            **describe(self._runner.status(), node.engine.capabilities.notes),
+            "time_ms": node.date_ms(),
+            "clock_deviation_s": node.clock_deviation_s(),
+            "group_id": node.group.machine.time.group_id,
+        }
 
     async def _hash(self, _: None) -> dict[str, Any]:
         index, digest = self._runner.node.state_hash()
@@ -150,6 +157,10 @@ class ClientApplication(MonitoringApplication):
             raise BadRequest("'target' must be the name of a member")
         leader = await self._operations.transfer_leadership(target, _timeout_s(request))
         return {"outcome": CHANGED, "leader": leader}
+
+    async def _correct_time(self, request: Request) -> dict[str, Any]:
+        step_s = await self._operations.correct_time(_timeout_s(request))
+        return {"outcome": CHANGED, "step_s": step_s}
 
     async def _rebuild(self, request: Request) -> dict[str, Any]:
         await self._operations.rebuild(_timeout_s(request))

@@ -54,11 +54,21 @@ def read_metrics(runner: Runner | None) -> list[Metric]:
         up,
         *_member(runner),
         *_commands(runner),
+        *_time(runner),
         _histogram("call_seconds", "Commands that this member has received.", calls.commands),
         _histogram("query_seconds", "Queries that this member has received.", calls.queries),
         *(_files(engine.data_directory) if engine.data_directory else ()),
         *_engine(engine.stats()),
     ]
+
+
+def _time(runner: Runner) -> Iterator[Metric]:
+    node, text = runner.node, "This member's wall clock minus the time of the group."
+    yield GaugeMetricFamily("raftyard_clock_deviation_seconds", text, node.clock_deviation_s())
+    pending = GaugeMetricFamily("raftyard_timers_pending", "Timers that wait.", labels=["machine"])
+    for machine, timers in sorted(node.group.machine.schedule.timers.items()):
+        pending.add_metric([machine], len(timers.pending))
+    yield pending
 
 
 def _histogram(name: str, text: str, durations: Durations) -> Metric:

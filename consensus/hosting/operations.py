@@ -179,6 +179,9 @@ class LocalOperations(Operations):
         timeout_s = timeout_s or self._timeout_s
         return await leader.transfer_leadership(self._runner.node, target, timeout_s)
 
+    async def correct_time(self, timeout_s: float | None = None) -> float:
+        return await self._runner.node.correct_time(timeout_s or self._timeout_s)
+
     async def list_members(self) -> tuple[Member, ...]:
         return self._runner.node.status().engine.members
 

@@ -142,6 +142,12 @@ class RemoteOperations(Operations):
 
         return str((await self._on_any_member(transfer, timeout_s, ready=True))["leader"])
 
+    async def correct_time(self, timeout_s: float | None = None) -> float:
+        def correct(endpoint: str, left_s: float) -> Awaitable[Answer]:
+            return self._post(endpoint, "/correct-time", {}, left_s)
+
+        return float((await self._on_any_member(correct, timeout_s, ready=True))["step_s"])
+
     async def list_members(self) -> tuple[Member, ...]:
         statuses = await Retry(self._timeout_s).run(lambda _: self._statuses())
         newest = max(statuses, key=lambda each: int(each["commit_index"]))

@@ -28,6 +28,10 @@ class Diary(MethodMachine):
         except IndexError as error:
             raise LookupError("no such page") from error
 
+    @command
+    def write_later(self, text: str, after: float) -> None:
+        context.schedule(self.write, text, after=after)
+
     def _remove(self, number, password):
         del self.pages[number]
 

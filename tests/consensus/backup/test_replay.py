@@ -22,6 +22,7 @@ from tests.consensus.backup.conftest import files_of, run
 from tests.consensus.backup.machines import THREADS, Diary, Tape
 from tests.consensus.failures.conftest import members as members
 from tests.consensus.failures.machines import WEAK, Shelf, Table, on_member
+from tests.waiting import wait_until_sync
 
 DIARY = f"{Diary.__module__}:Diary"
 
@@ -53,6 +54,28 @@ def test_each_past_state_is_that_of_the_member(written):
     with Replay(Diary(), directory, skip=[2]) as replay:
         assert replay.machine.pages == [pages[0], *pages[2:]]
     assert files_of(directory) == before
+
+
+def test_timers_run_where_the_log_has_them_and_nowhere_else(member, tmp_path):
+    replica, diary = member(Diary())
+    with replica:
+        diary.write_later("far", 3600)
+        diary.write_later("soon", 0)
+        wait_until_sync(diary.texts, 60)
+        pages = diary.read()
+        assert 'raftyard_timers_pending{machine="Diary"} 1.0' in replica.metrics()
+    (run_at,) = (each.index for each in read_log(tmp_path / "a") if each.kind == "timer")
+    before = files_of(tmp_path / "a")
+    with Replay(Diary(), tmp_path / "a", index=run_at - 1) as replay:
+        replay.save(tmp_path / "backup")
+        assert replay.machine.pages == []
+        timer = replay.step()
+        assert (timer.kind, timer.name, timer.arguments["text"]) == ("timer", "Diary.write", "soon")
+        assert replay.machine.pages == pages
+    assert files_of(tmp_path / "a") == before
+    replica, diary = member(Diary(), name="b", restore=tmp_path / "backup")
+    with replica:
+        wait_until_sync(lambda: diary.texts() == ["soon"], 60)
 
 
 async def test_a_replay_in_a_running_event_loop(member, tmp_path):

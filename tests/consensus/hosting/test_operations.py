@@ -128,6 +128,9 @@ class Command:
             for name, each in re.findall(r"(\w+): version (\d+)", self.run("activate"))
         }
 
+    def correct_time(self):
+        return -float(self.run("correct-time").split()[-2])
+
     def skip_entry(self, index):
         self.run("skip", index)
 
@@ -230,6 +233,7 @@ def test_each_operation_through_each_host(operated, hosts, tmp_path):
     assert hosts.start("x", addresses("x"), restore=tmp_path / "backup").all() == ["first"]
     wait_until_sync(group.health, 30, "a is healthy")
     assert group.save_snapshot() >= 1
+    assert -3 < group.correct_time() <= 0
     with pytest.raises(RuntimeError):
         hosts.notes["b"].fail()
     wait_until_sync(lambda: group.read_log(LogFilter(command="Notes.fail")), 30, "it is logged")
