@@ -126,7 +126,7 @@ class Engine(abc.ABC):
     """Directory of the log and the snapshots; None if the engine keeps them in memory."""
 
     forced_term: int = 0
-    """The term in which this member was last forced to form a new cluster; 0 if it never was."""
+    """The first term after this member's last restore or forced new cluster; 0 if it had none."""
 
     @property
     @abc.abstractmethod

@@ -100,6 +100,7 @@ def write_data_directory(
                 if state.new_group:
                     # Members that still have data from before the backup must be refused.
                     data.set_origin(state.origin or f"backup {digest}")
+                    data.set_forced_term(state.term + 1)
                 log.reset(base_of(meta.raft, meta.command_index), hard_state)
             for records in _batches(state.entries):
                 log.append(records)
