@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 from typing import Any, Final
 
-from consensus import command, query
+from consensus import command, context, query
 from statemachines.checks import check_text, check_ttl_ms, check_value
 from statemachines.holders import HolderMachine
 
@@ -82,7 +82,7 @@ class Elections(HolderMachine):
         can get the same term.
         """
         self.check_owner(check_text("election", election), term, candidate)
-        return {"expires_ms": self.renew_by(election, term).expires_ms}
+        return {"expires_ms": context.epoch_ms(self.renew_by(election, term).expires_ms)}
 
     @command
     def resign(self, election: str, term: int, candidate: str | None = None) -> dict[str, Any]:
@@ -107,6 +107,6 @@ class Elections(HolderMachine):
             "leader": holder.owner,
             "term": holder.token,
             "data": json.loads(holder.data),
-            "expires_ms": holder.expires_ms,
+            "expires_ms": context.epoch_ms(holder.expires_ms),
             "candidates": waiters,
         }

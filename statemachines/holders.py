@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import attrs
 
-from consensus import Refused
+from consensus import Refused, context
 from consensus.calls.wakeups import signal
 from statemachines.checks import check_integer
 from statemachines.rows import Rows
@@ -133,12 +133,16 @@ class HolderMachine(TimedMachine):
     def _owner_status(self, name: str, owner: str) -> dict[str, Any]:
         holder = self._holders[name]
         if holder.owner == owner:
-            return {"held": True, "token": holder.token, "expires_ms": holder.expires_ms}
+            return {
+                "held": True,
+                "token": holder.token,
+                "expires_ms": context.epoch_ms(holder.expires_ms),
+            }
         waiting = self._waiting(name)
         return {
             "held": False,
             "holder": holder.owner,
-            "expires_ms": holder.expires_ms,
+            "expires_ms": context.epoch_ms(holder.expires_ms),
             "data": json.loads(holder.data),
             "place": waiting.index(owner) + 1 if owner in waiting else 0,
         }

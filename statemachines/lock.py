@@ -12,7 +12,7 @@ from typing import Any, ClassVar
 
 import attrs
 
-from consensus import command, query
+from consensus import command, context, query
 from consensus.calls.wakeups import SIGNALLED
 from statemachines.checks import DELAY_MS_MAX, TTL_MS_MAX, check_integer, check_text, check_ttl_ms
 from statemachines.holders import NAMES_MAX, HolderMachine
@@ -95,7 +95,7 @@ class Locks(HolderMachine):
         get the same token.
         """
         self.check_owner(check_text("name", name), token, owner)
-        return {"expires_ms": self.renew_by(name, token).expires_ms}
+        return {"expires_ms": context.epoch_ms(self.renew_by(name, token).expires_ms)}
 
     @command
     def release(self, name: str, token: int, owner: str | None = None) -> dict[str, Any]:
@@ -148,6 +148,6 @@ class Locks(HolderMachine):
         return {
             "owner": holder.owner,
             "token": holder.token,
-            "expires_ms": holder.expires_ms,
+            "expires_ms": context.epoch_ms(holder.expires_ms),
             "waiters": waiters,
         }

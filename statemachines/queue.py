@@ -8,7 +8,7 @@ from typing import Any, ClassVar, Final
 
 import attrs
 
-from consensus import Refused, command, query
+from consensus import Refused, command, context, query
 from consensus.calls.wakeups import IN_LINE
 from statemachines.checks import DELAY_MS_MAX, check_integer, check_text, check_ttl_ms, check_value
 from statemachines.rows import Rows
@@ -151,7 +151,7 @@ class Queue(TimedMachine):
             "item": json.loads(item.text),
             "receipt": item.receipt,
             "deliveries": item.deliveries,
-            "visible_ms": item.visible_ms,
+            "visible_ms": context.epoch_ms(item.visible_ms),
         }
 
     @command
@@ -184,7 +184,7 @@ class Queue(TimedMachine):
         item = self._claimed(id, receipt, worker)
         until_ms = self.entry.clock_ms + visibility_ms
         self._put(id, attrs.evolve(item, visible_ms=until_ms))
-        return {"id": id, "visible_ms": until_ms}
+        return {"id": id, "visible_ms": context.epoch_ms(until_ms)}
 
     @command
     def fail_item(self, id: int, receipt: int, worker: str | None = None) -> dict[str, int]:

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import attrs
 
-from consensus import Refused, command, query
+from consensus import Refused, command, context, query
 from statemachines.checks import check_text, check_ttl_ms, check_value
 from statemachines.rows import Rows
 from statemachines.timed import Key, TimedMachine
@@ -71,7 +71,7 @@ class ServiceRegistry(TimedMachine):
         self._version += 1
         expires_ms = self.entry.clock_ms + ttl_ms
         self._set(service, instance, Instance(address, text, self._version, ttl_ms, expires_ms))
-        return {"version": self._version, "expires_ms": expires_ms}
+        return {"version": self._version, "expires_ms": context.epoch_ms(expires_ms)}
 
     @command
     def heartbeat(self, service: str, instance: str) -> dict[str, int]:
@@ -86,7 +86,7 @@ class ServiceRegistry(TimedMachine):
             raise Refused(f"{instance!r} of {service!r} is not registered; register it again")
         expires_ms = self.entry.clock_ms + record.ttl_ms
         self._set(service, instance, attrs.evolve(record, expires_ms=expires_ms))
-        return {"expires_ms": expires_ms}
+        return {"expires_ms": context.epoch_ms(expires_ms)}
 
     @command
     def deregister(self, service: str, instance: str) -> dict[str, Any]:

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import attrs
 
-from consensus import Refused, command, query
+from consensus import Refused, command, context, query
 from statemachines.checks import check_integer, check_text, check_ttl_ms, check_value
 from statemachines.rows import Rows
 from statemachines.timed import Key, TimedMachine
@@ -105,14 +105,17 @@ class Scheduler(TimedMachine):
         self._set_worker(worker, Worker(capacity, ttl_ms, self.entry.clock_ms + ttl_ms))
         self._of_worker.setdefault(worker, [])
         self._assign()
-        return {"expires_ms": self._workers[worker].expires_ms}
+        return {"expires_ms": context.epoch_ms(self._workers[worker].expires_ms)}
 
     @command
     def heartbeat(self, worker: str) -> dict[str, int]:
         """Keep a worker; returns ``expires_ms`` and its number of ``assigned`` tasks."""
         self._renew(worker)
         assigned = sum(self._tasks[name].state == "assigned" for _, name in self._of_worker[worker])
-        return {"expires_ms": self._workers[worker].expires_ms, "assigned": assigned}
+        return {
+            "expires_ms": context.epoch_ms(self._workers[worker].expires_ms),
+            "assigned": assigned,
+        }
 
     @command
     def leave(self, worker: str) -> dict[str, int]:

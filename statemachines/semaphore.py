@@ -6,7 +6,7 @@ from typing import Any, ClassVar, Final
 
 import attrs
 
-from consensus import Refused, command, query
+from consensus import Refused, command, context, query
 from consensus.calls.wakeups import SIGNALLED, signal
 from statemachines.checks import TTL_MS_MAX, check_integer, check_text, check_ttl_ms
 from statemachines.rows import Rows
@@ -133,7 +133,7 @@ class Semaphores(TimedMachine):
         return {
             "held": True,
             "token": token,
-            "expires_ms": grant.expires_ms,
+            "expires_ms": context.epoch_ms(grant.expires_ms),
             "available": self._available(name),
         }
 
@@ -146,7 +146,7 @@ class Semaphores(TimedMachine):
         grant = self._held(name, token, owner)
         renewed = attrs.evolve(grant, expires_ms=self.entry.clock_ms + grant.ttl_ms)
         self._set(name, renewed)
-        return {"expires_ms": renewed.expires_ms}
+        return {"expires_ms": context.epoch_ms(renewed.expires_ms)}
 
     @command
     def release(self, name: str, token: int, owner: str | None = None) -> dict[str, int]:

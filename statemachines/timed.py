@@ -1,13 +1,11 @@
 """Machines whose state expires, such as locks with a time to live.
 
-A machine must not read a clock. It knows the time only from ``entry.clock_ms``, the timestamp of
-each command, which never decreases. Every command first ends what has expired by its timestamp.
-Without commands nothing expires, so the leader proposes a ``tick`` when something is due.
+Deadlines are durations on the clock of ``entry.clock_ms``, and are derived from the state. Every
+command first ends what has expired by its timestamp. The leader's task for timers sleeps until the
+first deadline, and proposes a ``tick`` if no other command has come.
 
-A lease therefore never ends during a command, and it ends at the same entry on all members. It may
-end late, if nobody proposes, or early, by the difference of the members' clocks, which do not jump
-(see ``consensus.runtime.clock``). Where that matters, use fencing tokens: see
-``statemachines.lock``.
+A lease therefore never ends during a command, and it ends at the same entry on all members. It ends
+late while the group has no leader. Machines of users call ``context.schedule`` instead.
 """
 
 from __future__ import annotations
@@ -17,7 +15,7 @@ import heapq
 from collections.abc import Hashable, Iterator
 from typing import Any, Final
 
-from consensus import Entry, Node, command, query
+from consensus import Entry, Node, command, context, query
 from consensus.machines.results import refusal_result
 from consensus.node.timers import propose_due_commands
 from statemachines.rows import RowsAdapter, RowsMachine
@@ -141,12 +139,16 @@ class TimedMachine(RowsMachine, adapter=TimedAdapter):
     @command
     def tick(self) -> dict[str, Any]:
         """End what has expired; returns ``clock_ms`` and ``next_expiry_ms``."""
-        return {"clock_ms": self.entry.clock_ms, "next_expiry_ms": self.deadlines.next_ms()}
+        return {"clock_ms": context.epoch_ms(self.entry.clock_ms), **self._next_expiry()}
 
     @query
     def next_expiry(self) -> dict[str, Any]:
         """Return ``next_expiry_ms``, in milliseconds since the epoch, or None."""
-        return {"next_expiry_ms": self.deadlines.next_ms()}
+        return self._next_expiry()
+
+    def _next_expiry(self) -> dict[str, Any]:
+        due_ms = self.deadlines.next_ms()
+        return {"next_expiry_ms": None if due_ms is None else context.epoch_ms(due_ms)}
 
 
 async def tick_while_leading(

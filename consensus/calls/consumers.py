@@ -77,7 +77,7 @@ async def next_events(
     while True:
         index, history = node.status().applied_index, group.machine.events
         state = history.consumers(machine).get(name)
-        if state is None or state.owner != owner:
+        if state is None or (state.owner, state.group) != (owner, group.machine.time.group_id):
             return []
         if state.missed:
             raise EventsCompacted(describe_missed(machine, name, state.missed))
