@@ -115,7 +115,7 @@ def proxy(
 
     Example::
 
-        counter = proxy(SyncClient(["10.0.0.1:2379", "10.0.0.2:2379"]), Counter)
+        counter = proxy(SyncClient(["10.0.0.1:8001", "10.0.0.2:8001"]), Counter)
         counter.add(5)
         await counter.add.aio(5)
 

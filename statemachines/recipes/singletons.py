@@ -206,7 +206,8 @@ class Singleton:
             if not (self._stopping or request.portal.closed):
                 log.warning("a singleton was interrupted", lock=request.what, reason=str(error))
         except BaseException as error:
-            if not isinstance(error, Exception) and self._task is not None:
+            endings = asyncio.CancelledError, KeyboardInterrupt, GeneratorExit
+            if self._task is not None and isinstance(error, endings):
                 raise  # the task was cancelled, or the user has pressed Ctrl-C
             log.error("a singleton failed", lock=request.what, exc_info=error)
 
