@@ -10,7 +10,6 @@ exclude_docs: |
 not_in_nav: |
   /repository/
   /decisions/0*
-  /API.md
 validation:
   omitted_files: warn
   absolute_links: warn
@@ -82,7 +81,6 @@ nav:
           - CALLS.md
           - RECIPES.md
           - SQLITE.md
-          - DBAPI.md
           - ORM.md
           - TESTING.md
           - HOSTING.md
@@ -137,8 +135,6 @@ nav:
       - Reference:
           - reference/chaos.md
       - Results:
-          - results/matrix.md
-          - results/MUTANTS.md
           - results/REPLAYED_BUGS.md
   - Project:
       - PERFORMANCE.md

@@ -21,7 +21,7 @@ from consensus import (
 from consensus.engines.native import NativeEngine
 from consensus.launcher.ports import free_addresses
 from consensus.testing import EngineContract, EngineGroup, StateMachineContract
-from docs.generate_api import MODULES, PACKAGES, exports
+from docs.tools.public import MODULES, PACKAGES, exports
 from examples.extending.lmdb_machine import Directory
 from examples.extending.shared_log import SharedLogEngine
 from statemachines import Counter
@@ -31,7 +31,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 def undocumented(source):
-    """Return the imports that API.md does not list, and private attributes of other objects."""
+    """Return the imports that the reference lacks, and private attributes of other objects."""
     found = []
     for node in ast.walk(ast.parse(source)):
         match node:

@@ -1,7 +1,7 @@
 """Known bugs of the engine, and the tests that must find them.
 
 ``chaos mutants`` also runs the simulator and the model checker with each bug, and writes the table
-in ``docs/results/MUTANTS.md``. The bugs are those of real systems where there is a record of one,
+of what finds it. The bugs are those of real systems where there is a record of one,
 and violations of each rule in figure 2 of the paper.
 """
 

@@ -65,12 +65,9 @@ def test_the_command_reports_bugs_that_nothing_finds() -> None:
     assert result.exit_code == 2 and "no mutant has a name with no such bug" in result.output
 
 
-def test_names_are_unique_and_in_the_table() -> None:
+def test_names_are_unique() -> None:
     names = [mutant.name for mutant in MUTANTS]
     assert len(set(names)) == len(names) >= 30
-    table = Path(__file__).parents[3] / "docs" / "results" / "MUTANTS.md"
-    rows = [line.split(" | ")[0][2:] for line in table.read_text().splitlines() if "| `" in line]
-    assert rows == names, "update it: chaos mutants --out docs/results/MUTANTS.md"
 
 
 def test_the_command_shrinks_what_the_simulator_finds(tmp_path: Path) -> None:
