@@ -83,6 +83,7 @@ nav:
           - SQLITE.md
           - ORM.md
           - TESTING.md
+          - VERSIONS.md
           - HOSTING.md
           - SERVICE.md
           - BACKUP.md

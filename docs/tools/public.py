@@ -46,7 +46,7 @@ TOPICS = {
     "machines": Topic(
         "State machines",
         "consensus.machines consensus.methods",
-        "MethodMachine command query MachineSet register_type",
+        "MethodMachine command query migration Table MachineSet register_type",
     ),
     "context": Topic("The context of a command", "consensus.context"),
     "calls": Topic(

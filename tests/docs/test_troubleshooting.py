@@ -22,6 +22,7 @@ TEXT_CHARS_MIN = 25
 PARTS = (
     *("If the host is the cause", "It waits for a member", "To continue without the command"),
     *("To find the index", "To read or back up", "the members have not voted yet"),
+    *(" Otherwise call correct_time", "not all members run", "the leader has not heard from"),
     *("…. Correct the script", "….… of a new machine has"),
 )
 """The beginnings of texts that are only a part of a problem, or only a log message."""
