@@ -22,6 +22,7 @@ from consensus.group.schedule import TIME
 from consensus.machines.calls import decode_call
 from consensus.machines.machine_record import MachineRecord
 from consensus.machines.running import EPOCH
+from consensus.machines.versions import is_activation
 from consensus.types import Entry
 
 _OF_THE_FRAMEWORK: Final = re.compile(rb"\xffRY. raftyard (\w+) \d+ (.*)", re.DOTALL)
@@ -223,6 +224,8 @@ class Describer:
         kind = machine[1:] if machine.startswith("$") else "call"
         if (machine, call["command"]) == (TIME, "run"):
             kind = "timer"
+        elif is_activation(command):
+            kind = "version"
         return {"kind": kind, "machine": machine, **call}
 
 

@@ -31,7 +31,7 @@ class Client(RemoteOperations):
 
     Example::
 
-        async with Client(["10.0.0.1:2379", "10.0.0.2:2379", "10.0.0.3:2379"]) as client:
+        async with Client(["10.0.0.1:8001", "10.0.0.2:8001", "10.0.0.3:8001"]) as client:
             await proxy(client, Counter).add.aio(5)
 
     Args:

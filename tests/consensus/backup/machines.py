@@ -3,7 +3,16 @@
 import threading
 from datetime import date
 
-from consensus import BytesSnapshot, MethodMachine, Refused, StateMachine, command, context, query
+from consensus import (
+    BytesSnapshot,
+    MethodMachine,
+    Refused,
+    StateMachine,
+    command,
+    context,
+    migration,
+    query,
+)
 
 THREADS = []
 
@@ -42,6 +51,12 @@ class Diary(MethodMachine):
     @query
     def texts(self) -> list[str]:
         return [text for text, *_ in self.pages]
+
+
+class LoudDiary(Diary, version=2, renamed_from="Diary"):
+    @migration(2)
+    def capitalize(self) -> None:
+        self.pages = [(text.upper(), *rest) for text, *rest in self.pages]
 
 
 class Tape(StateMachine):

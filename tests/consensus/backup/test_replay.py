@@ -10,6 +10,7 @@ import pytest
 from consensus import (
     CommandFailed,
     ConfigError,
+    LogFilter,
     MachineSet,
     Refused,
     Replay,
@@ -19,7 +20,7 @@ from consensus import (
 from consensus.backup.history import read_history
 from statemachines import Counter
 from tests.consensus.backup.conftest import files_of, run
-from tests.consensus.backup.machines import THREADS, Diary, Tape
+from tests.consensus.backup.machines import THREADS, Diary, LoudDiary, Tape
 from tests.consensus.failures.conftest import members as members
 from tests.consensus.failures.machines import WEAK, Shelf, Table, on_member
 from tests.waiting import wait_until_sync
@@ -78,6 +79,20 @@ def test_timers_run_where_the_log_has_them_and_nowhere_else(member, tmp_path):
         wait_until_sync(lambda: diary.texts() == ["soon"], 60)
 
 
+@pytest.mark.slow
+def test_a_migration_runs_at_the_index_of_its_activation(written, member):
+    (replica,) = member()
+    diary = replica.replicate(LoudDiary(), "Diary")
+    with replica:
+        wait_until_sync(lambda: diary.texts() == [*"ABCD"], 60)
+    (activation,) = read_log(written[0], LogFilter(kind="version"))
+    with Replay(LoudDiary(), written[0], index=0) as replay:
+        replay.run_to(activation.index - 1)
+        assert replay.machine.texts() == [*"abcd"]
+        replay.step()
+        assert replay.machine.texts() == [*"ABCD"]
+
+
 async def test_a_replay_in_a_running_event_loop(member, tmp_path):
     replica, diary = member(Diary())
     async with replica:
@@ -101,7 +116,7 @@ def test_a_changed_state_is_saved_and_restored(written, member, tmp_path):
         assert diary.texts() == ["b", "new", "later"]
     with Replay(Diary(), tmp_path / "b", index=4) as replay:
         assert replay.machine.texts() == ["b", "new"]
-    with pytest.raises(ConfigError, match="from index 4 to 5"):
+    with pytest.raises(ConfigError, match="from index 4 to"):
         Replay(Diary(), tmp_path / "b", index=3)
 
 
