@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from functools import partial
 from typing import Any, Final
 
 from consensus.checks.exchange import Exchange
@@ -20,6 +21,7 @@ from consensus.group import headers
 from consensus.group.consumers import CONSUMERS
 from consensus.machines.calls import Call, decode_call
 from consensus.machines.durable import DurableAdapter, durable_adapters
+from consensus.machines.large import LARGE_BYTES, outside_loop
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.results import ErrorResult
 from consensus.machines.router import Router
@@ -65,7 +67,9 @@ class Admission:
         self, commands: Sequence[bytes], timeout_s: float
     ) -> tuple[dict[int, ConsensusError], float]:
         """Return the errors of the refused commands by their places, and the time that is left."""
-        refused = self._refusals(commands)
+        is_large = sum(map(len, commands)) > LARGE_BYTES
+        refusals = partial(outside_loop, is_large, self._refusals, commands)
+        refused = await refusals()
         exchange, began_s = self._exchange, time.monotonic()
         if refused or not (exchange.known.is_set() or self._engine.status().leader is None):
             # Reports may be out of date, so a command is refused only after a further exchange.
@@ -73,11 +77,11 @@ class Admission:
                 async with asyncio.timeout(timeout_s / 2):
                     await exchange.known.wait()
                     is_current = False
-                    while not is_current and self._refusals(commands):
+                    while not is_current and await refusals():
                         await exchange.refresh()
                         is_current = time.monotonic() > exchange.started_s + START_S
                         await asyncio.sleep(0 if is_current else RETRY_S)
-            refused = self._refusals(commands)
+            refused = await refusals()
             timeout_s = max(timeout_s / 2, timeout_s - (time.monotonic() - began_s))
         if self.needs_setup and len(refused) < len(commands):
             try:
