@@ -395,7 +395,7 @@ class GroupMachine(StateMachine):
     def _snapshot_without(self, omitted: Collection[str]) -> StateSnapshot:
         sections = {CALLS: self.records.snapshot(), EVENTS: self.events.snapshot()}
         if self.schedule:
-            sections[TIME] = self.schedule.snapshot(self._applied_ms)
+            sections[TIME] = self.schedule.snapshot()
         if activated := self._activated():
             sections[VERSIONS] = LinesSnapshot(lambda: activated)
         return self._router.snapshot(sections, omitted)

@@ -36,8 +36,6 @@ class Schedule:
         self._router = router
         self.time = time
         self.timers: dict[str, Timers] = {}
-        self.stored_ms = 0
-        """The timestamp of the last command in the snapshot that was loaded."""
 
     def __bool__(self) -> bool:
         return bool(self.timers or self.time.offset_ms or self.time.group_id)
@@ -89,15 +87,10 @@ class Schedule:
         self.time.offset_ms, self.time.group_id = offset_ms, group_id
         for timers in self.timers.values():
             timers.postpone(clock_ms - from_ms)
-            timers.date_set_back(clock_ms + offset_ms)
 
-    def snapshot(self, clock_ms: int) -> StateSnapshot:
-        """Return a frozen copy for ``load_steps``; ``clock_ms`` is 0 right after a restore."""
-        head = {
-            "clock_ms": clock_ms or self.stored_ms,
-            "offset_ms": self.time.offset_ms,
-            "group_id": self.time.group_id,
-        }
+    def snapshot(self) -> StateSnapshot:
+        """Return a frozen copy for ``load_steps``."""
+        head = {"offset_ms": self.time.offset_ms, "group_id": self.time.group_id}
         copies = [(name, each.changes, each.pending.copy()) for name, each in self.timers.items()]
 
         def lines() -> Iterator[Any]:
@@ -116,7 +109,6 @@ class Schedule:
 
     def _load(self, machine: str, head: Any, *rows: list[Any]) -> None:
         if not machine:
-            self.stored_ms = head["clock_ms"]
             self.time.offset_ms, self.time.group_id = head["offset_ms"], head["group_id"]
         elif name := self.current_name(machine):
             timers = self.timers.setdefault(name, Timers(head))
@@ -125,5 +117,5 @@ class Schedule:
 
     def replace(self, loaded: Schedule) -> None:
         """Take the state of another schedule. The machines keep their reference to ``time``."""
-        self.timers, self.stored_ms = loaded.timers, loaded.stored_ms
+        self.timers = loaded.timers
         self.time.offset_ms, self.time.group_id = loaded.time.offset_ms, loaded.time.group_id

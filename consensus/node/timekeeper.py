@@ -355,8 +355,7 @@ class Timekeeper:
         if applier.delivered_index < index:
             await applier.wait_paused(index)
         last_term = max([applier.applied.term, *(run.term for run in applier.unapplied()[-1:])])
-        is_restored = (applier.applied.index, applier.applied.clock_ms, index) == (1, 0, 1)
-        is_new = is_restored or 0 < last_term < self._engine.forced_term
+        is_new = last_term < self._engine.forced_term
         if clock.is_shared or (is_recent and self._agreed_term >= last_term):
             now_ms: int | None = clock.now_ms()
         else:
@@ -366,14 +365,9 @@ class Timekeeper:
             self._set_clock(now_ms)
         if now_ms is None or is_new:
             await applier.wait_applied(index)
-            from_ms = max(
-                applier.applied.clock_ms, passed_clock_ms(self._current(), last_term, term)
-            )
-            if is_restored:
-                from_ms = self._group.machine.schedule.stored_ms
-            elif now_ms is not None:
-                from_ms = clock.now_ms()
-            await self._resume(from_ms, is_new=is_new, jumps=now_ms is None or is_restored)
+            passed_ms = passed_clock_ms(self._current(), last_term, term)
+            from_ms = max(applier.applied.clock_ms, passed_ms) if now_ms is None else clock.now_ms()
+            await self._resume(from_ms, is_new=is_new, jumps=now_ms is None)
         if not clock.is_shared:
             clock.gap_ms = 0
 
@@ -403,12 +397,8 @@ class Timekeeper:
         walls = majority_range(readings, len(self._voters()))
         own_ms = self._clock.wall_ms()
         wall_ms = walls[0] if walls else min((each.wall_ms for each in readings), default=own_ms)
-        if self._clock.is_shared:
-            clock_ms, offset_ms = self._clock.now_ms(), 0
-        elif not jumps:
+        if not jumps:
             clock_ms, offset_ms = from_ms, time.offset_ms
-        elif not self._applier.applied.clock_ms:
-            clock_ms, offset_ms = wall_ms, 0
         else:
             clock_ms = max(from_ms, wall_ms - min(time.offset_ms, 0))
             offset_ms = max(from_ms + time.offset_ms - clock_ms, min(time.offset_ms, 0))
