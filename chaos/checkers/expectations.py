@@ -60,7 +60,7 @@ LOSS: Final = frozenset(
         *(Kind.LOST_ELEMENT, Kind.LOST_ITEM, Kind.RECEIVED_TWICE, Kind.OUT_OF_ORDER),
         *(Kind.WRONG_TOTAL, Kind.APPLIED_TWICE, Kind.WRONGLY_EMPTY),
         *(Kind.WATCH_GAP, Kind.WATCH_WRONG_EVENT, Kind.WATCH_PREVIOUS, Kind.WATCH_BOOKMARK),
-        *(Kind.NOT_THE_HOLDER, Kind.TOKEN_ORDER, Kind.WRONG_LEADER),
+        *(Kind.NOT_THE_HOLDER, Kind.TWO_HOLDERS, Kind.TOKEN_ORDER, Kind.WRONG_LEADER),
     }
 )
 """Findings that the loss of an acknowledged write can cause."""

@@ -86,6 +86,7 @@ class Kind(enum.Enum):
     LEASE_LATE = "a lease did not expire in time"
     LEASE_REVIVED = "a lease existed again after it had expired"
     LEASE_PARTIAL = "keys of one lease were deleted at different revisions"
+    TWO_HOLDERS = "a lock has two holders"
     NOT_THE_HOLDER = "a client wrote without holding the lock"
     TOKEN_ORDER = "fencing tokens do not increase"
     WRONG_LEADER = "an observer read a wrong election winner"

@@ -386,6 +386,14 @@ _TYPES: Final = (
         by_ms=_BY_MS,
     ),
     _fault(
+        "clock.restart",
+        "The target restarts with a wall clock that is wrong until the end.",
+        _ANY,
+        _CRASH,
+        wants=_CLOCK,
+        by_ms=_BY_MS,
+    ),
+    _fault(
         "clock.strobe",
         "The target's wall clock jumps back and forth.",
         _ANY,

@@ -235,6 +235,12 @@ _PACKAGES: Final = (
         Variant("clock.strobe", _LEADER_OR_ALL),
     ),
     _package(
+        "clock-restarts",
+        "members that start with a wrong wall clock",
+        Variant("clock.restart", _FOLLOWER, {"by_ms": (3_600_000,)}),
+        Variant("clock.restart", _LEADER_OR_ALL, {"by_ms": (-86_400_000, 86_400_000)}),
+    ),
+    _package(
         "admin",
         "compaction, defragmentation, snapshots, replacement of a member",
         Variant("admin.compact", ("leader",)),

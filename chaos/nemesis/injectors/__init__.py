@@ -8,7 +8,7 @@ from typing import Final
 from chaos.nemesis.faults import FAULT_TYPES
 from chaos.nemesis.injectors.admin import Compact, Defragment, Snapshot, Transfer
 from chaos.nemesis.injectors.base import Injector
-from chaos.nemesis.injectors.clocks import Skew, Strobe
+from chaos.nemesis.injectors.clocks import Skew, SkewedRestart, Strobe
 from chaos.nemesis.injectors.disks import Damage, FailingDisk, PowerLoss, Wipe
 from chaos.nemesis.injectors.hosts import BadAnswers, DeadHost, DroppedPackets, HangingName
 from chaos.nemesis.injectors.membership import AddMember, RemoveMember
@@ -47,6 +47,7 @@ _CLASSES: Final[Mapping[str, type[Injector]]] = {
     "disk.truncate": Damage,
     "disk.wipe": Wipe,
     "clock.skew": Skew,
+    "clock.restart": SkewedRestart,
     "clock.strobe": Strobe,
     "admin.compact": Compact,
     "admin.defragment": Defragment,

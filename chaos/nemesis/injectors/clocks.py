@@ -42,6 +42,13 @@ class Skew(Injector):
         return {one: CLOCK_FILE.unpack(clocks[one].read_bytes())[1] for one in self.targets}
 
 
+class SkewedRestart(Skew):
+    async def start(self) -> None:
+        await self.cluster.kill(self.targets, self)
+        await super().start()
+        await self.cluster.restart(self.targets, self)
+
+
 class Strobe(Skew):
     async def start(self) -> None:
         await super().start()
