@@ -25,7 +25,7 @@ else:  # a failed assertion shows what it compared, as in a test module
         *(f"{__name__}.{suite}" for suite in ("engines", "membership", "statemachines"))
     )
 
-from consensus.testing.clock import ManualClock
+from consensus.testing.clock import HostClocks, ManualClock
 from consensus.testing.engines import EngineContract, EngineGroup
 from consensus.testing.group import ReplicaGroup
 from consensus.testing.machines import BreakableMachine, RecordingMachine
@@ -36,6 +36,7 @@ __all__ = [
     "BreakableMachine",
     "EngineContract",
     "EngineGroup",
+    "HostClocks",
     "ManualClock",
     "MembershipContract",
     "RecordingMachine",

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
-from typing import Final
+from typing import Final, NamedTuple
+
+from consensus.runtime.clock import Clock
 
 START: Final = datetime(2030, 1, 1, tzinfo=UTC)
 
@@ -27,8 +29,38 @@ class ManualClock:
         """Return what ``context.now()`` returns in a command."""
         return datetime.fromtimestamp(self._now_ms / 1000, UTC)
 
+    def of_member(self, name: str) -> Clock:
+        """Return the clock of one member of a ``ReplicaGroup``."""
+        return self
+
     def now_ms(self) -> int:
         return self._now_ms
 
     def steady_s(self) -> float:
         return self._now_ms / 1000
+
+
+class HostClocks(ManualClock):
+    """A manual clock from which the wall clock of each member can differ.
+
+    Attributes:
+        ahead_s: by how many seconds a member's wall clock is ahead; it may change at any time.
+    """
+
+    def __init__(self, start: datetime = START) -> None:
+        super().__init__(start)
+        self.ahead_s: dict[str, float] = {}
+
+    def of_member(self, name: str) -> Clock:
+        return _HostClock(self, name)
+
+
+class _HostClock(NamedTuple):
+    clocks: HostClocks
+    name: str
+
+    def now_ms(self) -> int:
+        return self.clocks.now_ms() + round(self.clocks.ahead_s.get(self.name, 0) * 1000)
+
+    def steady_s(self) -> float:
+        return self.clocks.steady_s()

@@ -229,7 +229,7 @@ class ReplicaGroup:
             name,
             {peer: self._network.address(peer) for peer in member.peers},
             self._directory / name,
-            clock=self.clock,
+            clock=self.clock.of_member(name),
             shared_port=member.port,
             **options,
         )

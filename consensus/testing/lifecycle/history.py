@@ -15,6 +15,7 @@ GUARANTEES: Final = {
     4: "accepted operations leave a group that can elect a leader",
     5: "a member without the group's state answers no calls",
     6: "a program can read what it has written",
+    7: "nobody else has a grant while its holder may rely on it",
     8: "streams never go back, and end only for a documented reason",
     9: "members report differences, and only differences",
 }

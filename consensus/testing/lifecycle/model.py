@@ -18,6 +18,7 @@ from consensus.machines.calls import decode_call
 from consensus.machines.exceptions import UncertainFailure
 from consensus.machines.results import ErrorResult, decode_result
 from consensus.machines.running import running_command
+from consensus.machines.timers import CHANGE
 from consensus.statemachine import (
     NodeContext,
     StateMachine,
@@ -87,7 +88,8 @@ class Model:
             return Answer.of(result)
         emitted = _EMITTED.pop(id(self.machine), [])
         for text in emitted if type(result) is not ErrorResult else ():
-            self.events.append((entry.index, Answer.of(self._table.codec.loads(text))))
+            if not text.startswith(CHANGE):  # the runs of timers are in the log
+                self.events.append((entry.index, Answer.of(self._table.codec.loads(text))))
         try:
             is_text = type(result) is ErrorResult or decode_call(entry.command).encode_result
             return Answer.of(decode_result(result, self._table) if is_text else result)
