@@ -217,6 +217,8 @@ class Node(NodeLifecycle):
             consistency = Consistency(consistency)
         if consistency is Consistency.LINEARIZABLE:
             await self._reads.wait(timeout_s)
+            if self._timekeeper.is_starting:
+                await self._wait_for_time(timeout_s)
             if self._admission.needs_setup:
                 await self._admission.wait_for_setup(timeout_s, ReadFailed)
         else:
@@ -253,9 +255,18 @@ class Node(NodeLifecycle):
         if not self._running:
             raise self._not_running()
         await self._reads.wait(timeout_s)
+        if self._timekeeper.is_starting:
+            await self._wait_for_time(timeout_s)
         if self._admission.needs_setup:
             await self._admission.wait_for_setup(timeout_s, ReadFailed)
         return self._applier.applied.index
+
+    async def _wait_for_time(self, timeout_s: float) -> None:
+        """Let the first reads see the group's time, and the identity of a restored group."""
+        await self._timekeeper.wait_started(timeout_s)
+        if not self._running:
+            raise self._not_running()
+        await self._reads.wait(timeout_s)
 
     async def wait_applied(self, index: int) -> None:
         """Wait until this machine has applied ``index``.

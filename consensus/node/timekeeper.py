@@ -83,6 +83,9 @@ class Timekeeper:
         self._group = group
         self.leading = asyncio.Event()
         """Set while this member leads and has decided the time."""
+        self.is_starting = False
+        """True from ``open`` until the member has the time of its group."""
+        self._started = asyncio.Event()
         self.deviation_ms = 0
         """How far this member's wall clock is ahead of ``context.now()``."""
         self._ahead_ms = 0
@@ -103,6 +106,7 @@ class Timekeeper:
     def open(self) -> None:
         """Continue the clock of the member's last run, and let commands wait for the leader's."""
         self._proposals.hold(self._command_waits)
+        self.is_starting = True
         if self._clock.is_shared:
             return
         self._clock.gap_ms = 0
@@ -125,9 +129,19 @@ class Timekeeper:
         if self._fail is not None and self._is_running:
             self._save()
         self._fail = None
+        self._started.set()
         self.leading.clear()
         for task in self._tasks:
             task.cancel()
+
+    async def wait_started(self, timeout_s: float) -> None:
+        """Wait for the end of ``is_starting``, or for ``close``; raise ``ReadFailed`` if late."""
+        try:
+            async with asyncio.timeout(timeout_s):
+                await self._started.wait()
+        except TimeoutError:
+            reason = f"this member did not learn the time from its leader in {timeout_s:g} s"
+            raise ReadFailed(reason) from None
 
     async def wait_closed(self) -> None:
         await asyncio.gather(*self._tasks, return_exceptions=True)
@@ -185,7 +199,8 @@ class Timekeeper:
 
     def _agree(self, term: int, valid_s: float) -> None:
         """Note that the clock has the time of ``term``, and send the commands that wait."""
-        self._agreed_term, self._is_running = term, True
+        self._agreed_term, self._is_running, self.is_starting = term, True, False
+        self._started.set()
         self._agreed_s = asyncio.get_running_loop().time()
         self._proposals.release(self._agreed_s + valid_s)
         saved, elapsed_ms = self._saved, self._clock.steady_ms() - self._saved.steady_ms
