@@ -31,6 +31,7 @@ from consensus.machines.calls import decode_call
 from consensus.machines.codec import ValueCodec
 from consensus.machines.durable import DurableAdapter
 from consensus.machines.exceptions import UncertainFailure
+from consensus.machines.large import LARGE_BYTES, thread_steps
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.results import load_result
 from consensus.machines.router import Router
@@ -171,7 +172,11 @@ class GroupMachine(StateMachine):
     def _apply_part(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         first, records = entries[0].index, self.records
         results: list[Any] = [None] * len(entries)
-        runs, repetitions = self._route(entries)
+        is_large = max(map(len, map(_command_of, entries))) > LARGE_BYTES
+        if is_large:  # a call with a key is parsed for its checksum
+            runs, repetitions = yield from thread_steps(self._route, entries)
+        else:
+            runs, repetitions = self._route(entries)
         deadline_s, pending = monotonic() + SLICE_S, runs[::-1]
         failures: dict[int, UncertainFailure] = {}
         while pending:
@@ -201,7 +206,11 @@ class GroupMachine(StateMachine):
             records.keep_results(indexes, outcomes, self._codecs.get(name, _PLAIN_CODEC))
         for index, name, command, original in repetitions:
             if type(original) is int:
-                original = load_result(records.result(original), self._decoder(name, command))
+                if is_large:
+                    decoder = yield from thread_steps(self._decoder, name, command)
+                else:
+                    decoder = self._decoder(name, command)
+                original = load_result(records.result(original), decoder)
             results[index - first] = original
         self._applied_runs(runs, entries[-1])
         return results

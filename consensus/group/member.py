@@ -32,6 +32,7 @@ from consensus.group.events import Event, position_after
 from consensus.group.machine import GroupMachine, PlainGroupMachine
 from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.durable import DurableAdapter
+from consensus.machines.large import LargeChecks, idle_timeout
 from consensus.machines.machine_record import MachineRecord
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_adapter import MethodAdapter
@@ -100,6 +101,7 @@ class GroupMember:
         is_set = self.deduplicates and isinstance(machine, MachineSet)
         self._router: Router = self.adapter.machine.router if is_set else Router(self.adapter)
         self._record = MachineRecord(None)
+        self.large_checks = LargeChecks()
         self.files = ThreadPool("files", 1)
         """Writes the member's small files, in order."""
         adapters = self._router.adapters
@@ -192,6 +194,8 @@ class GroupMember:
         if self.deduplicates:
             self._router.open(record, self._context.skipped_calls)
             self.admission.open()
+            adapters = self._router.adapters.values()
+            self.large_checks.is_allowed = not any(each.own.prepare_command for each in adapters)
         elif not self.adapter.is_durable:
             record.check(self.adapter.identity())
         if self.is_compared:
@@ -314,7 +318,7 @@ class GroupMember:
         self.fail(Stopped("the node was stopped"))
         try:
             if saves and self._between_batches and self._engine.data_directory is not None:
-                async with asyncio.timeout(SAVE_TIMEOUT_S):
+                async with idle_timeout(SAVE_TIMEOUT_S):
                     await finish_commands()
                     self.monitor.stopped_cleanly(self.machine.applied_index)
                     await self._save_state(self._between_batches)

@@ -31,8 +31,11 @@ from consensus.machines.codec import (
     hash_steps,
     read_steps,
 )
+from consensus.machines.current import WATCHED
 from consensus.machines.exceptions import Origin, UncertainFailure, origin_of
 from consensus.machines.frames import read_sections
+from consensus.machines.kept_rows import KeptRows
+from consensus.machines.large import LargeWork
 from consensus.machines.lookups import default_sizes, undo_defaults
 from consensus.machines.results import (
     ErrorResult,
@@ -65,7 +68,6 @@ from consensus.statemachine import (
     Step,
     Steps,
     T,
-    apply_in_slices,
     digest_steps,
     freeze,
     run_steps,
@@ -137,6 +139,8 @@ class MethodAdapter(Adapter):
         self._unfrozen: list[JsonSnapshot] = []
         """Snapshots that still refer to the current state."""
         self._is_trial = False
+        self.large = LargeWork()
+        self.kept_rows = KeptRows()
         self._forms: dict[Hashable, tuple[Method, Call]] = {}
         """Logged calls that match their method as they are; see ``split_call``."""
 
@@ -206,7 +210,8 @@ class MethodAdapter(Adapter):
         """Do the work of ``MethodMachine.apply_steps``."""
         if self.own.apply_batch:
             return self.change_state(self.own.apply_batch, entries)
-        return (yield from apply_in_slices(self._apply_one, entries))
+        decode = None if self.own.apply else self._resolve_logged
+        return (yield from self.large.apply_steps(self._apply_one, decode, entries))
 
     def apply_batch(self, entries: Sequence[Entry]) -> list[Any]:
         return (self.own.apply_batch or self.apply_all)(entries)
@@ -226,6 +231,8 @@ class MethodAdapter(Adapter):
 
     def _resolve_logged(self, command: bytes, form: Hashable) -> Any:
         """Return the method, call and arguments of a logged command, or its refusal."""
+        if decoded := self.large.decoded(command):
+            return decoded.result()
         try:
             call = decode_call(command)
         except InvalidCommand as error:
@@ -253,7 +260,7 @@ class MethodAdapter(Adapter):
             method, call, arguments = resolved
         else:
             return resolved
-        if self._unfrozen:
+        if self._unfrozen or self.large.copies:
             self.freeze_snapshots()
         began_s = perf_counter()
         outer = RUNNING.get()  # the class's own ``apply`` may have set variables for the command
@@ -282,13 +289,17 @@ class MethodAdapter(Adapter):
         RUNNING.set(running)
         events, running.is_atomic = len(running.events), method.atomic
         try:
-            if call.atomic or self.always_atomic:
-                result = self.invoke_atomically(running.machine, method.body, arguments)
-            else:
-                result = method.body(running.machine, **arguments)
-            if call.encode_result:
-                return encoded_result(result, self.table.codec)
-            return result if type(result) in SCALARS else copy_result(result)
+            try:
+                if call.atomic or self.always_atomic:
+                    result = self.invoke_atomically(running.machine, method.body, arguments)
+                else:
+                    result = method.body(running.machine, **arguments)
+                if call.encode_result:
+                    return encoded_result(result, self.table.codec)
+                return result if type(result) in SCALARS else copy_result(result)
+            finally:
+                if running.tables:
+                    running.tables.finish()
         except KeyboardInterrupt:
             raise
         except BaseException as error:
@@ -311,8 +322,13 @@ class MethodAdapter(Adapter):
         """Call the function of a command; an exception undoes its changes."""
         saved = copy_state(machine)
         try:
-            return function(machine, **arguments)
+            result = function(machine, **arguments)
+            if (running := RUNNING.get()) and running.tables and running.machine is machine:
+                running.tables.encode()  # a row that cannot be encoded undoes the command
+            return result
         except BaseException:
+            if (running := RUNNING.get()) and running.tables and running.machine is machine:
+                running.tables.undo()
             put_back(machine, saved)
             raise
 
@@ -339,10 +355,12 @@ class MethodAdapter(Adapter):
     # -- queries -------------------------------------------------------------------------------
 
     def query(self, request: Any) -> Any:
-        return (self.own.query or self.answer_call)(request)
+        if self.own.query:
+            return self.own.query(request)
+        return self.answer_call(request, self.is_running and not self.always_atomic)
 
-    def answer_call(self, request: bytes) -> Any:
-        """Do the work of ``MethodMachine.query``."""
+    def answer_call(self, request: bytes, may_wait: bool = False) -> Any:
+        """Do the work of ``MethodMachine.query``. With ``may_wait`` it can return a future."""
         try:
             call = decode_call(request)
             method, arguments = self.table.resolve(call, "query")
@@ -355,9 +373,15 @@ class MethodAdapter(Adapter):
         may_add_keys = codec.classes.has_defaults and not self.is_durable
         sizes = default_sizes(self.machine, codec, arguments) if may_add_keys else []
         try:
-            if call.encode_result:
-                return self.run_query(lambda: encoded_result(run(), codec))
-            return self.run_query(lambda: copy_result(run()))
+            copy = (
+                functools.partial(encoded_result, codec=codec)
+                if call.encode_result
+                else copy_result
+            )
+            if may_wait and not sizes:
+                again = functools.partial(self.query, request)
+                return self.run_query(functools.partial(self.large.answer, run, copy, again))
+            return self.run_query(lambda: copy(run()))
         except SystemExit as error:  # it would end the member's event loop
             raise RuntimeError("a query called sys.exit()") from error
         except InvalidCommand as error:
@@ -375,7 +399,10 @@ class MethodAdapter(Adapter):
     def run_query(self, run: Callable[[], Any]) -> Any:
         """Call a function that only reads the state."""
         now_ms = self.clock_ms if self.context else functools.partial(int, self.clock_ms())
-        return Context().run(RunningCall(self.machine, now_ms, self.time).run, run)
+        running = RunningCall(self.machine, now_ms, self.time)
+        if (watched := WATCHED.get()) is not None:
+            watched.append(running)
+        return Context().run(running.run, run)
 
     # -- snapshots and hashes ------------------------------------------------------------------
 
@@ -416,6 +443,7 @@ class MethodAdapter(Adapter):
 
     def freeze_snapshots(self) -> None:
         """Finish all snapshots, because the state is about to change."""
+        self.large.finish_copies()
         while self._unfrozen:
             self._unfrozen.pop().freeze()
 

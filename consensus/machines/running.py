@@ -19,6 +19,7 @@ import attrs
 
 from consensus.errors import InvalidCommand
 from consensus.machines.calls import decode_call
+from consensus.machines.current import CURRENT, TableUser
 from consensus.machines.signatures import MethodTable
 from consensus.machines.timers import CHANGE, Duration, Timers, duration_ms
 from consensus.machines.timers import EPOCH as EPOCH
@@ -29,7 +30,7 @@ COMMAND_EVENTS_MAX: Final = 10_000
 COMMAND_EVENT_BYTES_MAX: Final = 8 * 1024 * 1024
 
 
-class RunningCall:
+class RunningCall(TableUser):
     """A query of ``machine``, or the loading of its state if ``may_change``."""
 
     is_atomic = True
@@ -44,6 +45,7 @@ class RunningCall:
         self._clock_ms = clock_ms
 
     def clock_ms(self) -> int:
+        self.reads_clock = True
         return self._clock_ms()
 
     def date_ms(self) -> int:
@@ -52,7 +54,11 @@ class RunningCall:
     def run(self, function: Callable[..., T], /, *args: Any) -> T:
         """Call ``function`` as this call. Pass this method to ``Context.run``."""
         RUNNING.set(self)
-        return function(*args)
+        try:
+            return function(*args)
+        finally:
+            if self.tables:
+                self.tables.finish()
 
 
 class RunningCommand(RunningCall):
@@ -159,7 +165,7 @@ def _milliseconds(moment: datetime) -> int:
     return (moment.astimezone(UTC) - EPOCH) // timedelta(milliseconds=1)
 
 
-RUNNING: Final[ContextVar[RunningCall | None]] = ContextVar("running call", default=None)
+RUNNING: Final[ContextVar[RunningCall | None]] = CURRENT
 UNIT_TEST: Final[ContextVar[UnitTest | None]] = ContextVar("unit test", default=None)
 _indexes: Final = itertools.count(1)
 

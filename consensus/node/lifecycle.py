@@ -24,6 +24,7 @@ from consensus.errors import (
 )
 from consensus.failures.resolver import QUESTION, Resolver
 from consensus.group.member import GroupMember
+from consensus.machines.state_hash import state_hash_steps
 from consensus.node import timekeeper
 from consensus.node.applier import Applier
 from consensus.node.leadership import LeaderRetry
@@ -35,7 +36,7 @@ from consensus.runtime.clock import Clock, SteadyClock, SystemClock
 from consensus.runtime.deadlines import Deadlines
 from consensus.runtime.logs import get_logger, without_message
 from consensus.runtime.steps import wait_steps
-from consensus.statemachine import NodeContext, StateMachine, StateSnapshot, Step
+from consensus.statemachine import NodeContext, StateMachine, StateSnapshot, Step, Steps
 from consensus.types import (
     Committed,
     EngineStatus,
@@ -256,6 +257,15 @@ class NodeLifecycle:
         """
         self._applier.finish_applying()
         return self._applier.applied.index, self.group.adapter.state_hash()
+
+    async def compute_state_hash(self) -> tuple[int, bytes]:
+        """Return the same as ``state_hash``, without blocking the event loop for long."""
+
+        def steps() -> Steps[tuple[int, bytes]]:
+            index = self._applier.applied.index
+            return index, (yield from state_hash_steps(self.group.adapter))
+
+        return await self._applier.run_between_batches(steps())
 
     @property
     def stopped_at(self) -> range:

@@ -33,6 +33,7 @@ from consensus.errors import (
     ReadFailed,
     Unsupported,
 )
+from consensus.machines.large import LARGE_BYTES
 from consensus.machines.query_threads import PendingAnswer
 from consensus.node.lifecycle import PROPOSE_TIMEOUT_S as PROPOSE_TIMEOUT_S
 from consensus.node.lifecycle import READ_TIMEOUT_S as READ_TIMEOUT_S
@@ -132,7 +133,15 @@ class Node(NodeLifecycle):
             raise TypeError(
                 f"a command is bytes, not {type(command).__name__}: use the machine's encode()"
             )
-        checked = command if self._prepare_command is None else self._prepare_command(command)
+        if self._prepare_command is None:
+            checked = command
+        elif len(command) > LARGE_BYTES or self.group.large_checks.waiting:
+            checks = self.group.large_checks
+            checked = await checks.run(len(command), self._prepare_command, command)
+            if not self._running:
+                raise self._not_running()
+        else:
+            checked = self._prepare_command(command)
         if not self._admission.admits_all:
             refused, timeout_s = await self._admission.admit([checked], timeout_s)
             if refused:
