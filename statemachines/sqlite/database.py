@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, Final, TypedDict, cast
 
 from consensus import command
 from consensus import query as _query
 from statemachines.sqlite import leases, transactions
 from statemachines.sqlite.connection import Cursor, Parameters, bound, in_order
+from statemachines.sqlite.definitions import uses
 from statemachines.sqlite.json_values import JsonResult, decode_parameters, encode_result
 from statemachines.sqlite.machine import SqliteMachine, scope_of
 from statemachines.sqlite.scopes import CommandScope
@@ -28,6 +29,16 @@ def _result(cursor: Cursor) -> Result:
     return {"rowcount": cursor.rowcount, "lastrowid": cursor.lastrowid, "rows": cursor.fetchall()}
 
 
+def _sql_in(arguments: Mapping[str, Any]) -> list[str]:
+    """Return the SQL in the arguments of a command, which may have any types."""
+    statements = [arguments.get("sql"), arguments.get("statement")]
+    for name in "statements", "writes":
+        if isinstance(several := arguments.get(name), list | tuple):
+            statements += several
+    texts = (each[0] if isinstance(each, list | tuple) and each else each for each in statements)
+    return [text for text in texts if isinstance(text, str)]
+
+
 class Database(SqliteMachine):
     """Runs the SQL of its callers. Each call is one transaction.
 
@@ -42,6 +53,9 @@ class Database(SqliteMachine):
         is_default = self.transaction_timeout_s == _TRANSACTION_TIMEOUT_S
         own = "" if is_default else f", transaction_timeout_s={self.transaction_timeout_s}"
         return super().environment() + own
+
+    def needs_capability(self, method: str, arguments: Mapping[str, Any], capability: str) -> bool:
+        return hasattr(Database, method) and any(uses(it, capability) for it in _sql_in(arguments))
 
     @command
     def execute(self, sql: str, parameters: Parameters | None = None) -> Result:

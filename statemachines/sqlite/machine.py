@@ -16,7 +16,7 @@ from consensus import Position, StateSnapshot, command
 from consensus.errors import StorageError
 from consensus.plugins import DurableMethodMachine, Hashes, RolledBack, Step, Steps, run_steps
 from statemachines.sqlite.connection import Connection
-from statemachines.sqlite.definitions import Functions, describe
+from statemachines.sqlite.definitions import Functions, defined_names, describe
 from statemachines.sqlite.directory import Directory
 from statemachines.sqlite.errors import is_statement_error
 from statemachines.sqlite.hashing import combined
@@ -185,6 +185,9 @@ class SqliteMachine(DurableMethodMachine):
         settings = [f"{name}={getattr(self, name)}" for name in names]
         functions = describe(self.define_functions)
         return ", ".join(filter(None, [f"SQLite {release}", *settings, functions]))
+
+    def own_capabilities(self) -> list[str]:
+        return defined_names(self.define_functions)
 
     def problems(self) -> list[str]:
         parts, store = self._raftyard_sqlite, _opened_store(self)

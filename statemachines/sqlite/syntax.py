@@ -9,9 +9,10 @@ from typing import Final
 
 _TOKEN: Final = re.compile(
     r"""--[^\n]*|/\*.*?(?:\*/|\Z)
-    |(?P<token>(?:'[^']*')+|(?:"[^"]*")+|(?:`[^`]*`)+|\[[^\]]*\]|[\w$]+|\S)""",
+    |(?P<token>(?:'[^']*')+|(?:"[^"]*")+|(?:`[^`]*`)+|\[[^\]]*\]|[\w$]+|[^\s\ufeff])""",
     re.DOTALL | re.VERBOSE,
 )
+"""SQLite treats a byte order mark as white space."""
 _PARAMETER: Final = re.compile(
     r"""(?P<quoted>'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\])|\?\d*|(?<![\w$])[:@$][\w$]+"""
 )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import re
+import sqlite3
 from itertools import islice
 from typing import Final, Literal, NamedTuple
 
@@ -49,6 +50,10 @@ def _parse(sql: str) -> Parsed:
         return Parsed("read")
     if is_vacuum(sql):
         return Parsed("vacuum")
+    if verb == "vacuum" and "into" in words_of(sql):
+        raise sqlite3.NotSupportedError(
+            "VACUUM INTO is not allowed, because the file would be on a member: export a backup"
+        )
     words = list(islice(words_of(sql), _CONTROL_WORDS_MAX))
     text = "\0".join(words).strip("\0;")
     for kind, pattern in _CONTROL.items() if len(words) < _CONTROL_WORDS_MAX else ():
