@@ -18,7 +18,7 @@ from consensus import Position
 from consensus.plugins import Step, Steps, sync_data, sync_directory
 from statemachines.sqlite import tables
 from statemachines.sqlite.errors import storage_errors
-from statemachines.sqlite.session import Settings, connect
+from statemachines.sqlite.session import SessionSettings, connect
 from statemachines.sqlite.store import Store, in_thread
 from statemachines.sqlite.temporary import provide_temporary_directory
 
@@ -33,7 +33,9 @@ _WRITE_BYTES: Final = 16 * 1024 * 1024
 class Directory:
     """Opens, replaces and discards the database in a directory."""
 
-    def __init__(self, path: Path, settings: Settings, *, context_time: bool = False) -> None:
+    def __init__(
+        self, path: Path, settings: SessionSettings, *, context_time: bool = False
+    ) -> None:
         self._path = path
         self._open = partial(Store, settings=settings, context_time=context_time)
         matches = [_STATE.fullmatch(file.name) for file in path.iterdir()]

@@ -22,7 +22,7 @@ from statemachines.sqlite.errors import is_statement_error
 from statemachines.sqlite.hashing import combined
 from statemachines.sqlite.migrations import Migrations, command_name
 from statemachines.sqlite.scopes import CURRENT, CommandScope, QueryScope, Scope
-from statemachines.sqlite.session import Settings
+from statemachines.sqlite.session import SessionSettings
 from statemachines.sqlite.store import Store
 
 SQLITE_VERSION_MIN: Final = (3, 37)
@@ -266,7 +266,7 @@ def _open(machine: SqliteMachine, path: Path, *, temporary: bool) -> Directory:
         )
     SqliteMachine.close(machine)
     parts = machine._raftyard_sqlite
-    settings = Settings(machine)
+    settings = SessionSettings(machine)
     parts.migrations, parts.sizes = Migrations(type(machine)), _sizes(machine)
     parts.directory = Directory(path, settings, context_time=temporary)
     parts.directory.open()

@@ -45,10 +45,12 @@ _OWN: Final = f" /* {secrets.token_hex(8)} */"
 cache of compiled statements, without being authorized."""
 
 
-class Settings:
+class SessionSettings:
     """The attributes of a ``SqliteMachine``, or of its class, that connections need.
 
-    It is no record, because records in the modules of a machine count as types of its values.
+    Classes in the modules of a machine count as types of its values. Members compare no hashes
+    while such a class has other fields in another release, so this one is no record, and does not
+    share its name with a record of release 0.2.0.
     """
 
     def __init__(self, machine: Any) -> None:
@@ -81,7 +83,7 @@ class Session:
 
     writes: ClassVar[bool]
 
-    def __init__(self, path: Path, settings: Settings) -> None:
+    def __init__(self, path: Path, settings: SessionSettings) -> None:
         self.path = path
         self.settings = settings
         self.failure: Exception | None = None
@@ -205,7 +207,7 @@ class Reader(Session):
 
     writes = False
 
-    def __init__(self, path: Path, settings: Settings, *, context_time: bool) -> None:
+    def __init__(self, path: Path, settings: SessionSettings, *, context_time: bool) -> None:
         super().__init__(path, settings)
         self._deadline_s = math.inf
         self._next_check_s = 0.0

@@ -18,7 +18,7 @@ from statemachines.sqlite.errors import storage_errors
 from statemachines.sqlite.hashing import hash_tables
 from statemachines.sqlite.pages import Files, PageSnapshot
 from statemachines.sqlite.readers import OPEN_MAX, OpenRead, OpenReads
-from statemachines.sqlite.session import Reader, Settings, connect
+from statemachines.sqlite.session import Reader, SessionSettings, connect
 from statemachines.sqlite.writer import Writer
 
 T = TypeVar("T")
@@ -54,7 +54,9 @@ class Store:
         context_time: see ``Reader``.
     """
 
-    def __init__(self, path: Path, settings: Settings, *, context_time: bool = False) -> None:
+    def __init__(
+        self, path: Path, settings: SessionSettings, *, context_time: bool = False
+    ) -> None:
         self.path = path
         self.failure: StorageError | None = None
         """Found outside of a command; the next batch raises it."""

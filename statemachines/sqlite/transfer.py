@@ -31,7 +31,8 @@ from statemachines.sqlite.dumps import dump
 from statemachines.sqlite.errors import code_of, is_statement_error, storage_errors
 from statemachines.sqlite.findings import find_problems
 from statemachines.sqlite.machine import SqliteMachine
-from statemachines.sqlite.session import Settings
+from statemachines.sqlite.scripts import decoded_lines
+from statemachines.sqlite.session import SessionSettings
 from statemachines.sqlite.syntax import statements_of
 from statemachines.sqlite.writer import Writer
 
@@ -63,7 +64,7 @@ def import_database(
     """
     source = Path(source)
     with _work_file(Path(backup)) as copy:
-        settings = Settings(machine)
+        settings = SessionSettings(machine)
         try:
             _copy(source, copy, settings)
             problems = _prepare(source, copy, machine, schema_version)
@@ -86,7 +87,7 @@ def import_database(
         warnings.warn(f"{source} was imported.{problems}", stacklevel=2)
 
 
-def _copy(source: Path, copy: Path, settings: Settings) -> None:
+def _copy(source: Path, copy: Path, settings: SessionSettings) -> None:
     is_dump = False
     if source.suffix == ".sql":
         with source.open("rb") as file:
@@ -116,9 +117,9 @@ def _read_file(uri: str, target: sqlite3.Connection) -> None:
 
 def _load_dump(source: Path, target: sqlite3.Connection) -> None:
     target.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, 0)
-    with source.open(encoding="utf-8-sig", newline="") as file:
+    with source.open("rb") as file:
         text, first = "", 1
-        for number, line in enumerate(chain(file, ["\n;"]), 1):
+        for number, line in enumerate(chain(decoded_lines(file), ["\n;"]), 1):
             text += line
             if ";" in line and sqlite3.complete_statement(text):
                 try:
@@ -135,7 +136,7 @@ def _prepare(
     source: Path, path: Path, machine: type[SqliteMachine], schema_version: int | None
 ) -> str:
     """Check the file and record the migrations; return a text about what will fail, or ""."""
-    settings, count = Settings(machine), len(machine.migrations)
+    settings, count = SessionSettings(machine), len(machine.migrations)
     with closing(Writer(path, settings)) as writer:
         problems = "".join(f"\n- {problem}" for problem in find_problems(writer))
         if problems:
@@ -203,7 +204,7 @@ def export_database(
         if not copy.exists() or (name is None and len(names) > 1):
             raise StorageError(f"name one of the databases in {backup}: {', '.join(names)}")
         result = copy.with_name("result")
-        with closing(Settings(machine).connect(copy)) as connection:
+        with closing(SessionSettings(machine).connect(copy)) as connection:
             connection.execute("PRAGMA journal_mode = DELETE")
             connection.execute("PRAGMA secure_delete = ON")
             connection.execute(f"DROP TABLE {tables.BATCHES}")

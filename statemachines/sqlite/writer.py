@@ -21,7 +21,7 @@ from statemachines.sqlite.errors import (
 )
 from statemachines.sqlite.functions import reads_clock, replicate_functions
 from statemachines.sqlite.rules import RESERVED, RESERVED_PREFIX
-from statemachines.sqlite.session import ROW_BYTES_MAX, Session, Settings
+from statemachines.sqlite.session import ROW_BYTES_MAX, Session, SessionSettings
 from statemachines.sqlite.syntax import first_word, names_in
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -65,7 +65,7 @@ class Writer(Session):
 
     writes = True
 
-    def __init__(self, path: Path, settings: Settings) -> None:
+    def __init__(self, path: Path, settings: SessionSettings) -> None:
         super().__init__(path, settings)
         self._steps = 0
         self._is_committed = False

@@ -27,6 +27,7 @@ def connect(target: Any, **options: Unpack[Keywords]) -> Connection:
         detect_types: as in ``sqlite3``.
         secret, cacert, cert, key: see ``Client``.
         secret_file: a file with the secret.
+        check_same_thread, cached_statements: options of ``sqlite3``, which have no effect.
 
     Raises:
         InterfaceError: the URL or an option is wrong, or a file cannot be used.

@@ -63,7 +63,9 @@ def translated(
         return statement_error(error.error, error.message, vars(error))
     if isinstance(error, CommandTooLarge):
         return sqlite3.DataError(f"the transaction is too large, so divide it: {error}")
-    if isinstance(error, InvalidCommand) and re.search("has no (SQL function|collation)", str(error)):
+    if isinstance(error, InvalidCommand) and re.search(
+        "has no (SQL function|collation)", str(error)
+    ):
         return sqlite3.OperationalError(str(error))
     if isinstance(error, InvalidCommand | Refused):
         machine = f"a machine named {name!r}" if name else "a machine"

@@ -22,6 +22,8 @@ CALL_TIMEOUT_S_MIN: Final = 5.0
 
 _SCHEMES: Final = {"raftyard": "", "raftyards": "https://", "http": "http://", "https": "https://"}
 _IDLE_CLIENTS_MAX: Final = 4
+_WITHOUT_EFFECT: Final = {"check_same_thread", "cached_statements"}
+"""Programs that were written for ``sqlite3`` pass these options."""
 _SWITCHES: Final = {
     **dict.fromkeys(["1", "on", "true", "yes"], True),
     **dict.fromkeys(["0", "off", "false", "no"], False),
@@ -42,6 +44,8 @@ class Keywords(TypedDict, total=False):
     cacert: Path | str | None
     cert: Path | str | None
     key: Path | str | None
+    check_same_thread: bool
+    cached_statements: int
 
 
 def checked_level(level: str | None) -> str | None:
@@ -104,7 +108,7 @@ def resolve(target: Any, keywords: Keywords, user: object) -> tuple[Database, Op
                 for name, value in given.items()
                 if value is not None or name == "isolation_level"
             }
-        options = Options(**given)
+        options = Options(**{name: given[name] for name in given.keys() - _WITHOUT_EFFECT})
         if isinstance(target, list | tuple):
             target = _CLIENTS.get(target, options, user)
     except (ValueError, ConfigError, OSError) as error:

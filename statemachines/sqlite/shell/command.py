@@ -12,6 +12,7 @@ from typing import Any, Final, NoReturn
 import click
 
 from statemachines.sqlite import dbapi
+from statemachines.sqlite.scripts import decoded_lines
 from statemachines.sqlite.shell.formats import FORMATS
 from statemachines.sqlite.shell.interpreter import Interpreter
 from statemachines.sqlite.shell.statements import split
@@ -101,8 +102,7 @@ def sql(statements: tuple[str, ...], endpoints: str, format: str, **given: Any) 
                     if not interpreter.finished:
                         _run_script(interpreter, text.splitlines(keepends=True))
             else:
-                # Line ends within text values are data, so they are not translated.
-                _run_script(interpreter, (line.decode("utf-8-sig") for line in sys.stdin.buffer))
+                _run_script(interpreter, decoded_lines(sys.stdin.buffer))
             if connection.in_transaction:
                 _fail("the transaction was rolled back, because the input ended without COMMIT")
     except sqlite3.Error as error:

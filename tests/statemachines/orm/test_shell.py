@@ -100,7 +100,14 @@ def test_the_secret_comes_from_the_environment_or_a_file(serve, tmp_path):
 
 
 @pytest.mark.slow
-def test_a_group_that_does_not_answer(shell):
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_input_with_a_byte_order_mark_keeps_its_text(shell, encoding):
+    script = ".mode json\r\nSELECT 'é\r\n\ufeff' AS a;\r\n"
+    assert json.loads(shell(input=script.encode(encoding))) == [{"a": "é\r\n\ufeff"}]
+
+
+def test_a_group_that_does_not_answer(shell, monkeypatch):
+    monkeypatch.setattr("statemachines.sqlite.dbapi.options.CALL_TIMEOUT_S_MIN", 0.5)
     address = f"127.0.0.1:{free_ports(1)[0]}"
     assert address in shell("--endpoints", address, "--timeout=0.2", "SELECT 1", code=1)
 

@@ -388,3 +388,22 @@ def test_an_empty_statement_does_not_repeat_the_last_error(connect, table):
         with pytest.raises(dbapi.IntegrityError):
             connection.execute("INSERT INTO t VALUES (1, 0)")
         assert rows(connection, "-- nothing") == []
+
+
+def test_a_script_may_begin_with_a_byte_order_mark(connect):
+    connection = connect(isolation_level=None)
+    connection.executescript(
+        "\ufeffPRAGMA foreign_keys=OFF;\r\n\ufeffBEGIN;\r\nCREATE TABLE b (a);"
+    )
+    assert connection.in_transaction
+    assert connection.execute("PRAGMA foreign_keys").fetchall() == [(0,)]
+
+
+def test_vacuum_into_names_the_remedy(connect, tmp_path):
+    with pytest.raises(dbapi.NotSupportedError, match="export a backup"):
+        connect(isolation_level=None).execute("VACUUM INTO ?", [str(tmp_path / "copy")])
+
+
+def test_options_that_only_sqlite3_needs_are_accepted(connect):
+    connection = connect(check_same_thread=False, cached_statements=0)
+    assert connection.execute("SELECT 1").fetchall() == [(1,)]

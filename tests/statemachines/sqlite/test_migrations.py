@@ -22,7 +22,8 @@ def release(*scripts, **settings):
     return type("Shop", (Database,), {"migrations": scripts, **new, **settings})()
 
 
-def test_a_migration_is_applied_once_at_the_end_of_a_rolling_upgrade(members):
+def test_a_migration_is_applied_once_at_the_end_of_a_rolling_upgrade(members, monkeypatch):
+    monkeypatch.setattr("consensus.group.admission.START_S", 0)
     shops = {name: members.start(name, release(FIRST)) for name in "abc"}
     assert [shop.query("SELECT * FROM t") for shop in shops.values()] == [[(1,)]] * 3
     members.wait_for_reports()

@@ -50,6 +50,7 @@ def test_transactions_wait_for_the_last_member_and_hashes_raise_no_false_alarm(
     members, tmp_path, monkeypatch
 ):
     monkeypatch.setattr("consensus.checks.hashing.INTERVAL_MS_MAX", 1024)
+    monkeypatch.setattr("consensus.group.admission.START_S", 0)
     (tmp_path / "old.py").write_text(OLD_MEMBER)
     program = [sys.executable, "old.py", repr(members.addresses)]
     environment = {**os.environ, "PYTHONPATH": str(previous_release().tree)}

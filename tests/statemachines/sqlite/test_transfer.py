@@ -110,3 +110,20 @@ def test_a_wrong_dump_is_refused(tmp_path, script, reason):
     with pytest.raises(StorageError, match=reason):
         import_database(source, tmp_path / "backup")
     assert list(tmp_path.iterdir()) == [source]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
+def test_a_dump_may_have_a_byte_order_mark(encoding, tmp_path):
+    text = "é\r\n\ufeff\u010a\r;\n"
+    script = f"\ufeffCREATE TABLE t (a);\r\nINSERT INTO t VALUES ('{text}');"
+    (tmp_path / "in.sql").write_bytes(script.encode(encoding))
+    import_database(tmp_path / "in.sql", tmp_path / "backup")
+    export_database(tmp_path / "backup", tmp_path / "out")
+    with closing(sqlite3.connect(tmp_path / "out")) as exported:
+        assert exported.execute("SELECT a FROM t").fetchall() == [(text,)]
+
+
+def test_a_dump_in_another_encoding_is_refused_with_its_line(tmp_path):
+    (tmp_path / "in.sql").write_bytes("SELECT 1;\nSELECT 'é';\n".encode("latin-1"))
+    with pytest.raises(StorageError, match="line 2 is not valid UTF-8: convert"):
+        import_database(tmp_path / "in.sql", tmp_path / "backup")
