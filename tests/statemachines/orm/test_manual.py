@@ -7,6 +7,7 @@ import sqlite3
 
 import pytest
 
+from consensus import SyncClient
 from consensus.launcher.ports import free_ports
 from tests.chaos.report.browser import chromium
 from tests.docs.manual import ROOT, Shell
@@ -35,6 +36,7 @@ class Reader(Shell):
         self.run(f"export HOME={directory} PYTHONPATH={ROOT} no_proxy='*'")
 
     def type(self, script):
+        script = script.replace("do sleep 1; done", "do sleep 0.2; done")
         return self.run(re.sub(r":[78]0\d\d\b", lambda port: self.ports[port[0]], script))
 
 
@@ -88,24 +90,32 @@ class Admin:
         return self.page.evaluate("document.body.innerText")
 
 
-def leader_of(reader):
-    statuses = json.loads(reader.run("raftyard status --json || true")).values()
-    return next((each["name"] for each in statuses if each.get("role") == "leader"), None)
+@pytest.fixture
+def group(reader):
+    """Start the members of the page; return a client, which is faster than a command."""
+    reader.type(blocks("Django")[0])
+    secret, endpoints = reader.run("echo $RAFTYARD_SECRET $RAFTYARD_ENDPOINTS").split()
+    with contextlib.closing(SyncClient(endpoints.split(","), secret=secret)) as client:
+        yield client
 
 
-def test_the_admin_site_works_while_leaders_are_killed(reader, tmp_path):
+def test_the_admin_site_works_while_leaders_are_killed(reader, group, tmp_path):
     browser = require_program("chromium")
     members, site = blocks("Django")
-    reader.type(members)
 
     def find_leader():
         found = []
-        wait_until_sync(lambda: bool(found.append(leader_of(reader)) or found[-1]), 60, "a leader")
-        return found[-1]
+
+        def has_leader():
+            found.extend(it["name"] for it in group.status().values() if it.get("role") == "leader")
+            return bool(found)
+
+        wait_until_sync(has_leader, 60, "a leader")
+        return found[0]
 
     def restart(name):
         reader.type(re.search(f"^serve {name} .*", members, re.MULTILINE)[0])
-        reader.run("until raftyard health; do sleep 0.2; done")
+        wait_until_sync(lambda: all(each.ready for each in group.health().values()), 60, name)
 
     # The first leader is killed after the second of the migrations.
     leader = find_leader()
