@@ -54,7 +54,7 @@ if TYPE_CHECKING:
         UnknownMember,
         Unsupported,
     )
-    from consensus.machines.codec import InvalidValue, register_type
+    from consensus.machines.codec import InvalidValue, Table, register_type
     from consensus.machines.durable import DurableMethodMachine
     from consensus.machines.machine_set import MachineSet
     from consensus.methods import MethodMachine, Refused, command, migration, query
@@ -158,6 +158,7 @@ __all__ = [
     "StorageError",
     "Stream",
     "SyncClient",
+    "Table",
     "TooManyLearners",
     "UnknownMember",
     "Unsupported",

@@ -54,6 +54,9 @@ from consensus.storage.snapshots import SnapshotStore, StoredMeta
 from consensus.storage.wal import WriteAheadLog
 from consensus.types import MemberChange, NodeId, Position, Proposal
 
+SMALL_SNAPSHOT_BYTES: Final = 1024 * 1024
+"""Up to this size, a snapshot is written after ``snapshot_entries`` commands of any size."""
+
 HELD_APPLIED: Final = 200
 """Held commands that are applied in one slice of a restore; the last entry is applied whole."""
 
@@ -343,8 +346,11 @@ class Driver:
         # A large state is not written again before the log has grown by its size.
         limit = self._config.log_bytes_max
         growth = max(limit * (1 - KEPT_SHARE), self._snapshot_bytes)
-        too_large = limit > 0 and self._index_map.bytes_up_to(last_removed) >= int(growth)
-        return too_large or self.log_commands >= self._config.snapshot_entries + kept
+        removed_bytes = self._index_map.bytes_up_to(last_removed)
+        too_large = limit > 0 and removed_bytes >= int(growth)
+        too_long = self.log_commands >= self._config.snapshot_entries + kept
+        is_small = self._snapshot_bytes <= SMALL_SNAPSHOT_BYTES
+        return too_large or (too_long and (is_small or removed_bytes >= self._snapshot_bytes))
 
     def _kept_commands(self) -> int:
         """Return the number of applied commands that other members may still need."""
@@ -370,6 +376,7 @@ class Driver:
             if position.index <= self.command_index_at(self.core.log.snapshot.index):
                 return
             meta = attrs.evolve(self._meta_at(position), preferred=True)
+            yield from frozen.freeze_steps()  # ``chunks`` would finish them in one step
             file = SnapshotFile(self.snapshots, meta, self._run_snapshot_job)
             try:
                 for chunk in frozen.chunks():

@@ -33,6 +33,7 @@ from consensus.engines.pysyncobj.snapshot_file import (
 )
 from consensus.errors import OutcomeUnknown, SnapshotFailed, StorageError
 from consensus.runtime.logs import get_logger
+from consensus.runtime.steps import wait_steps
 from consensus.statemachine import StateSnapshot
 from consensus.storage.durable import create_private
 
@@ -158,6 +159,7 @@ class Serializer:
     async def _write(self, header: DumpHeader, state: StateSnapshot) -> None:
         writer: DumpWriter | None = None
         try:
+            await wait_steps(state.freeze_steps())
             writer = DumpWriter(self._path.with_suffix(".writing"), header)
             began = time.monotonic()
             for chunk in state.chunks():

@@ -19,7 +19,7 @@ from typing import Final
 import attrs
 
 from consensus.raft.core import Core
-from consensus.statemachine import StateSnapshot
+from consensus.statemachine import StateSnapshot, Step
 from consensus.storage.snapshots import StoredMeta
 from consensus.types import NodeId
 
@@ -43,6 +43,9 @@ class OutgoingSnapshot:
     ended: int | None = None
     """The tick at which the transfer ended; None during the transfer."""
     arrived: bool = False
+
+    def freeze_steps(self) -> Iterator[Step]:
+        return self._frozen.freeze_steps()
 
     def chunks(self) -> Iterator[bytes]:
         return self._frozen.chunks()

@@ -29,7 +29,7 @@ from consensus.raft.configuration import Configuration, InvalidConfiguration
 from consensus.raft.core import Core
 from consensus.raft.messages import SnapshotMeta
 from consensus.runtime.logs import get_logger
-from consensus.runtime.steps import wait_step
+from consensus.runtime.steps import wait_step, wait_steps
 from consensus.storage.snapshots import StoredMeta
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import BadFrame
@@ -110,6 +110,7 @@ class SnapshotStreams:
         )
         report = outgoing.refused
         try:
+            await wait_steps(snapshot.freeze_steps())
             await self._transport.send_snapshot(
                 peer, self._core.term, header, snapshot.chunks(), outgoing.is_urgent
             )
