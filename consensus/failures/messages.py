@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from consensus.failures.notes import SKIP_WARNING
 from consensus.failures.votes import Ballot
 
 
-def undecided(index: int, cause: str, ballot: Ballot, obstacle: str) -> str:
+def undecided(
+    index: int, cause: str, ballot: Ballot, members: Collection[str], obstacle: str
+) -> str:
     """Return the problem of a member that waits for the votes of the others."""
     reasons, remedies = [], []
-    if ballot.silent:
-        reasons.append(f"{', '.join(ballot.silent)} may have applied it and did not answer")
-        remedies.append(f"Start {', '.join(ballot.silent)}.")
+    if silent := ", ".join(each for each in ballot.silent if each in members):
+        reasons.append(f"{silent} may have applied it and did not answer")
+        remedies.append(f"Start {silent}.")
+    if removed := ", ".join(each for each in ballot.silent if each not in members):
+        reasons.append(f"{removed} may have applied it and was removed")
     if ballot.unsure:
         reasons.append(f"{', '.join(ballot.unsure)} may have applied it before a restart")
         remedies.append("If the host is the cause, as with too little memory, correct it.")
@@ -29,6 +35,27 @@ def needs_state(index: int, cause: str, obstacle: str) -> str:
         f"this member is paused at index {index} after {cause}, and needs the state of the other "
         f"members. {waits}. If the host is the cause, as with too little memory, correct it and "
         f"start this member again. If no member has that state: {how_to_skip(index)}"
+    )
+
+
+def has_applied_skipped(index: int, skipped_index: int, obstacle: str) -> str:
+    """Return the problem of a member that has applied a command before the group skipped it."""
+    waits = f"It cannot take it: {obstacle}" if obstacle else "It waits for a member that has it"
+    return (
+        f"this member is paused at index {index}, because it has applied the command at index "
+        f"{skipped_index}, which the group has decided against. It needs the state of the other "
+        f"members. {waits}. If no member has that state, call skip_entry({index}) or run "
+        f"`raftyard skip {index}`: the group then continues with the state of this member, which "
+        "includes the command"
+    )
+
+
+def learner_skipping(index: int, obstacle: str) -> str:
+    """Return the problem of a learner that an operator has asked to skip a command."""
+    return (
+        f"this member is paused at index {index} until it has the leader's state, because a "
+        f"learner cannot skip a command for the group. {obstacle and f'{obstacle}. '}If the "
+        "command has stopped the voters too, skip it there"
     )
 
 

@@ -31,7 +31,9 @@ class ReplayProgress:
         if len(recorded) == 1:
             log.warning(
                 "the last run has ended at a command. If the command stops this member again, "
-                f"stop the member and run `raftyard skip {recorded[0]} --data-dir {directory}`"
+                f"stop the member and run `raftyard skip {recorded[0]} --data-dir {directory}`. "
+                "If the other members work, replace this member instead: a skip removes the "
+                "command's effect from them too"
             )
 
     def next_part(self, indexes: range, marked: Iterable[int]) -> range:

@@ -68,6 +68,8 @@ class _Wait:
     cause: str
     needs_state: int = 0
     """The index that a snapshot must include, if the member's state is not that of the group."""
+    skipped_index: int = 0
+    """The skipped command that is in the member's state, if ``index`` is that of the vote."""
     obstacle: str = ""
     changed: Pause = attrs.Factory(Pause)
 
@@ -96,6 +98,8 @@ class Resolver:
         self._all_can_vote = all_can_vote
         self._stored_index = stored_index
         self.pause_at = pause_at
+        self.delivered_index = 0
+        """The index of the last command that the engine has delivered."""
         self._notes = Notes()
         self._ballots: dict[int, Ballot] = {}
         self._files = ThreadPool("notes", 1)
@@ -137,9 +141,9 @@ class Resolver:
         if not self._engine.has_state:
             self._spawn("join", partial(self._vote_while_empty, at_start))
 
-    def close_steps(self, delivered_index: int) -> Steps[None]:
+    def close_steps(self) -> Steps[None]:
         """Note that the rest of the log was not applied. No command may be applied afterwards."""
-        applied_max = max(self._applied_max, delivered_index)
+        applied_max = max(self._applied_max, self.delivered_index)
         if self._wait is None and applied_max < self._engine.status().log_index:
             yield from self._store(int(applied_max))
 
@@ -164,13 +168,17 @@ class Resolver:
         if (wait := self._wait) is None:
             return ""
         if self._wants_skip(wait.index):
-            return messages.skipping(wait.index, wait.obstacle)
+            describe = messages.learner_skipping if self._is_learner() else messages.skipping
+            return describe(wait.index, wait.obstacle)
+        if wait.skipped_index:
+            return messages.has_applied_skipped(wait.index, wait.skipped_index, wait.obstacle)
         if wait.needs_state:
             return messages.needs_state(wait.index, wait.cause, wait.obstacle)
         if self.is_paused_on_request:
             return messages.paused_on_request(wait.index)
         ballot = self._ballots.get(wait.index, Ballot())
-        return messages.undecided(wait.index, wait.cause, ballot, wait.obstacle)
+        members = {each.id for each in self._engine.status().members}
+        return messages.undecided(wait.index, wait.cause, ballot, members, wait.obstacle)
 
     async def answer(self, request: bytes) -> bytes:
         """Return the leader's answer to a request that begins with ``QUESTION``."""
@@ -264,7 +272,7 @@ class Resolver:
             if has_applied or (own and own.skips < verdict.skips and own.effect != verdict.effect):
                 cause = f"the decision against the command at index {vote.index}"
                 while not self._agrees(entry.index, NO_EFFECT):
-                    yield self._pause(_Wait(entry.index, NO_EFFECT, cause, entry.index))
+                    yield self._pause(_Wait(entry.index, NO_EFFECT, cause, entry.index, vote.index))
                 yield from self._record(entry.index, self._notes.by_index.get(entry.index, Note()))
             yield from self._record(vote.index, note)
         if len(self._ballots) > BALLOTS_MAX and (oldest := min(self._ballots)) < vote.index:
@@ -279,7 +287,8 @@ class Resolver:
                 if each <= index and (verdict := self._verdict(each)):
                     notes.setdefault(each, Note()).verdict = verdict
             for each in [each for each in notes if each <= index and not notes[each].verdict]:
-                del notes[each]
+                if notes.pop(each).skips:
+                    log.warning("a command is not skipped: a snapshot includes it", index=each)
             self._notes.forget_before(index)
             yield from self._store(None)
             self._resume()
@@ -311,6 +320,10 @@ class Resolver:
         sources = (self._notes.by_index.get(index), self._ballots.get(index))
         verdicts = [each.verdict for each in sources if each and each.verdict]
         return max(verdicts, key=lambda each: each.skips, default=None)
+
+    def _is_learner(self) -> bool:
+        members = self._engine.status().members
+        return any(each.learner for each in members if each.id == self._engine.node_id)
 
     def _wants_skip(self, index: int) -> bool:
         note, verdict = self._notes.by_index.get(index), self._verdict(index)
@@ -373,7 +386,11 @@ class Resolver:
         index, note = wait.index, self._notes.by_index.get(wait.index, Note())
         while True:
             try:
-                if self._wants_skip(index):
+                if self._wants_skip(index) and self._is_learner():
+                    # A learner cannot lead, so it could not send its state to the voters.
+                    await self._engine.request_state(max(index, wait.needs_state))
+                elif self._wants_skip(index):
+                    await self._catch_up()
                     await self._vote(index, Outcome.SKIPPED, wait.effect, note.skips)
                 elif wait.needs_state:
                     await self._engine.request_state(wait.needs_state)
@@ -387,6 +404,15 @@ class Resolver:
                 wait.obstacle = str(error)
                 delay_s = REPEAT_S if isinstance(error, Unsupported) else RETRY_S
             await asyncio.sleep(delay_s)
+
+    async def _catch_up(self) -> None:
+        """Wait for the committed commands. A snapshot that arrives instead ends the pause.
+
+        After a skip the other members may need this member's state, so it must have their log.
+        """
+        index = await self._engine.read_index(ASK_TIMEOUT_S)
+        while self.delivered_index < index:  # noqa: ASYNC110 (an event would slow each batch)
+            await asyncio.sleep(RETRY_S)
 
     async def _answer(self, index: int) -> None:
         """Tell the paused members that this member has applied the command."""

@@ -111,7 +111,6 @@ class Applier:
         self._merges = False
         self._restoring = self._is_stopping = False
         self._step_began_s = 0.0
-        self.delivered_index = 0
         self._deferred: deque[Batch] = deque()
         self._next_slice: asyncio.Handle | None = None
         self._slow_apply_logged_s = -math.inf
@@ -131,6 +130,11 @@ class Applier:
         self._machine = machine
         self._set_applied(machine.position())
 
+    @property
+    def delivered_index(self) -> int:
+        """The index of the last command that the engine has delivered."""
+        return self._resolver.delivered_index
+
     def engine_started(self) -> EngineStatus:
         """Note where the log of the member's last run has ended."""
         self._at_start = self._at_start or self._engine.status()
@@ -141,7 +145,7 @@ class Applier:
         self._is_stopping = True
         with contextlib.suppress(ConsensusError):  # the disk has failed
             if self._progress is not None:
-                await wait_steps(self._resolver.close_steps(self.delivered_index))
+                await wait_steps(self._resolver.close_steps())
 
     def close(self) -> None:
         """Stop freezing snapshots: the machine is about to be closed."""
@@ -195,7 +199,7 @@ class Applier:
         """Apply a batch, or defer it while a snapshot is frozen or another batch is applied."""
         if not batch or self._failed or self._is_stopping:
             return
-        self.delivered_index = batch[-1].index + len(batch[-1].commands) - 1
+        self._resolver.delivered_index = batch[-1].index + len(batch[-1].commands) - 1
         for run in batch:
             if any(map(bytes.startswith, run.commands, _VOTE_PREFIXES)):
                 self._read_votes(run)

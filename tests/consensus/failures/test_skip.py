@@ -1,5 +1,6 @@
 """An operator can read a member that a command has stopped, and skip the command."""
 
+import asyncio
 import json
 import subprocess
 import sys
@@ -18,6 +19,7 @@ from consensus import (
 )
 from consensus.cli import main
 from consensus.failures import notes
+from consensus.failures.votes import Outcome, Vote
 from consensus.testing.machines import POISON, BreakableMachine
 from tests.consensus.failures.machines import WEAK, Shelf, Strict, Table
 from tests.consensus.hosting.hosts import addresses
@@ -80,6 +82,68 @@ def test_a_member_that_has_applied_a_skipped_command_takes_the_state(members, ma
     group.proxies["a"].add("after")
     group.start("c")
     assert group.states() == [["after"]] * 3
+
+
+@slow
+def test_a_member_that_needs_a_snapshot_drops_its_request_to_skip(members):
+    group = members(Strict, snapshot_entries=10)
+    WEAK.update(a=0, b=0)  # these members apply the command
+    group["a"].transfer_leadership("a")
+    index = halt(group, "c")
+    directory = group["c"].directory
+    group.stop("c")
+    later = [str(number) for number in range(60)]
+    for item in later:
+        group.proxies["a"].add(item)
+    group["a"].save_snapshot()
+    notes.skip_entry(directory, index)
+    group.start("c")
+    assert group.states() == [["before", "bad", *later]] * 3
+
+
+@slow
+def test_a_learner_takes_the_state_instead_of_skipping(members):
+    group = members(Strict, names="a")
+    WEAK["a"] = 0  # this member applies the command
+    joined = group["a"].add_member("d", addresses("d")["d"], learner=True)
+    group.start("d", members=joined, join=True)
+    group["d"].wait_ready()
+    index = halt(group, "d")
+    group["d"].skip_entry(index)
+    assert group.states() == [["before", "bad"]] * 2
+
+
+@slow
+def test_members_keep_a_skipped_command_if_no_member_has_a_state_without_it(members):
+    group = members(Shelf)
+    group.stop("a")
+    group.start("a", pause_at=1)
+    group.proxies["b"].add("kept")
+    group.wait_paused(1, "on request", "a")
+    group.stop("a")
+    # The vote of a member that is lost before it sends its state.
+    vote = Vote(1, "a", Outcome.SKIPPED, skips=1).encode()
+    group["b"]._started().read(
+        lambda runner: asyncio.ensure_future(runner.node._proposals.propose_vote(vote))
+    )
+    group.wait_paused(2, "call skip_entry(2)")
+    group["b"].skip_entry(2)
+    group.proxies["c"].add("after")
+    group.start("a")
+    assert group.states() == [["kept", "after"]] * 3
+
+
+@slow
+def test_a_paused_member_does_not_ask_for_a_member_that_was_removed(members):
+    group = members(Shelf)
+    group.stop("c")
+    WEAK.update(a=0, b=0)
+    index = group.send("a", "add_many", 1)
+    group.wait_paused(index, "Start c")
+    group["a"].remove_member("c")
+    group.wait_paused(index, "c may have applied it and was removed. To read")
+    group["a"].skip_entry(index)
+    assert group.states() == [[]] * 2
 
 
 def test_a_halted_member_is_backed_up_read_and_resumed(members, tmp_path):
