@@ -103,9 +103,10 @@ async def join(
     """Return when this member votes. ``report`` receives the reasons for which it has to wait."""
     name = engine.node_id
     while True:
-        own = next((member for member in engine.status().members if member.id == name), None)
+        status = engine.status()
         try:
-            if own is None:
+            # A new leader may have discarded the entry that added this member.
+            if status.leader is None or all(member.id != name for member in status.members):
                 with contextlib.suppress(errors.MemberExists):  # its log has not arrived yet
                     step = AddMember(name, address, learner=True)
                     await engine.request_change([step], ASK_TIMEOUT_S)
