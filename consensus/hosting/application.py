@@ -100,7 +100,7 @@ class ClientApplication(MonitoringApplication):
         }
 
     async def _hash(self, _: None) -> dict[str, Any]:
-        index, digest = self._runner.node.state_hash()
+        index, digest = await self._runner.node.compute_state_hash()
         return {"applied_index": index, "hash": digest.hex()}
 
     async def _state(self, _: None) -> dict[str, Any]:
