@@ -47,8 +47,8 @@ class Target(NamedTuple):
 
 
 BatchKind = tuple[Target | None, float, str | None]
-"""What the commands of a batch share: target, timeout and idempotency key. Commands without a
-target are the caller's own bytes, and are logged without a header."""
+"""What the commands of a batch share: target, timeout and idempotency key, which is "" for all
+commands with a key. Commands without a target are the caller's own bytes, and have no header."""
 
 
 class PendingCommand(Job):
@@ -69,11 +69,10 @@ class PendingCommand(Job):
 
     def start(self) -> None:
         """Join the batch of this event-loop iteration."""
-        batch = self.dispatcher.open_batches.get(self.kind)
+        kind = self.kind if self.kind[2] is None else (*self.kind[:2], "")
+        batch = self.dispatcher.open_batches.get(kind)
         if batch is None or len(batch.commands) >= BATCH_COMMANDS_MAX:
-            batch = self.dispatcher.open_batches[self.kind] = _CommandBatch(
-                self.dispatcher, self.kind
-            )
+            batch = self.dispatcher.open_batches[kind] = _CommandBatch(self.dispatcher, kind)
         batch.commands.append(self)
 
 
@@ -214,7 +213,7 @@ class Dispatcher:
             finished = next(iter(self._first_sequences.values()))
             data = [header(each.sequence, finished) + prefix + each.data for each in commands]
         else:
-            data = [headers.keyed(key, prefix + each.data) for each in commands]
+            data = [headers.keyed(each.kind[2] or "", prefix + each.data) for each in commands]
         if first_sent_ms is not None:
             for place, command in enumerate(commands):
                 if command.uncertain is not None:

@@ -11,6 +11,7 @@ from typing import Any, Final
 from consensus.calls.consumers import prepare_command
 from consensus.calls.polls import Poll, PollResult, Polls
 from consensus.errors import Halted, ProposalDropped, ReadFailed, Stopped, Unsupported
+from consensus.machines.large import LARGE_BYTES
 from consensus.machines.machine_set import MachineSet
 from consensus.node.node import Node
 from consensus.runtime.stats import CallStats
@@ -91,6 +92,17 @@ class CallerLink(Link):
         return await self._caller.query(request, consistency, timeout_s)
 
 
+def _prepare(node: Node, commands: list[bytes]) -> tuple[list[bytes], dict[int, Exception]]:
+    """Return the commands as they are logged, and the errors of the others by their places."""
+    accepted, refused = [], {}
+    for place, command in enumerate(commands):
+        try:
+            accepted.append(prepare_command(node, command))
+        except Exception as error:
+            refused[place] = error
+    return accepted, refused
+
+
 class NodeLink(Link):
     """The link to a node of this process. A host that replaces its node assigns ``node``."""
 
@@ -118,18 +130,19 @@ class NodeLink(Link):
         began_s = perf_counter()
         try:
             if checked:
+                if self.node.group.large_checks.waiting:  # earlier commands go first
+                    await self.node.group.large_checks.run(0, int)
                 return await self.node.propose_batch(commands, timeout_s)
             return await self._check_and_propose(commands, timeout_s)
         finally:
             self.stats.commands.observe(perf_counter() - began_s, len(commands))
 
     async def _check_and_propose(self, commands: list[bytes], timeout_s: float) -> list[Outcome]:
-        accepted, refused = [], {}
-        for place, command in enumerate(commands):
-            try:
-                accepted.append(prepare_command(self.node, command))
-            except Exception as error:
-                refused[place] = error
+        checks = self.node.group.large_checks
+        if (size := sum(map(len, commands))) > LARGE_BYTES or checks.waiting:
+            accepted, refused = await checks.run(size, _prepare, self.node, commands)
+        else:
+            accepted, refused = _prepare(self.node, commands)
         outcomes: list[Outcome] = [*await self.node.propose_batch(accepted, timeout_s)]
         for place, refusal in refused.items():
             outcomes.insert(place, refusal)

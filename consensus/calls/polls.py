@@ -14,6 +14,7 @@ import json
 import math
 import time
 from collections import defaultdict
+from functools import partial
 from typing import Any, Final, Literal, NamedTuple
 
 import attrs
@@ -23,6 +24,7 @@ from consensus.calls.wakeups import SIGNALLED, Line, Signals, rule_of
 from consensus.errors import EventsCompacted, Halted, Stopped
 from consensus.machines.machine_set import prefix_of
 from consensus.machines.results import EncodedResult
+from consensus.machines.table_watches import WatchedQuery
 from consensus.node.node import Node
 from consensus.types import Consistency
 
@@ -119,7 +121,8 @@ class Polls:
                 await node.group.wait_changed(poll.machine, before)
                 await self._wait_for_turn(poll.machine, request)
             began_s = time.thread_time()
-            answer = await _run_query(node, request)
+            with WatchedQuery() as watched:
+                answer = await _run_query(node, request)
             before, _, digest = answer[1]
             cost_s = time.thread_time() - began_s + (ANSWER_S if digest != seen else 0)
             cost_class = self._classify(request, cost_s)
@@ -127,6 +130,8 @@ class Polls:
                 self._charge(self._queues[poll.machine, cost_class], cost_s)
             if digest != seen:
                 return answer
+            if poll.waits and node.visible_index() == before:
+                await watched.sleep(partial(node.group.wait_changed, poll.machine), before)
 
     async def _result_in_line(self, node: Node, machine: str, request: bytes) -> PollResult:
         line = self._lines[machine]

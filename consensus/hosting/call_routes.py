@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from time import perf_counter
 from typing import Any, Final
 
@@ -10,6 +11,7 @@ from consensus.calls.links import NodeLink
 from consensus.errors import CommandFailed, InvalidCommand, Refused
 from consensus.group import headers
 from consensus.hosting.routing import Request, Route
+from consensus.machines.large import is_large, outside_loop
 from consensus.machines.results import ErrorResult, raise_error
 from consensus.remote import wire
 
@@ -40,7 +42,11 @@ class CallRoutes:
             with suppress(Refused, CommandFailed):
                 raise_error(applied.result)  # OutcomeUnknown if the first result was not kept
         position = {"term": applied.term, "index": applied.index}
-        return {"outcome": wire.APPLIED, **position, "result": _encode(applied.result, request)}
+        return {
+            "outcome": wire.APPLIED,
+            **position,
+            "result": await _encode(applied.result, request),
+        }
 
     async def _query(self, request: Request) -> dict[str, Any]:
         query, consistency = await _call_of(request), wire.decode_consistency(request)
@@ -51,7 +57,7 @@ class CallRoutes:
             and not _is_python_client(request)
         ):
             raise InvalidCommand(result["refused"])
-        return {"outcome": wire.ANSWERED, "result": _encode(result, request)}
+        return {"outcome": wire.ANSWERED, "result": await _encode(result, request)}
 
     def _key_of(self, request: Request) -> str | None:
         """Return the idempotency key in the body, or else that in the header."""
@@ -71,9 +77,8 @@ class CallRoutes:
 
 
 async def _call_of(request: Request) -> bytes:
-    command = wire.decode_command(request)
+    command = await request.convert(wire.decode_command, request)
     request.pop("args", None)  # the garbage collector need not scan them while the call waits
-    await request.pause()
     return command
 
 
@@ -82,5 +87,6 @@ def _is_python_client(request: Request) -> bool:
     return "command" in request and request.headers.get("user-agent", "").startswith("python-httpx")
 
 
-def _encode(result: Any, request: Request) -> Any:
-    return wire.encode_result(result, allow_nan=_is_python_client(request))
+async def _encode(result: Any, request: Request) -> Any:
+    encode = partial(wire.encode_result, allow_nan=_is_python_client(request))
+    return await outside_loop(is_large(result), encode, result)

@@ -13,18 +13,18 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
 from consensus.errors import ConsensusError, QueueFull
-from consensus.machines.codec.values import no_garbage_collection
+from consensus.machines.codec.pieces import dumps_in_pieces, is_large, loads_in_pieces
+from consensus.machines.large import LARGE_BYTES, outside_loop
 from consensus.remote.wire import REQUEST_BYTES_MAX, BadRequest, encode_error
 from consensus.runtime.logs import get_logger, without_message
 from consensus.runtime.request_limits import TOO_MANY_BYTES, UnfinishedRequest, request_memory
+from consensus.statemachine import T
 
 log = get_logger(__name__)
 
 STALLED_S: Final = 60.0
 """Seconds after which a long response ends if its client does not read."""
-LARGE_BYTES: Final = 1 << 20
-PAUSE_S: Final = 0.02
-"""Seconds that the event loop gets for other work before each step of a large request."""
+_ENCODER: Final = json.JSONEncoder()
 
 Receive = Callable[[], Awaitable[MutableMapping[str, Any]]]
 Send = Callable[[MutableMapping[str, Any]], Awaitable[None]]
@@ -40,7 +40,7 @@ class Response(NamedTuple):
 
 
 def json_response(status: HTTPStatus, body: dict[str, Any]) -> Response:
-    return Response(json.dumps(body).encode(), status=status)
+    return Response(dumps_in_pieces(body, _ENCODER).encode(), status=status)
 
 
 class Request(dict[str, Any]):
@@ -60,11 +60,12 @@ class Request(dict[str, Any]):
         self.known_fields.add(name)
         return super().get(name, default)
 
-    async def pause(self) -> None:
-        """Let the member send heartbeats before the next pass over a large request."""
-        if self._turn is not None:
-            async with self._turn:
-                await asyncio.sleep(PAUSE_S)
+    async def convert(self, function: Callable[[Any], T], value: Any) -> T:
+        """Call a function for the request's content; for a large request in another thread."""
+        if self._turn is None:
+            return function(value)
+        async with self._turn:
+            return await outside_loop(True, function, value)
 
 
 Route = Callable[[Any], Awaitable[Response | dict[str, Any]]]
@@ -115,7 +116,9 @@ class HttpRouter:
                 return _refusal(HTTPStatus.REQUEST_TIMEOUT, "the body did not arrive in time")
             else:
                 answer = await self._post(route, headers, body)
-            return answer if isinstance(answer, Response) else json_response(HTTPStatus.OK, answer)
+            if isinstance(answer, Response):
+                return answer
+            return await outside_loop(is_large(answer), json_response, HTTPStatus.OK, answer)
         except ConsensusError as error:
             status, fields = encode_error(error)
             return json_response(status, {"error": type(error).__name__, **fields})
@@ -131,9 +134,7 @@ class HttpRouter:
             raise QueueFull(TOO_MANY_BYTES)
         try:
             request = Request(headers, self._large_turn if len(body) > LARGE_BYTES else None)
-            await request.pause()
-            request.update(_parse_object(body))
-            await request.pause()
+            request.update(await request.convert(_parse_object, body))
             answer = await route(request)
         finally:
             memory.release(len(body))
@@ -228,8 +229,7 @@ async def _read_body(receive: Receive) -> bytearray | None:
 
 def _parse_object(body: bytearray) -> dict[str, Any]:
     try:
-        with no_garbage_collection():  # it would take longer than the parser for a large body
-            fields = json.loads(body)
+        fields = loads_in_pieces(body)
     except (ValueError, RecursionError) as error:
         raise BadRequest(f"the body is not JSON: {error}") from None
     if not isinstance(fields, dict):

@@ -27,6 +27,7 @@ from consensus.errors import (
 )
 from consensus.machines.calls import encode_call
 from consensus.machines.codec import InvalidValue, ValueCodec
+from consensus.machines.codec.pieces import dumps_in_pieces
 from consensus.machines.results import EncodedResult, ErrorResult, with_traceback
 from consensus.node.node import PROPOSE_TIMEOUT_S
 from consensus.types import (
@@ -103,6 +104,7 @@ _BAD_REQUESTS: Final[dict[type[ConsensusError], type[ConsensusError]]] = {
 """Errors of a node that keep their class, with the class that a client raises."""
 
 _CODEC: Final = ValueCodec()
+_ENCODERS: Final = {False: json.JSONEncoder(allow_nan=False), True: json.JSONEncoder()}
 _VALUE: Final = "$value"
 
 
@@ -161,7 +163,7 @@ def encode_result(result: Any, *, allow_nan: bool = True) -> Any:
         return {"base64": base64.b64encode(result).decode()}
     if not (isinstance(result, dict) and result.keys() in ({"base64"}, {"text", _VALUE})):
         with contextlib.suppress(TypeError, ValueError, RecursionError):
-            json.dumps(result, allow_nan=allow_nan)
+            dumps_in_pieces(result, _ENCODERS[allow_nan])
             return result
     encoded = {"text": f"{type(result).__name__}: it cannot be written as text", _VALUE: None}
     with contextlib.suppress(Exception):  # a number with thousands of digits, any ``__repr__``

@@ -110,15 +110,17 @@ def test_a_misspelled_field_is_reported(http):
     assert "warnings" not in http.post("/snapshot", json={"timeout_s": 60}).json()
 
 
-def test_the_event_loop_runs_between_the_passes_over_a_large_call(member, http, monkeypatch):
+def test_the_passes_over_a_large_call_run_outside_the_event_loop(member, http, monkeypatch):
     steps = []
 
     def record(owner, name):
         function = getattr(owner, name)
 
         def run(data):
-            steps.append(name)
-            asyncio.get_running_loop().call_soon(steps.append, "other work")
+            try:
+                asyncio.get_running_loop()
+            except RuntimeError:
+                steps.append(name)
             return function(data)
 
         monkeypatch.setattr(owner, name, run)
@@ -128,4 +130,5 @@ def test_the_event_loop_runs_between_the_passes_over_a_large_call(member, http, 
     record(call_headers, "split")  # the check before the log begins with it
     call = {"method": "book", "args": {"account": "a" * routing.LARGE_BYTES}}
     assert http.post("/propose", json=call).json()["result"] == 1
-    assert steps[:5] == ["_parse_object", "other work", "decode_command", "other work", "split"]
+    assert steps[:2] == ["_parse_object", "decode_command"]
+    assert "split" in steps
