@@ -124,6 +124,27 @@ def test_unconsumed_events_are_kept_and_their_loss_is_reported(replica_group, sm
     assert numbers(drain(shop)) == [3, 4]
 
 
+@pytest.mark.slow
+def test_a_restore_keeps_the_ids_of_its_events_and_repeats_no_other(replica_group, tmp_path):
+    group = replica_group(Shop, size=1)
+    shop = group.proxy(Shop)
+    shop.sell(numbers=[1])
+    loop = iter(subscribe(shop, Sold, name="billing", ttl_s=3600))
+    kept = next(loop)
+    group.replicas["a"].backup(tmp_path / "backup")
+    for number in range(2, 12):
+        shop.sell(numbers=[number])
+    before = [next(loop) for _ in range(10)]
+    group.restore(tmp_path / "backup", size=1)
+    for number in range(20, 30):
+        shop.sell(numbers=[number])
+    after = [next(loop) for _ in range(11)]
+    loop.close()
+    assert numbers(after) == [1, *range(20, 30)] and after[0].id == kept.id
+    assert {each.position for each in before} & {each.position for each in after}
+    assert not {each.id for each in before} & {each.id for each in after}
+
+
 def test_a_consumer_waits_until_all_members_are_upgraded(replica_group, monkeypatch, caplog):
     shop = replica_group(Shop, size=1).proxy(Shop)
     shop.sell(numbers=[1])
