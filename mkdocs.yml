@@ -79,6 +79,7 @@ nav:
       - Guides:
           - MACHINES.md
           - CALLS.md
+          - TIME.md
           - RECIPES.md
           - SQLITE.md
           - ORM.md

@@ -122,9 +122,8 @@ def url(site):
         thread.join()
 
 
-SEARCHES = {"backup": "BACKUP/", "election_timeout_ms": "reference/options/"}
-FIRST_RESULTS = """[...document.querySelectorAll('.md-search-result__item > a:first-child')]
-    .slice(0, 3).map(link => link.href)"""
+SEARCHES = {"backup": "BACKUP/", "timer": "TIME/", "election_timeout_ms": "reference/options/"}
+FIRST_RESULT = "document.querySelector('.md-search-result__link')?.href"
 
 
 @pytest.mark.parametrize("width", [1280, 375])
@@ -142,6 +141,6 @@ def test_pages_fit_and_searches_find_them(url, width, tmp_path):
             page.evaluate("document.querySelector('.md-search__input').select()")
             page.call("Input.insertText", text=words)
             page.call("Input.dispatchKeyEvent", type="keyUp")
-            page.wait_for(f"{FIRST_RESULTS}.some(link => link.includes({json.dumps(path)}))")
+            page.wait_for(f"{FIRST_RESULT}?.includes({json.dumps(path)})")
         assert page.problems() == []
         assert [each for each in page.requests() if not each.startswith((url, "data:"))] == []
