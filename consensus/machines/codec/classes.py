@@ -53,6 +53,8 @@ class ClassTable:
         """Whether a ``defaultdict`` has occurred among the values."""
         self.dropped: set[tuple[str, str]] = set()
         """The classes and names of removed fields that stored records still had."""
+        self.large_attributes: set[str] = set()
+        """The attributes for which a table was suggested."""
         self.row_codec: Any = None
         """The result of ``ValueCodec.for_rows``."""
         self._classes: dict[str, type] = {}

@@ -13,6 +13,7 @@ from __future__ import annotations
 import contextlib
 import heapq
 import pickle
+import time
 import traceback
 from collections import deque
 from collections.abc import Generator, Iterator
@@ -47,7 +48,10 @@ from consensus.machines.codec.values import (
     dumps_json,
     no_garbage_collection,
 )
+from consensus.runtime.logs import get_logger
 from consensus.statemachine import StateSnapshot
+
+log = get_logger("consensus.methods")
 
 BATCH_BYTES: Final = 32 * 1024
 """Approximate size of the text that one step produces."""
@@ -59,6 +63,9 @@ DEFERRED_DEPTH: Final = 100
 """A record below this depth is written after the state, where that is possible."""
 JOINED_ITEMS_MIN: Final = 256
 """A list or dictionary of so many records is written as columns."""
+SLOW_FREEZE_S: Final = 0.1
+TABLE_ROWS_MIN: Final = 10_000
+"""A table is suggested for a dictionary of this size, if commands have waited for that long."""
 
 _COLUMN: Final = "column"
 """The last step of a path whose items are columns."""
@@ -345,6 +352,11 @@ class JsonSnapshot(StateSnapshot):
         self._parts: list[_Part] = []
         self._error: Exception | None = None
         self._work_bytes = 0
+        self._freeze_s = 0.0
+        named = state.items() if attributes and isinstance(state, dict) else ()
+        self._dictionaries = [
+            name for name, each in named if isinstance(each, dict) and len(each) >= TABLE_ROWS_MIN
+        ]
 
     @property
     def is_frozen(self) -> bool:
@@ -420,17 +432,31 @@ class JsonSnapshot(StateSnapshot):
         self._unfrozen = None
         self._parts = []
 
+    def _suggest_tables(self) -> None:
+        for name in set(self._dictionaries) - self._codec.classes.large_attributes:
+            self._codec.classes.large_attributes.add(name)
+            log.warning(
+                f"commands have waited for a snapshot of {self._machine}.{name}, a large "
+                "dictionary. They would not wait for a Table: see docs/TABLES.md",
+                seconds=round(self._freeze_s, 2),
+            )
+
     def _freeze_next(self) -> bool:
         """Freeze the next part; return whether there was one."""
         if self._unfrozen is None:
             return False
+        began_s = time.thread_time() if self._dictionaries else 0.0
         try:
             with no_garbage_collection():
                 part = next(self._unfrozen, None)
         except Exception as error:  # raised by ``chunks``
             self._error, part = error, None
+        if self._dictionaries:
+            self._freeze_s += time.thread_time() - began_s
         if part is None:
             self._unfrozen = None
+            if self._freeze_s >= SLOW_FREEZE_S:
+                self._suggest_tables()
             return False
         self._parts.append(part)
         self._work_bytes += part.size + part.visited
