@@ -313,11 +313,18 @@ class RowsMachine(MethodMachine, halt_on_error=True, adapter=RowsAdapter):
 
     @abc.abstractmethod
     def dump(self) -> Rows:
-        """Return the state. It must be fast: copy references, not rows."""
+        """Return the state, for snapshots.
+
+        Only the framework calls this method; ``Rows`` is internal. It must be fast: copy
+        references, not rows.
+        """
 
     @abc.abstractmethod
     def load_head(self, head: Any) -> None:
-        """Load the head into a new state. Records are lists now."""
+        """Load everything that is not in the table into a new state.
+
+        The head was stored as JSON, so its records arrive as lists.
+        """
 
     @abc.abstractmethod
     def load_row(self, key: Any, row: Any) -> None:

@@ -49,12 +49,7 @@ class ValueBatch:
 
     def contains_any(self, objects: Mapping[int, Any]) -> bool:
         """Return whether one of ``objects``, which are listed by ``id``, is in the batch."""
-        return bool(objects) and any(
-            not objects.keys().isdisjoint(map(id, group.objects))
-            for _, groups in self.layers
-            for group in groups
-            if group.kind not in SCALARS
-        )
+        return bool(objects) and any(_has_any(groups, objects) for _, groups in self.layers)
 
     def inside(self) -> ValueBatch:
         """Return the batch of the objects in the values, for an exact codec."""
@@ -71,6 +66,11 @@ class ValueBatch:
         )
 
 
+def _has_any(groups: list[Siblings], objects: Mapping[int, Any]) -> bool:
+    others = (group.objects for group in groups if group.kind not in SCALARS)
+    return not objects.keys().isdisjoint(map(id, chain.from_iterable(others)))
+
+
 def _grouped_type(kind: type, codec: ValueCodec) -> type:
     """Return the stored type. Hashes equate ``Page[int]`` and ``Page``, as a restore may."""
     origin = codec.canonical and kind not in registry.BY_TYPE and generic_origin(kind)
@@ -84,10 +84,12 @@ def _batch_of(
     batch = ValueBatch()
     for _ in range(_LAYERS_MAX):
         batch.weight += len(objects)
-        if skipped and not skipped.keys().isdisjoint(map(id, objects)):
-            batch.has_skipped = True
-            objects = [each for each in objects if id(each) not in skipped]
+        known_types = set(batch.types)
         groups = batch.add_layer(objects, codec)
+        if skipped and _has_any(groups, skipped):
+            batch.has_skipped, batch.types = True, known_types
+            batch.layers.pop()
+            groups = batch.add_layer([each for each in objects if id(each) not in skipped], codec)
         objects = []
         for group in groups:
             if group.kind in (str, bytes, bytearray):

@@ -79,16 +79,19 @@ def find_shared(
         objects = list(islice(pending[-1], _STEP_OBJECTS))
         if (visited := len(objects)) < _STEP_OBJECTS:
             pending.pop()
-        stored = {kind: codec.stored_type(kind) for kind in set(map(type, objects)) - SCALARS}
+        kinds = set(map(type, objects))
+        stored = {kind: codec.stored_type(kind) for kind in kinds - SCALARS}
         types.update(stored.values())
         wanted = {
             kind for kind in stored if kind in _MUTABLE_LEAVES or has_children(stored[kind], codec)
         }
-        objects = [each for each in objects if type(each) in wanted] if wanted else []
+        if wanted != kinds:
+            objects = [each for each in objects if type(each) in wanted] if wanted else []
         if codec.classes.machine in wanted:
             objects = [each for each in objects if id(each) not in codec.owner]
-        new = []
-        for count, each in zip(_reference_counts(objects), objects, strict=True):
+        counts = _reference_counts(objects)
+        new = objects if max(counts, default=0) <= _ONE_PLACE else []
+        for count, each in zip(counts, objects, strict=True) if not new else ():
             if count <= _ONE_PLACE:
                 new.append(each)
             elif id(each) not in seen:
@@ -99,6 +102,9 @@ def find_shared(
                     shared[id(each)] = each
                 else:
                     constants.add(id(each))
-        groups = grouped(new, list(map(stored.__getitem__, map(type, new))))
+        if len(wanted) == 1 and new:
+            groups: Iterable[Siblings] = [Siblings(stored[wanted.pop()], new, [])]
+        else:
+            groups = grouped(new, list(map(stored.__getitem__, map(type, new))))
         pending += (iter(_children(group, codec)) for group in groups)
         yield visited
