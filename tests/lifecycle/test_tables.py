@@ -7,9 +7,10 @@ from typing import Any
 import pytest
 from hypothesis import strategies as st
 
-from consensus import MethodMachine, Refused, command, query
+from consensus import MethodMachine, Refused, command, context, migration, query
 from consensus.machines.codec import Table
 from consensus.testing.lifecycle import Lifecycle, Subject
+from tests.waiting import wait_until_sync
 
 COMPARISONS: list[bool] = []
 
@@ -52,3 +53,42 @@ def test_a_table_equals_a_dict_in_a_random_history() -> None:
     assert result.violation is None, f"{result.violation}\n{result.history}"
     assert COMPARISONS
     assert all(COMPARISONS)
+
+
+def release(version: int) -> type[MethodMachine]:
+    class Stock(MethodMachine, version=version):
+        def __init__(self) -> None:
+            self.items: dict[str, list[int]] = {}
+            if version == 2:
+                self.table: Table[str, list[int]] = Table()
+
+        if version == 2:
+
+            @migration(2)
+            def use_a_table(self) -> None:
+                self.table, self.items = Table(self.items), {}
+
+        @command
+        def add(self, name: str, count: int) -> list[Any]:
+            items = self.table if context.version() == 2 else self.items
+            items.setdefault(name, []).append(count)
+            return list(items.items())
+
+    return Stock
+
+
+@pytest.mark.slow
+def test_a_migration_turns_a_dict_into_a_table(replica_group: Any) -> None:
+    first, second = release(1), release(2)
+    group = replica_group(first)
+    group.proxy(first).add("b", 1)
+    assert group.proxy(first).add("a", 2) == [("b", [1]), ("a", [2])]
+    for _ in range(2):  # the second time from snapshots with the table
+        for name in group.names:
+            group.stop(name)
+            group.start(name, machines=(second,))
+        replicas = group.replicas.values()
+        wait_until_sync(
+            lambda found=replicas: all(r.status().versions["Stock"].active == 2 for r in found), 60
+        )
+    assert group.proxy(second).add("b", 3) == [("a", [2]), ("b", [1, 3])]
