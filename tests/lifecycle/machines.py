@@ -17,6 +17,7 @@ from consensus import (
     StateMachine,
     command,
     context,
+    migration,
     query,
 )
 from consensus.testing.lifecycle import Subject
@@ -179,6 +180,47 @@ def orders(release: int) -> type[MethodMachine]:
     return Orders
 
 
+def sales(release: int) -> type[MethodMachine]:
+    """Return a release of a machine. Version 2 has another price, and migrates the state."""
+
+    class Sales(MethodMachine, version=release):
+        if release == 1:
+
+            def __init__(self) -> None:
+                self.items: list[str] = []
+
+            @command
+            def sell(self, item: str) -> int:
+                self.items.append(item)
+                return 10 * len(self.items)
+
+            @query
+            def total(self) -> int:
+                return 10 * len(self.items)
+        else:
+
+            def __init__(self) -> None:
+                self.items = []
+                self.revenue = 0
+
+            @migration(2)
+            def add_revenue(self) -> None:
+                self.revenue += 10 * len(self.items) + 1
+
+            @command
+            def sell(self, item: str) -> int:
+                self.items.append(item)
+                if context.version() >= 2:
+                    self.revenue += 12
+                return self.total()
+
+            @query
+            def total(self) -> int:
+                return self.revenue if context.version() >= 2 else 10 * len(self.items)
+
+    return Sales
+
+
 class Notes(SqliteMachine):
     """Has migrations, a constraint and a full-text index with external content."""
 
@@ -267,6 +309,7 @@ def subjects() -> list[Subject]:
         Subject(CountingQueue, arguments=dict.fromkeys(["ack", "extend", "release"])),
         Subject(visits(2), earlier=visits(1)),
         Subject(orders(2), earlier=orders(1), rolling=False),
+        Subject(sales(2), earlier=sales(1)),
         Subject(Notes),
         Subject(Database, arguments=sql),
         Subject(Journal, arguments={"apply": data, "query": data}),

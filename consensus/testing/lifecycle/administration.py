@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable
+from functools import partial
 
 from consensus import errors
+from consensus.node import Node
 from consensus.testing.lifecycle.invariants import check_invariants
 from consensus.testing.lifecycle.records import Backup
 from consensus.testing.lifecycle.registry import Choices, Work, operation
@@ -130,7 +132,8 @@ def _change_release(run: Run, members: list[Member], *, earlier: bool) -> None:
     for member in members:
         member.earlier = earlier
         run.start(member)
-    run.earlier = any(member.earlier for member in run.members.values())
+    # A new member must have a version that the group may activate at any moment.
+    run.earlier = not run.has_new_version and any(each.earlier for each in run.members.values())
 
 
 def _caught_up(run: Run, member: Member) -> Member:
@@ -149,21 +152,40 @@ def upgrade_member(run: Run, member: int = 0) -> None:
     """Restart one member with the latest release, while the others serve."""
     if not (run.member(member).earlier and _has_releases(run, rolling=True)):
         raise Skip
+    if run.has_new_version and not all(each.is_voter for each in run.members.values()):
+        raise Skip  # the group does not know the release of a member that has not joined yet
     _change_release(run, [_caught_up(run, run.member(member))], earlier=False)
 
 
 @operation(1.5, member=Choices.member)
 def roll_back(run: Run, member: int = 0) -> None:
-    """Restart one member with the earlier release, unless a call needed the latest."""
+    """Restart one member with the earlier release, unless the log may need the latest."""
     if run.member(member).earlier or not (run.may_roll_back and _has_releases(run, rolling=True)):
         raise Skip
+    others = [each for each in run.members.values() if not each.is_leaving]
+    if run.has_new_version and not any(each.earlier for each in others):
+        raise Skip
     _change_release(run, [_caught_up(run, run.member(member))], earlier=True)
+    if run.has_new_version:  # no member may activate it because of an outdated report
+        run.settle()
+        run.until(9, "outdated report", partial(_disagreeing, run))
+
+
+def _disagreeing(run: Run) -> str:
+    """Return an obstacle unless all members know the same programs of each other."""
+
+    async def programs(node: Node) -> object:
+        return node.group.monitor.exchange.table.programs()
+
+    first, *others = (each._run(programs) for each in run.group.replicas.values())
+    return "" if all(each == first for each in others) else "the members' reports differ"
 
 
 @operation(2)
 def upgrade_group(run: Run) -> None:
     """Stop the callers and all members, and start the members with the latest release."""
-    if not (run.earlier and _has_releases(run, rolling=False)):
+    has_earlier = any(each.earlier for each in run.members.values())
+    if not (has_earlier and _has_releases(run, rolling=False)):
         raise Skip
     run.settle()
     _change_release(run, list(run.members.values()), earlier=False)

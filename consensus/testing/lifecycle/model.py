@@ -16,6 +16,7 @@ from consensus import context
 from consensus.machines.adapter import adapter_of
 from consensus.machines.calls import decode_call
 from consensus.machines.exceptions import UncertainFailure
+from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.results import ErrorResult, decode_result
 from consensus.machines.running import running_command
 from consensus.machines.timers import CHANGE
@@ -62,6 +63,7 @@ class Model:
         """The emitted events, with the indexes of their commands."""
         self._directory = directory
         self._position = Position()
+        self._version = 1
         self.machine = self._create(earlier)
 
     def close(self) -> None:
@@ -79,13 +81,19 @@ class Model:
 
     def apply(self, entry: Entry) -> Answer:
         """Apply the next entry, and return what its caller must receive."""
+        adapter = adapter_of(self.machine)
+        if isinstance(adapter, MethodAdapter):
+            adapter.versions.active = self._version
+            if not self._position.index:
+                adapter.versions.begin(entry)
         self._position = Position(entry.index, entry.term, entry.clock_ms)
         try:
             (result,) = adapter_of(self.machine).apply_batch([entry])
         except Exception as error:
             return Answer.of_error(error.error if isinstance(error, UncertainFailure) else error)
-        if self.subject.is_plain:
+        if not isinstance(adapter, MethodAdapter):
             return Answer.of(result)
+        self._version = adapter.versions.active
         emitted = _EMITTED.pop(id(self.machine), [])
         for text in emitted if type(result) is not ErrorResult else ():
             if not text.startswith(CHANGE):  # the runs of timers are in the log
@@ -102,7 +110,7 @@ class Model:
         try:
             if self.subject.is_plain:
                 return Answer.of(self.machine.query(arguments["data"]))
-            with context.testing(time):
+            with context.testing(time, self._version):
                 return Answer.of(getattr(self.machine, call.method)(**arguments))
         except Exception as error:
             return Answer.of_error(error)

@@ -96,6 +96,7 @@ class Run:
     ) -> None:
         self.subjects = {subject.name: subject for subject in subjects}
         self.has_plain_machine = any(subject.is_plain for subject in subjects)
+        self.has_new_version = any(subject.has_new_version for subject in subjects)
         self.setup = setup
         self.patience_s = patience_s
         self.records = Records()

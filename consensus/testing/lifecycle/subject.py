@@ -16,7 +16,7 @@ from consensus.statemachine import StateMachine
 from consensus.testing.lifecycle.arguments import Examples, SearchStrategy, Strategies, of_argument
 from consensus.types import Entry
 
-MEMBERS_COMMANDS: Final = re.compile(r"tick|migrate_to_\d+")
+MEMBERS_COMMANDS: Final = re.compile(r"tick|(migrate_to|activate_version)_\d+")
 """Commands that members propose themselves."""
 
 Release = type[StateMachine] | functools.partial[Any]
@@ -51,6 +51,9 @@ class Subject:
         self.machine = kind = class_of(machine)
         self.name: str = next(iter(kind._raftyard_options.former_names), kind.__name__)
         self.is_plain = not issubclass(kind, MethodMachine)
+        former = class_of(earlier or machine)._raftyard_options.version
+        self.has_new_version = kind._raftyard_options.version > former
+        """Whether the latest release activates a version, which ends the earlier release."""
         given = dict(arguments or {})
         if self.is_plain:
             self.kinds = {"apply": "command", "query": "query"}
