@@ -84,13 +84,13 @@ def commit(
     time_ms: int,
     foreign_keys: bool | None,
 ) -> Answer:
-    """Run the writes of a transaction that still has the lease."""
+    """Run the writes of a transaction that still has the lease, and name the next holder."""
     if leases.holder(scope.leases) != ticket:
         return {"status": "lost"}
     _take_turn(scope, ticket, foreign_keys)
     connection = scope.connection
     _repeat(scope.store.writer, connection, ticket, time_ms, writes, 0)
-    return {"status": "done"}
+    return {"status": "done", "next": leases.holder(scope.leases)}
 
 
 def autocommit(

@@ -38,12 +38,13 @@ class Wait(NamedTuple):
     """Waits until a ticket no longer waits for the lease; the answer is its status.
 
     Args:
-        after: the ticket cannot have the lease before this future is done.
+        after: the ticket cannot have the lease before this future is done. If its result is
+            the ticket, the ticket has the lease.
     """
 
     ticket: str
     timeout_s: float
-    after: futures.Future[None] | None
+    after: futures.Future[str | None] | None
 
 
 Steps = Generator[Call | Wait, Any, T]
@@ -111,6 +112,8 @@ class Calls:
         status, ends_s = "waiting", time.monotonic() + wait.timeout_s
         if wait.after and not futures.wait([wait.after], wait.timeout_s).done:
             return status
+        if wait.after and wait.after.result() == wait.ticket:
+            return "granted"
         with self._watch(wait) as stream, contextlib.suppress(TimeoutError):
             while status == "waiting":
                 status = stream.get(max(0.0, ends_s - time.monotonic()))
@@ -122,6 +125,8 @@ class Calls:
             done, _ = await asyncio.wait([asyncio.wrap_future(wait.after)], timeout=wait.timeout_s)
             if not done:
                 return status
+        if wait.after and wait.after.result() == wait.ticket:
+            return "granted"
         with self._watch(wait) as stream, contextlib.suppress(TimeoutError):
             while status == "waiting":
                 status = await stream.get_async(max(0.0, ends_s - time.monotonic()))

@@ -9,15 +9,19 @@ import sqlite3
 import time
 from concurrent.futures import Future
 from typing import Any, Final
+from weakref import WeakValueDictionary
 
 from statemachines.sqlite.dbapi.calls import Call, Steps, Wait
 from statemachines.sqlite.dbapi.errors import LockTimeout
 from statemachines.sqlite.dbapi.options import CALL_TIMEOUT_S_MIN, Options
 
-_WAITING: Final[dict[str, Future[None]]] = {}
-"""The waiting tickets of this process. Only the first in the queue watches it, because a member
-repeats the query of every watch after each commit."""
-os.register_at_fork(after_in_child=_WAITING.clear)
+_QUEUED: Final[WeakValueDictionary[str, Future[str | None]]] = WeakValueDictionary()
+"""For each ticket of this process, the next holder after it has left the queue, if that is known.
+
+A connection watches the queue only after the earlier tickets of its process have left, because a
+member repeats the query of every watch after each commit.
+"""
+os.register_at_fork(after_in_child=_QUEUED.clear)
 
 
 class Lease:
@@ -36,6 +40,7 @@ class Lease:
         self._renewal_s = options.lease_s / 2
         self._lease_ms = round(options.lease_s * 1500)
         self._renewed_s = 0.0
+        self._next_holder: Future[str | None] | None = None
 
     def acquire(self, ends_s: float, *, shared: bool = False) -> Steps[None]:
         """Wait for the lease, or raise ``LockTimeout`` at the monotonic time ``ends_s``."""
@@ -43,14 +48,10 @@ class Lease:
         try:
             while True:
                 self.ticket = ticket = secrets.token_hex(12)
-                has_waited: Future[None] = Future()
-                _WAITING[ticket] = has_waited
-                try:
-                    if (yield from self._wait(ticket, ends_s, shared)):
-                        return
-                finally:
-                    _WAITING.pop(ticket, None)
-                    has_waited.set_result(None)
+                self._next_holder = _QUEUED[ticket] = Future()
+                if (yield from self._wait(ticket, ends_s, shared)):
+                    return
+                self.note_end()
         except sqlite3.Error:
             yield from self.release()
             raise
@@ -68,7 +69,7 @@ class Lease:
                 self._renewed_s + self._renewal_s - now_s,
                 answer["wait_ms"] / 1000 + 0.005,
             )
-            after = next(filter(None, map(_WAITING.get, reversed(answer["behind"]))), None)
+            after = next(filter(None, map(_QUEUED.get, reversed(answer["behind"]))), None)
             if wait_s > 0 and (yield Wait(ticket, wait_s, after)) == "granted":
                 return True
             answer = yield from self._renew()
@@ -89,10 +90,16 @@ class Lease:
 
     def release(self) -> Steps[None]:
         """Leave the queue. If the group cannot be reached, the lease expires."""
-        ticket, self.ticket = self.ticket, None
-        if ticket is not None:
+        if (ticket := self.ticket) is not None:
+            self.note_end()
             with contextlib.suppress(sqlite3.Error):
                 yield Call("unlock", (ticket,), timeout_s=CALL_TIMEOUT_S_MIN)
+
+    def note_end(self, next_holder: str | None = None) -> None:
+        """Forget the ticket, and wake the connection of this process that waits for it."""
+        future, self._next_holder, self.ticket = self._next_holder, None, None
+        if future is not None:
+            future.set_result(next_holder)
 
     def _renew(self) -> Steps[Any]:
         self._renewed_s = time.monotonic()

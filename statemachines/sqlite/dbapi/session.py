@@ -134,7 +134,7 @@ class Session:
                 arguments = lease.ticket, statement, self.foreign_keys, self._wants_types
                 answer: Answer = yield Call("autocommit", arguments)
                 if answer["status"] == "done":
-                    lease.ticket = None
+                    lease.note_end()
                     return answer
                 if lease.ticket is not None and answer["status"] == "busy":
                     lease.check_time(ends_s)

@@ -85,7 +85,7 @@ class Transaction:
         if self._has_written:
             arguments = self._lease.ticket, self._writes, self._time_ms, self._foreign_keys
             answer = yield Call("commit", arguments)
-            self._lease.ticket = None
+            self._lease.note_end(answer.get("next"))
             if answer["status"] != "done":
                 raise _conflict(_LOST)
 

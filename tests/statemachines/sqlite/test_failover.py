@@ -1,15 +1,19 @@
 """The driver as a client of three members."""
 
+import ssl
 import subprocess
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from consensus import SyncClient, proxy
 from statemachines.sqlite import Database, dbapi
+from statemachines.sqlite.dbapi.calls import Calls
 from statemachines.sqlite.writer import Writer
+from tests.certificates import Authority
 from tests.interop import free_ports
 from tests.statemachines.sqlite.members import TIMEOUT_S
 from tests.waiting import wait_until_sync
@@ -141,3 +145,61 @@ def test_an_error_that_only_looks_like_a_full_disk_reaches_the_caller(group, lev
     with connection:
         connection.execute("INSERT INTO u (a) VALUES (3)")
     assert [each.query("SELECT * FROM u") for each in group.databases] == [[(1, 3)]] * 3
+
+
+def test_leases_ignore_steps_of_the_wall_clocks(group, monkeypatch):
+    def step_to(days):
+        monkeypatch.setattr(time, "time_ns", lambda: time_ns() + days * 86_400 * 10**9)
+
+    time_ns = time.time_ns
+    holder = dbapi.connect(group.url, lease_s=300)
+    holder.execute("UPDATE t SET n = 1")
+    step_to(1)
+    group.restart("a")
+    with pytest.raises(dbapi.LockTimeout):
+        dbapi.connect(group.url, timeout=0.5).execute("UPDATE t SET n = 2")
+    holder.commit()
+    idle = dbapi.connect(group.url, lease_s=0.2)
+    idle.execute("UPDATE t SET n = 3")
+    step_to(-1)
+    with dbapi.connect(group.url) as connection:
+        assert connection.execute("UPDATE t SET n = n + 10 RETURNING n").fetchall() == [(11,)]
+    with pytest.raises(dbapi.SerializationFailure):
+        idle.commit()
+
+
+def test_a_commit_wakes_the_next_writer_of_its_process_without_a_watch(group, monkeypatch):
+    def wait(calls, request):
+        is_waiting.set()
+        return original(calls, request)
+
+    def write():
+        with dbapi.connect(group.url, lease_s=300) as connection:
+            return connection.execute("UPDATE t SET n = n + 1 RETURNING n").fetchall()
+
+    is_waiting, original = threading.Event(), Calls._wait
+    monkeypatch.setattr(Calls, "_wait", wait)
+    monkeypatch.setattr(Calls, "_watch", lambda *_: pytest.fail("the queue was watched"))
+    holder = dbapi.connect(group.url, lease_s=300)
+    holder.execute("UPDATE t SET n = 1")
+    with ThreadPoolExecutor() as pool:
+        written = pool.submit(write)
+        assert is_waiting.wait(TIMEOUT_S)
+        holder.commit()
+        assert written.result() == [(2,)]
+
+
+def test_a_url_can_name_certificates(members, tmp_path, monkeypatch):
+    authority, address = Authority(tmp_path), f"127.0.0.1:{free_ports(1)[0]}"
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=authority.file)
+    context.load_cert_chain(*authority.sign("member"))
+    context.verify_mode = ssl.CERT_REQUIRED
+    members.addresses = {"a": members.addresses["a"]}
+    members.start("a", Database(), client_address=address, client_tls=context)
+    url = f"raftyards://{address}?cacert={authority.file}"
+    cert, key = authority.sign("client")
+    with dbapi.connect(f"{url}&cert={cert}&key={key}") as connection:
+        connection.execute("CREATE TABLE t (a)")
+    monkeypatch.setattr("statemachines.sqlite.dbapi.options.CALL_TIMEOUT_S_MIN", 0.5)
+    with pytest.raises(dbapi.Unavailable):
+        dbapi.connect(url, timeout=0).execute("SELECT * FROM t")
