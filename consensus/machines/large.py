@@ -14,23 +14,35 @@ import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import Future, wait
 from functools import partial
-from typing import Any
+from typing import Any, Final, NamedTuple
 
-from consensus.machines.codec import SCALARS
+from consensus.machines.codec import SCALARS, ValueCodec
 from consensus.machines.codec.pieces import LARGE_BYTES as LARGE_BYTES
 from consensus.machines.codec.pieces import is_large as is_large
+from consensus.machines.results import EncodedResult, copy_result, encoded_result, unknown_result
+from consensus.runtime.starvation import own_jobs
 from consensus.runtime.threadpool import ThreadPool
 from consensus.statemachine import SLICE_S, Steps, T, note_failed_entry
 from consensus.types import Entry
+
+_NOT_COPIED: Final = "the call was applied, but its large result could not be copied"
 
 
 def submit(function: Callable[..., T], /, *args: Any) -> Future[T]:
     """Call a function in a new thread, with the context variables of the caller."""
     pool = ThreadPool("large values", 1)
     try:
-        return pool.submit(contextvars.copy_context().run, function, *args)
+        job = pool.submit(contextvars.copy_context().run, function, *args)
     finally:
         pool.close()
+    own_jobs.add(job)
+    job.add_done_callback(own_jobs.discard)
+    return job
+
+
+def has_many_objects(result: Any) -> bool:
+    """Return whether encoding a result takes too long for the event loop."""
+    return type(result) is not EncodedResult and is_large(result)
 
 
 def thread_steps(function: Callable[..., T], /, *args: Any) -> Steps[T]:
@@ -83,12 +95,19 @@ class LargeChecks:
             self.waiting -= 1
 
 
+class _LargeResult(NamedTuple):
+    copy: Callable[[Any], Any]
+    value: Any
+
+
 class LargeWork:
     """The large calls and results of one machine in memory."""
 
     def __init__(self) -> None:
         self.copies: list[Future[Any]] = []
         """Results that still refer to the state."""
+        self._may_defer = False
+        """Whether ``apply_steps`` receives the result of the running command directly."""
         self._decoded: tuple[bytes, Future[Any]] | None = None
         self._postponed: list[Callable[[], object]] | None = None
         """Queries that run again after the waiting command, so that they cannot starve it."""
@@ -112,11 +131,29 @@ class LargeWork:
             if self.copies:
                 yield from self._wait_for_copies()
             try:
-                results.append(apply(entry))
+                self._may_defer = decode is not None
+                result = apply(entry)
+                self._may_defer = False
+                if type(result) is _LargeResult:
+                    yield (done := contextvars.Context().run(submit, *result))
+                    result = unknown_result(_NOT_COPIED) if done.exception() else done.result()
+                results.append(result)
             except BaseException as error:
+                self._may_defer = False
                 note_failed_entry(error, entry, results)
                 raise
         return results
+
+    def command_result(self, result: Any, codec: ValueCodec, as_text: bool) -> Any:
+        """Return a command's result as text, or as a copy.
+
+        For a large result, return what lets ``apply_steps`` do that in another thread.
+        """
+        # A query may add a key to a defaultdict while the other thread reads it.
+        if self._may_defer and not codec.classes.has_defaults and is_large(result):
+            copy = partial(encoded_result, codec=codec) if as_text else copy_result
+            return _LargeResult(copy, result)
+        return encoded_result(result, codec) if as_text else copy_result(result)
 
     def decoded(self, command: bytes) -> Future[Any] | None:
         """Return the decoding of a command once, if another thread has done it."""

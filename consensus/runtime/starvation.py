@@ -24,6 +24,9 @@ PROBE_INTERVAL_S: Final = 0.5
 STARVED_PROBES: Final = 6
 """Consecutive probes that must wait for the GIL before the warning."""
 
+own_jobs: Final[set[object]] = set()
+"""Work of the framework in other threads, for which the program is not responsible."""
+
 _requested: list[float] = []
 """The program's own switch interval, followed by those of the running members."""
 
@@ -46,7 +49,7 @@ async def watch_starvation(switch_interval_s: float | None = None) -> None:
     starved = 0
     while starved < STARVED_PROBES:
         await asyncio.sleep(PROBE_INTERVAL_S)
-        starved = starved + 1 if _waits_for_gil() else 0
+        starved = starved + 1 if not own_jobs and _waits_for_gil() else 0
     log.warning(
         "computing threads of this program slow down its member: pass "
         f"switch_interval_s={RECOMMENDED_S:.5f} (it applies to the whole process), "
