@@ -81,7 +81,9 @@ nav:
           - CALLS.md
           - TIME.md
           - RECIPES.md
+          - TABLES.md
           - SQLITE.md
+          - DBAPI.md
           - ORM.md
           - TESTING.md
           - VERSIONS.md
