@@ -23,7 +23,7 @@ PARTS = (
     *("If the host is the cause", "It waits for a member", "To continue without the command"),
     *("To find the index", "To read or back up", "the members have not voted yet"),
     *(" Otherwise call correct_time", "not all members run", "the leader has not heard from"),
-    *("…. Correct the script", "….… of a new machine has"),
+    *("…. Correct the script", "….… of a new machine has", "… functions and collations"),
 )
 """The beginnings of texts that are only a part of a problem, or only a log message."""
 BUILDS_TEXT = re.compile(r"(^|str, |Iterator\[|\[tuple\[)str\b")
@@ -63,8 +63,11 @@ def problem_texts(sources: list[str]) -> set[str]:
                     builders.setdefault(node.name, []).append(node)
     for function in found:  # grows with the functions that it calls
         for node in ast.walk(function):
-            if isinstance(node, ast.Call):
-                found += builders.pop(ast.unparse(node.func).rpartition(".")[2], [])
+            match node:
+                case ast.Call(ast.Name(name) | ast.Attribute(_, name)):
+                    found += builders.pop(name, [])
+                case ast.Attribute(ast.Name("messages"), name):
+                    found += builders.pop(name, [])
     return {text for function in found for text in texts_in(function)}
 
 
@@ -84,7 +87,8 @@ def without_entry(texts: set[str]) -> list[str]:
 
 @pytest.mark.slow
 def test_the_page_has_each_problem_and_no_other(texts: set[str]) -> None:
-    assert without_entry(texts) == []
+    missing = without_entry(texts)
+    assert not missing, f"quote these in the page, or add them to PARTS: {missing}"
     assert [words for words in QUOTED if not any(words in text for text in texts)] == []
 
 
