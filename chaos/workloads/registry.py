@@ -11,6 +11,7 @@ from typing import Any, Final
 from chaos.workloads.base import Workload, WorkloadFailed
 from chaos.workloads.calls import CallsWorkload, SqliteWorkload
 from chaos.workloads.compaction import CompactionWorkload
+from chaos.workloads.holders import HoldersWorkload
 from chaos.workloads.leasing import LeaseWorkload
 from chaos.workloads.locking import ElectionWorkload, LockWorkload, UnfencedLockWorkload
 from chaos.workloads.membership import MembershipWorkload
@@ -36,6 +37,7 @@ WORKLOADS: Final[Mapping[str, type[Workload[Any]]]] = {
         BankWorkload,
         CounterWorkload,
         QueueWorkload,
+        HoldersWorkload,
         CallsWorkload,
         SqliteWorkload,
         SqlBankWorkload,
