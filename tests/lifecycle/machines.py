@@ -22,6 +22,7 @@ from consensus import (
 )
 from consensus.testing.lifecycle import Subject
 from statemachines import Counter, Database, Locks, Map, Queue, SqliteMachine
+from tests.lifecycle import transactions  # noqa: F401  (adds its operations)
 
 
 class Kind(enum.Enum):

@@ -376,6 +376,17 @@ async def test_clock_skew(cluster: Cluster) -> None:
     assert abs(await off_by_ms(cluster, "n1")) < 600_000
 
 
+async def test_clock_restart(cluster: Cluster) -> None:
+    fault = make_injector(cluster, ["n1"], "clock.restart", by_ms=3_600_000)
+    starts = cluster.processes["n1"].starts
+    await fault.start()
+    assert cluster.processes["n1"].starts == starts + 1
+    await wait_until(lambda: cluster.serves("n1"), PATIENCE_S)
+    assert abs(await off_by_ms(cluster, "n1") - 3_600_000) < 600_000
+    await fault.stop()
+    assert abs(await off_by_ms(cluster, "n1")) < 600_000
+
+
 async def test_clock_strobe(cluster: Cluster) -> None:
     fault = make_injector(cluster, ["n1"], "clock.strobe", by_ms=3_600_000, every_ms=20)
     await fault.start()
