@@ -16,7 +16,7 @@ import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, wait
 from pathlib import Path
-from typing import Any, ClassVar, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 import attrs
 
@@ -195,7 +195,9 @@ class StateMachine(abc.ABC):
     ``class Tally(StateMachine, renamed_from="Counter")``.
     """
 
-    _raftyard_options: ClassVar[ClassOptions] = ClassOptions()
+    # With an annotation, ClassOptions would count as a class of each machine's values, and members
+    # would compare no hashes with a release in which it has other fields.
+    _raftyard_options = ClassOptions()
 
     def __init_subclass__(
         cls, *, renamed_from: str | Sequence[str] = (), adapter: Any = None, **options: Any
