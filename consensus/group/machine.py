@@ -28,10 +28,10 @@ from consensus.group.schedule import TIME, Schedule
 from consensus.group.snapshots import CALLS, EVENTS, VERSIONS, LinesSnapshot, read_lines
 from consensus.machines.adapter import Adapter, ReplaceState
 from consensus.machines.calls import decode_call
-from consensus.machines.codec import ValueCodec
+from consensus.machines.codec import SCALARS, ValueCodec
 from consensus.machines.durable import DurableAdapter
 from consensus.machines.exceptions import UncertainFailure
-from consensus.machines.large import LARGE_BYTES, thread_steps
+from consensus.machines.large import LARGE_BYTES, has_many_objects, thread_steps
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.results import load_result
 from consensus.machines.router import Router
@@ -203,7 +203,11 @@ class GroupMachine(StateMachine):
             indexes = [entry[1] for entry in run]
             for index, result in zip(indexes, outcomes, strict=True):
                 results[index - first] = result
-            records.keep_results(indexes, outcomes, self._codecs.get(name, _PLAIN_CODEC))
+            codec = self._codecs.get(name, _PLAIN_CODEC)
+            if not SCALARS.issuperset(map(type, outcomes)) and any(map(has_many_objects, outcomes)):
+                yield from thread_steps(records.keep_results, indexes, outcomes, codec)
+            else:
+                records.keep_results(indexes, outcomes, codec)
         for index, name, command, original in repetitions:
             if type(original) is int:
                 if is_large:

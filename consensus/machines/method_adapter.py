@@ -210,7 +210,9 @@ class MethodAdapter(Adapter):
         """Do the work of ``MethodMachine.apply_steps``."""
         if self.own.apply_batch:
             return self.change_state(self.own.apply_batch, entries)
-        decode = None if self.own.apply else self._resolve_logged
+        # An own ``apply`` and the checking mode need the arguments and the result at once.
+        is_direct = not (self.own.apply or self.observer.run_command)
+        decode = self._resolve_logged if is_direct else None
         return (yield from self.large.apply_steps(self._apply_one, decode, entries))
 
     def apply_batch(self, entries: Sequence[Entry]) -> list[Any]:
@@ -294,9 +296,9 @@ class MethodAdapter(Adapter):
                     result = self.invoke_atomically(running.machine, method.body, arguments)
                 else:
                     result = method.body(running.machine, **arguments)
-                if call.encode_result:
-                    return encoded_result(result, self.table.codec)
-                return result if type(result) in SCALARS else copy_result(result)
+                if type(result) not in SCALARS:
+                    return self.large.command_result(result, self.table.codec, call.encode_result)
+                return encoded_result(result, self.table.codec) if call.encode_result else result
             finally:
                 if running.tables:
                     running.tables.finish()
