@@ -194,6 +194,8 @@ class Admission:
             activation = versions.pending_command(is_new=is_new, on_request=on_request)
             is_held = activation is None and versions.active < versions.declared
             scripts = stores[name].store.setup_commands() if name in stores and not is_held else []
+            if not is_new and name in stores and stores[name].store.problems():
+                activation = None  # a script has failed, for example, and is no longer listed
             pending = [activation, *scripts] if is_new else [*scripts, activation]
             commands += [router.logged(name, each) for each in pending if each][:1]
         return commands
@@ -202,13 +204,17 @@ class Admission:
         """Propose all setup commands, also those that wait for an operator.
 
         Raises:
-            InvalidCommand: a member lacks a version, or a migration has failed.
+            InvalidCommand: a member lacks a version, or a migration or script has failed.
         """
         while commands := self._setup_commands(on_request=True):
             if silent := self._silent_members():
                 raise InvalidCommand(f"the program of member {silent[0]} is not known: start it")
             if type(result := await propose(commands[0])) is ErrorResult:
                 raise InvalidCommand(str(result.get("refused") or result["failed"]["error"]))
+        for name, adapter in durable_adapters(self._router.adapters).items():
+            versions = adapter.versions
+            if versions.active < versions.declared and (problems := adapter.store.problems()):
+                raise InvalidCommand(f"{name} stays at version {versions.active}: {problems[0]}")
 
     def _silent_members(self) -> list[str]:
         """Return the members that have never reported their programs."""

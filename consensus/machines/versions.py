@@ -13,11 +13,13 @@ import traceback
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
-from consensus.errors import Refused, StorageError, UncertainError
+from consensus.errors import Refused, SnapshotFailed, StorageError, UncertainError
+from consensus.machines.adapter import adapter_of
 from consensus.machines.calls import Call
 from consensus.machines.exceptions import Origin, origin_of
 from consensus.machines.fingerprints import fingerprint, has_changed
 from consensus.runtime.logs import get_logger, without_message
+from consensus.statemachine import digest_steps, run_steps
 from consensus.types import Entry, MachineVersion
 
 log = get_logger("consensus.methods")
@@ -94,6 +96,26 @@ def is_migration(command: bytes) -> bool:
 
 class MigrationChanged(UncertainError):
     """The log activates a version with another migration than this program has."""
+
+
+class _Unstorable(Exception):
+    """A migration has left a state without a snapshot. The message quotes no values."""
+
+
+def _check_storable(machine: Any) -> None:
+    """Raise unless the state has a snapshot. Without one, the migration could not be corrected."""
+    if not (adapter := adapter_of(machine)).is_durable:
+        try:
+            run_steps(digest_steps(adapter.trial_snapshot()))
+        except SnapshotFailed as error:
+            raise _Unstorable(f"a state that cannot be stored ({error})") from None
+
+
+def _describe(error: BaseException) -> str:
+    if isinstance(error, _Unstorable):
+        return str(error)
+    frame = traceback.extract_tb(error.__traceback__)[-1]
+    return f"{type(error).__name__} at {frame.filename}:{frame.lineno}"
 
 
 class Versions:
@@ -177,10 +199,10 @@ class Versions:
         try:
             if name := self._migrations.get(version):
                 getattr(machine, name)()
+                _check_storable(machine)
         except BaseException as error:
             self.active = version - 1
-            frame = traceback.extract_tb(error.__traceback__)[-1]
-            self._failure = version, f"{type(error).__name__} at {frame.filename}:{frame.lineno}"
+            self._failure = version, _describe(error)
             log.error("a migration has failed", version=version, exc_info=without_message(error))
             ordinary = getattr(self._kind, "ordinary_errors", ())
             if (

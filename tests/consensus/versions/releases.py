@@ -67,6 +67,16 @@ def corrected():
     return Shop
 
 
+def unstorable():
+    class Shop(second()):
+        @migration(2)
+        def count_orders(self):
+            self.migrations += 1
+            self.counts = dict.fromkeys(map(str, range(5000)), 0) | {"secret": iter(self.orders)}
+
+    return Shop
+
+
 @dataclasses.dataclass
 class Totals:
     sold: int = 0
@@ -109,6 +119,13 @@ def second_sql(**options):
         @query
         def read(self) -> list:
             return [customer for (customer,) in self.db.execute("SELECT * FROM counted")]
+
+    return Shop
+
+
+def unique_sql():
+    class Shop(first_sql(), version=2):
+        migrations = (*first_sql().migrations, "CREATE UNIQUE INDEX once ON orders (customer)")
 
     return Shop
 

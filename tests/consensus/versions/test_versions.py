@@ -212,6 +212,33 @@ def test_a_corrected_migration_does_not_succeed_in_a_replay_of_the_failed_one(
     assert not [each for each in group.problems() if "state differs" in each]
 
 
+def test_a_migration_that_leaves_an_unstorable_state_has_failed(tmp_path):
+    with alone(tmp_path, first()) as (_, shop):
+        shop.buy("a")
+    with alone(tmp_path, releases.unstorable()) as (replica, shop):
+        shop.buy("a")
+        assert replica.status().versions["Shop"] == MachineVersion(1, 2)
+        (problem,) = replica.status().problems
+        assert "has failed with a state that cannot be stored" in problem
+        assert "'counts'" in problem
+        assert "secret" not in problem
+    with alone(tmp_path, second()) as (_, shop):
+        assert shop.read() == {"orders": ["a", "a"], "counts": {"a": 2}, "migrations": 1}
+
+
+def test_a_version_is_not_activated_after_a_failed_script(tmp_path):
+    with alone(tmp_path, releases.first_sql()) as (_, shop):
+        shop.buy("a"), shop.buy("a")
+    with alone(tmp_path, releases.unique_sql()) as (replica, shop):
+        shop.buy("b")
+        with pytest.raises(InvalidCommand, match=r"stays at version 1: .*UNIQUE"):
+            replica.activate_versions()
+        assert replica.status().versions["Shop"] == MachineVersion(1, 2)
+    with alone(tmp_path, releases.first_sql()) as (replica, shop):
+        shop.buy("c")
+        assert replica.status().problems == ()
+
+
 def test_an_old_backup_is_migrated_after_its_restore(tmp_path):
     with alone(tmp_path / "old", first()) as (replica, shop):
         shop.buy("a")
