@@ -59,6 +59,10 @@ class Store(MethodMachine):
         self.items += items
         return len(self.items)
 
+    @command
+    def take(self) -> list[Any]:
+        return self.items
+
     @query
     def read(self) -> list[Any]:
         return self.items
@@ -106,6 +110,18 @@ async def test_commands_wait_while_a_large_result_is_copied(probe: Probe) -> Non
         await asyncio.sleep(0)
         Probe.gate.set()
         assert (len(await first), await adding, len(await second)) == (size, size + 1, size + 1)
+
+
+async def test_the_large_result_of_a_command_is_copied_outside_the_loop(probe: Probe) -> None:
+    async with Node(Store(), LocalEngine()) as node:
+        store = proxy(node, Store, timeout_s=60)
+        size = await store.add.aio([probe, *range(pieces.LARGE_OBJECTS)])
+        Probe.threads.clear()
+        calls = Store.encode("take"), Store.encode("add", items=[1])
+        taken, _ = await asyncio.gather(*(node.propose(call, 60) for call in calls))
+        assert len(taken.result) == size
+        assert Probe.threads
+        assert threading.get_ident() not in Probe.threads
 
 
 async def test_the_hash_in_steps_is_that_of_state_hash() -> None:
