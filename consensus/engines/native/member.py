@@ -349,6 +349,7 @@ class RunningMember:
             self.peers.follow_configurations()
             self.changes.resolve_waiting()
             if self._host.is_halted():
+                driver.log_writer.store_commit_index()  # for a start with ``pause_at``
                 self.leave()
                 return
             self.background.start_due()

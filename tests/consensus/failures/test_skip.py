@@ -146,6 +146,17 @@ def test_a_paused_member_does_not_ask_for_a_member_that_was_removed(members):
     assert group.states() == [[]] * 2
 
 
+@slow
+def test_the_backup_of_a_halted_leader_has_the_commands_that_it_has_acknowledged(members, tmp_path):
+    group = members(Strict)
+    group["a"].transfer_leadership("a")
+    for number in range(20):
+        group.proxies["a"].add(str(number))
+    index = halt(group, "a")
+    group.stop("b", "c")
+    assert group["a"].backup(tmp_path / "backup", consistency="serializable").index == index - 1
+
+
 def test_a_halted_member_is_backed_up_read_and_resumed(members, tmp_path):
     group, index = halted_group(members)
     reason = group["a"].status().halted

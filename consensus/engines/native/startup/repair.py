@@ -85,8 +85,9 @@ def repair_instructions(directory: Path, *, alone: bool) -> str:
             f"{directory} from a backup. (An empty directory starts an empty store.)"
         )
     return (
-        "The other members have the lost data: while a majority runs, remove this member from "
+        "If the other members have the lost data and a majority runs, remove this member from "
         f"the group, delete {directory}, add it again and start it. Do not start it "
         "with an empty directory under its old membership: it would lose its votes and the "
-        "entries that it acknowledged"
+        "entries that it acknowledged. If no member is intact, keep all directories, because the "
+        "damaged files may be the only copy, and restore a backup"
     )
