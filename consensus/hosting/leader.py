@@ -127,7 +127,7 @@ async def prepare_rebuild(node: Node, timeout_s: float) -> None:
     """Return when the group can work without this member; raise ``GroupUnhealthy`` otherwise."""
     name, voters = node.engine.node_id, _voters(node)
     if node.engine.match_indexes() is None:
-        raise errors.Unsupported("only a member of the native engine can be rebuilt")
+        raise errors.Unsupported(f"a member of {type(node.engine).__name__} cannot be rebuilt")
     if 2 * len(voters - {name}) <= len(voters) or len(voters) == 1:
         raise errors.GroupUnhealthy(
             f"{name} was not rebuilt: a group of {len(voters)} has no majority without one of its "
