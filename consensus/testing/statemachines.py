@@ -111,7 +111,10 @@ class StateMachineContract(abc.ABC):
 
     @abc.abstractmethod
     def make_machine(self, directory: Path) -> StateMachine:
-        """Return a machine; a durable one keeps its state in ``directory`` and loads it there."""
+        """Return a new machine. The contract itself calls ``open_storage``.
+
+        Only a machine that opens its own files needs ``directory``.
+        """
 
     @abc.abstractmethod
     def commands(self) -> list[bytes]:
