@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Mapping
 
 from consensus.checks.programs import Program, changed_commands
-from consensus.checks.reports import ReportTable, StateHashes
+from consensus.checks.reports import REPORTED_HASHES, ReportTable, StateHashes
 from consensus.types import NodeId
 
 
@@ -15,6 +15,7 @@ class StateDifferences:
 
     def __init__(self) -> None:
         self._found: dict[NodeId, dict[str, str]] = {}
+        self._found_at: dict[NodeId, int] = {}
         self.compared_index = 0
         """The highest index at which this member's state was compared with another."""
 
@@ -27,11 +28,17 @@ class StateDifferences:
             if index := max(own.keys() & hashes[name].keys(), default=0):
                 at_index = {member: each[index] for member, each in hashes.items() if index in each}
                 self.compared_index = max(self.compared_index, index)
+                self._found_at[name] = index
                 self._found[name] = {
                     f"{machine}.{part}": _describe(at_index, index, machine, part)
                     for machine, part in _differing(at_index, programs, table.node_id, name)
                     if not _is_left_over(at_index, table, name, machine, part)
                 }
+            elif name in self._found and any(
+                self._found_at[name] not in each and len(each) < REPORTED_HASHES
+                for each in (own, hashes[name])
+            ):
+                del self._found[name]  # one of the two states was replaced
         self._found = {name: found for name, found in self._found.items() if name in table.others}
         return {topic: text for found in self._found.values() for topic, text in found.items()}
 

@@ -30,7 +30,7 @@ from consensus.checks.programs import (
     unreadable_attributes,
 )
 from consensus.checks.replay import ReplayCheck
-from consensus.checks.reports import ReportTable, StateHashes
+from consensus.checks.reports import REPORTED_HASHES, ReportTable, StateHashes
 from consensus.engine import Engine
 from consensus.errors import InvalidCommand, SnapshotFailed
 from consensus.machines.adapter import Adapter
@@ -48,7 +48,6 @@ log = get_logger(__name__)
 TICK_S: Final = 0.25
 IDLE_HASH_DELAY_MS: Final = 250
 """An idle member hashes this long after the agreed time, because commands may still arrive."""
-REPORTED_HASHES: Final = 8
 TRACED_COMMANDS: Final = 2000
 
 

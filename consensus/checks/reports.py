@@ -24,6 +24,9 @@ FILE_NAME: Final = "group.json"
 REQUEST: Final = b"\xffRYm"
 """Beginning of the request for ``Engine.ask_leader``, and of its answer."""
 
+REPORTED_HASHES: Final = 8
+"""A report has so many hashes, or all since the state was loaded."""
+
 StateHashes = dict[str, dict[str, str]]
 """The hash of each part of each machine."""
 
