@@ -7,6 +7,7 @@ replicated database refuses.
 from __future__ import annotations
 
 import math
+import secrets
 import sqlite3
 from collections.abc import Iterator
 from typing import Any, Final
@@ -116,11 +117,24 @@ def _values(row: tuple[Any, ...]) -> str:
 
 def _value(value: Any) -> str:
     if isinstance(value, str):
-        # A carriage return would not survive a file that is read as text.
-        is_plain = "\0" not in value and "\r" not in value
-        return literal(value) if is_plain else f"CAST(x'{value.encode().hex()}' AS TEXT)"
+        return _text(value)
     if isinstance(value, bytes):
         return f"x'{value.hex()}'"
     if isinstance(value, float) and math.isinf(value):
         return "9e999" if value > 0 else "-9e999"
     return "NULL" if value is None else repr(value)
+
+
+def _text(value: str) -> str:
+    """Return an expression for a database with any encoding, which a BLOB cast to text is not.
+
+    SQL cannot contain a null character, and a file that is read as text loses carriage returns.
+    """
+    for character in "\0\r":
+        if character in value:
+            marker = f"<{ord(character)}>"
+            while marker in value:
+                marker = f"<{secrets.token_hex(4)}>"
+            inner = _text(value.replace(character, marker))
+            return f"replace({inner}, '{marker}', char({ord(character)}))"
+    return literal(value)

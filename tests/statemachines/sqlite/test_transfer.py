@@ -10,6 +10,7 @@ import pytest
 
 from consensus.errors import StorageError
 from statemachines.sqlite import Database, export_database, import_database
+from statemachines.sqlite.dumps import dump
 
 
 class Folding(Database):
@@ -127,3 +128,16 @@ def test_a_dump_in_another_encoding_is_refused_with_its_line(tmp_path):
     (tmp_path / "in.sql").write_bytes("SELECT 1;\nSELECT 'é';\n".encode("latin-1"))
     with pytest.raises(StorageError, match="line 2 is not valid UTF-8: convert"):
         import_database(tmp_path / "in.sql", tmp_path / "backup")
+
+
+@pytest.mark.parametrize("encoding", ["UTF-8", "UTF-16"])
+def test_a_dump_keeps_control_characters_in_a_database_of_any_encoding(encoding):
+    rows = [("é\r\n\0<13><0>'\r",), ("\0",), ("<\r>",)]
+    with closing(sqlite3.connect(":memory:")) as source:
+        source.execute("CREATE TABLE t (a)")
+        source.executemany("INSERT INTO t VALUES (?)", rows)
+        script = "\n".join(dump(lambda sql: source.execute(sql).fetchall()))
+    assert "\r" not in script
+    with closing(sqlite3.connect(":memory:")) as target:
+        target.executescript(f"PRAGMA encoding = '{encoding}'; {script}")
+        assert target.execute("SELECT a FROM t").fetchall() == rows
