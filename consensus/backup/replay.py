@@ -348,6 +348,7 @@ class Replay(Generic[M]):
 
     async def _save(self, path: Path | str) -> BackupInfo:
         self._node.check_running()
+        self._node.note_changed_machines()
         position, snapshot = await self._node.take_snapshot()
         try:
             info = describe_backup(position, self._directory, self._members)

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, cast
 
 from consensus.backup.history import StoredState
+from consensus.checks.checking import hashes_of
 from consensus.engine import EngineHost
 from consensus.engines.local import LocalEngine, LocalLog
 from consensus.errors import ConsensusError, Halted, ProposalDropped, Stopped
+from consensus.machines.versions import is_activation
 from consensus.node.node import Node
 from consensus.statemachine import StateMachine
 from consensus.types import Committed, Entry, Position, Proposal
@@ -72,6 +74,9 @@ class ReplayNode(Node):
         skip_calls: Sequence[str],
     ) -> None:
         self._source = _ReplayEngine(directory, snapshot)
+        self._unused: dict[str, Mapping[str, bytes] | None] = {}
+        """The first hashes of the machines in memory that had applied no command."""
+        self._activations: set[int] = set()
         super().__init__(machine, self._source, skip_calls=skip_calls)
 
     async def start(self) -> None:
@@ -80,6 +85,22 @@ class ReplayNode(Node):
         self._proposals.release(math.inf)
         self.group.fail(Stopped("a replay has no background work"))
         self.check_running()
+        router = self.group._router
+        self._unused = {
+            name: hashes_of(adapter)
+            for name, adapter in router.adapters.items()
+            if name not in router.used and not adapter.is_durable
+        }
+
+    def note_changed_machines(self) -> None:
+        """Count a machine that the program has changed as used.
+
+        A group gives an unused machine the initial state of its declared version.
+        """
+        router = self.group._router
+        for name in self._unused.keys() - router.used:
+            if hashes_of(router.adapters[name]) != self._unused[name]:
+                router.used.add(name)
 
     @property
     def applied(self) -> Position:
@@ -89,7 +110,14 @@ class ReplayNode(Node):
         """Raise ``Halted`` if the replay cannot continue."""
         if self._halted_reason:
             raise Halted(self._halted_reason)
-        if index := self._resolver.paused_index:
+        if (index := self._resolver.paused_index) in self._activations:
+            raise Halted(
+                f"the replay cannot pass index {index}: the group has run another migration there "
+                "than this release has, or the migration has failed only here. Use the release of "
+                "that time. If the log has a later entry for the same version, the attempt has "
+                f"failed and changed nothing: then skip it (--skip {index})"
+            )
+        if index:
             raise Halted(
                 f"the replay cannot pass index {index}: the command has failed in another way "
                 "than in the group, or the group has not decided about it. Use an earlier index, "
@@ -110,6 +138,7 @@ class ReplayNode(Node):
     async def apply_entries(self, entries: Sequence[Entry]) -> list[Any]:
         """Apply the entries after ``applied``, and return their results."""
         self.check_running()
+        self._activations.update(each.index for each in entries if is_activation(each.command))
         self._source.next_entries = [*reversed(entries)]
         placeholders = [_PLACEHOLDER] * len(entries)
         applying = asyncio.create_task(

@@ -12,15 +12,19 @@ from pathlib import Path
 import pytest
 
 from consensus import (
+    Halted,
     InvalidCommand,
+    LogFilter,
     MachineVersion,
     MethodMachine,
+    Replay,
     Replica,
     StorageError,
     SyncClient,
     context,
     migration,
     proxy,
+    read_log,
 )
 from tests.consensus.hosting.hosts import addresses
 from tests.consensus.versions import releases
@@ -237,6 +241,45 @@ def test_a_version_is_not_activated_after_a_failed_script(tmp_path):
     with alone(tmp_path, releases.first_sql()) as (replica, shop):
         shop.buy("c")
         assert replica.status().problems == ()
+
+
+def test_a_sql_release_refuses_older_data_before_it_runs_a_script(tmp_path):
+    with alone(tmp_path, releases.first_sql()) as (_, shop):
+        shop.buy("a")
+    try:
+        with alone(tmp_path, releases.second_sql(oldest_version=2)) as (replica, _):
+            wait_until_sync(lambda: replica.status().halted, 30)
+            reason = replica.status().halted
+    except StorageError as error:
+        reason = str(error)
+    assert "needs at least version 2" in reason
+    with alone(tmp_path, releases.first_sql()) as (replica, shop):
+        shop.buy("b")
+        assert replica.status().problems == ()
+
+
+def test_a_replay_with_the_corrected_migration_skips_the_failed_attempt(tmp_path):
+    for machine, customer in (first(), ""), (second(), "a"), (releases.corrected(), "b"):
+        with alone(tmp_path, machine) as (_, shop):
+            shop.buy(customer)
+    failed, _ = (each.index for each in read_log(tmp_path / "a", LogFilter(kind="version")))
+    with (
+        Replay(releases.corrected()(), tmp_path / "a", index=1) as replay,
+        pytest.raises(Halted, match=f"another migration .*--skip {failed}"),
+    ):
+        replay.step()
+    with Replay(releases.corrected()(), tmp_path / "a", skip=[failed]) as replay:
+        assert replay.machine.counts == {"a": 1, "b": 1}
+
+
+def test_a_state_that_a_program_gave_to_an_unused_machine_is_migrated(tmp_path):
+    with alone(tmp_path, first()) as (_, shop):
+        shop.buy("a")
+    with Replay(first()(), tmp_path / "a", index=0) as replay:
+        replay.machine.orders.append("imported")
+        replay.save(tmp_path / "backup")
+    with alone(tmp_path / "new", second(), restore=tmp_path / "backup") as (_, shop):
+        assert shop.read() == {"orders": ["imported"], "counts": {"imported": 1}, "migrations": 1}
 
 
 def test_an_old_backup_is_migrated_after_its_restore(tmp_path):
