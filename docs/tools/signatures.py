@@ -55,6 +55,9 @@ def _complete_class(found: griffe.Class, item: type) -> None:
             member = _blocking_method(found, name, value.method)
             found.set_member(name, member)
             value = value.method
+        elif isinstance(member, griffe.Attribute) and _is_own_descriptor(value):
+            member.value = None
+            member.docstring = member.docstring or _docstring(inspect.getdoc(value), member)
         elif member is None and name[0] != "_" and inspect.isclass(value):
             found.set_member(
                 name, griffe.Attribute(name, value=value.__name__, lineno=found.lineno)
@@ -64,6 +67,10 @@ def _complete_class(found: griffe.Class, item: type) -> None:
             _complete_function(member, getattr(value, "__func__", value))
     if attrs.has(item) and "__init__" not in found.members:
         found.set_member("__init__", _constructor(found, item))
+
+
+def _is_own_descriptor(value: Any) -> bool:
+    return is_definition(type(value)) and hasattr(value, "__get__")
 
 
 def _blocking_method(owner: griffe.Class, name: str, method: Any) -> griffe.Function:
@@ -131,5 +138,5 @@ def _convert_docstring(found: griffe.Object) -> None:
 
     if found.docstring and "```" not in found.docstring.value:
         text = _LITERAL_BLOCK.sub(fence, found.docstring.value + "\n")
-        text = _DOCTEST.sub(r"```pycon\n\g<0>```\n", text)
+        text = _DOCTEST.sub(r"```pycon\n\g<0>```\n", text.replace("\n:\n\n", "\n"))
         found.docstring.value = _WRAPPED_EXCEPTIONS.sub(r"\1 ", text).strip()
