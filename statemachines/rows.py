@@ -16,9 +16,9 @@ import contextlib
 import copy
 import functools
 import json
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
-from typing import Any, Final, cast
+from typing import Any, Final, Self, cast
 
 import attrs
 
@@ -107,17 +107,18 @@ class RowsSnapshot(StateSnapshot):
         self._rows = Rows(None, {}, ())
 
 
-def parse_first_line(name: str, line: bytes) -> tuple[int, Any]:
+def parse_first_line(name: str, line: bytes, aliases: Collection[str] = ()) -> tuple[int, Any]:
     """Return the number of rows that follow, and the head.
 
     Raises:
-        ValueError: it is not a snapshot of ``name`` in this format.
+        ValueError: it is not a snapshot of ``name`` or its ``aliases`` in this format.
     """
     try:
         found, version, count, head = json.loads(line)
     except (ValueError, TypeError):
         found = version = count = head = None
-    if found != name or version not in (FORMAT, FORMAT_WITH_ATTRIBUTES) or type(count) is not int:
+    is_known = found in (name, *aliases)
+    if not is_known or version not in (FORMAT, FORMAT_WITH_ATTRIBUTES) or type(count) is not int:
         raise ValueError(f"not a snapshot of {name}, format {FORMAT}: {line[:80]!r}")
     return count, head
 
@@ -146,6 +147,7 @@ def read_rows(
     chunks: Iterator[bytes],
     load_head: Callable[[Any], None],
     load_row: Callable[[Any, Any], None],
+    aliases: Collection[str] = (),
 ) -> Steps[tuple[int, Iterator[bytes]]]:
     """Read a ``RowsSnapshot``; return its version and the chunks that follow it.
 
@@ -158,7 +160,7 @@ def read_rows(
         rest += chunk
         if missing is None and b"\n" in rest:
             line, _, rest = rest.partition(b"\n")
-            missing, head = parse_first_line(name, line)
+            missing, head = parse_first_line(name, line, aliases)
             version = json.loads(line)[1]
             load_head(head)
         if missing is not None:
@@ -211,6 +213,12 @@ class RowsAdapter(MethodAdapter):
                 log.info(f"{type(self.machine).__name__}.{name} is not stored: {error}")
         return frozenset(omitted)
 
+    def for_copy(self, machine: Any) -> Self:
+        adapter = super().for_copy(machine)
+        adapter._first_text, adapter._first_hashes = self._first_text, self._first_hashes
+        vars(adapter).update(_row_attributes=self._row_attributes, _omitted=self._omitted)
+        return adapter
+
     def attach(self, context: NodeContext) -> None:
         is_first = self.context is None
         super().attach(context)
@@ -243,7 +251,7 @@ class RowsAdapter(MethodAdapter):
 
     def rows_snapshot(self) -> StateSnapshot:
         """Do the work of ``RowsMachine.snapshot``."""
-        name, rows = type(self.machine).__name__, self.machine.dump()
+        name, rows = self.default_name, self.machine.dump()
         if self._row_attributes is None:
             return RowsSnapshot(name, rows)
         added = self._added_snapshot()
@@ -265,7 +273,7 @@ class RowsAdapter(MethodAdapter):
         if self._row_attributes is None or self.own.state_hash:
             return (yield from super().attribute_hashes())
         hashes = yield from self._added_hashes()
-        rows = RowsSnapshot(type(self.machine).__name__, self.machine.dump())
+        rows = RowsSnapshot(self.default_name, self.machine.dump())
         if hashes == (self._first_hashes or {}):
             return rows
         return JoinedSnapshot(rows, BytesSnapshot(repr(hashes).encode()))
@@ -276,7 +284,9 @@ class RowsAdapter(MethodAdapter):
             first = self._state_codec().loads(self._first_text.decode())
             self._load_added(loaded, first, loaded)
         loaded.reset()
-        version, rest = yield from read_rows(name, iter(chunks), loaded.load_head, loaded.load_row)
+        version, rest = yield from read_rows(
+            name, iter(chunks), loaded.load_head, loaded.load_row, self.identity().former_names
+        )
         if version == FORMAT_WITH_ATTRIBUTES:
             try:
                 state = yield from read_steps(rest, self._state_codec())

@@ -6,7 +6,7 @@ import threading
 import attrs
 import pytest
 
-from consensus import Replica, command, query
+from consensus import Replica, command, migration, query
 from consensus.backup.show import state_json
 from consensus.machines.adapter import adapter_of
 from consensus.machines.codec import NeedsUpgrade
@@ -120,3 +120,32 @@ def test_added_attributes_survive_a_restart_and_a_backup(tmp_path):
         with replica:
             assert (jobs.noted(), jobs.size()["free"]) == ([("a",)], 1)
             assert not replica.status().problems
+
+
+class Settings(Map, version=2, renamed_from="Map"):
+    def __init__(self):
+        super().__init__()
+        self.reasons = []
+
+    @migration(2)
+    def add_default(self):
+        self.put("colour", "blue")
+
+
+def test_a_subclass_takes_over_the_data_of_its_base_class_in_checking_mode(tmp_path):
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    for key, machine in enumerate([Map, Settings, Settings]):
+        replica = Replica(address, directory=tmp_path, timeout_s=60, checking=True)
+        settings = replica.replicate(machine())
+        with replica:
+            settings.put(str(key), key)
+            assert not replica.status().problems
+            found = [settings.get(each) for each in ("0", "colour")]
+    assert [each["value"] for each in found] == [0, "blue"]
+
+
+def test_the_former_class_reads_the_snapshot_of_a_renamed_one():
+    driver, former = Driver(lambda: attached(Settings)), Map()
+    driver.do("put", key="a", value=1)
+    former.restore(snapshot_bytes(driver.machine))
+    assert snapshot_bytes(former) == snapshot_bytes(driver.machine)
