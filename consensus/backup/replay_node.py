@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -21,6 +22,8 @@ from consensus.types import Committed, Entry, Position, Proposal
 _WAIT_S: Final = 365 * 24 * 3600.0
 """A debugger may stop a command for a long time."""
 _PLACEHOLDER: Final = b"replay"
+_MEMBER_ADVICE: Final = ". Nothing later was applied."
+"""Begins the advice for a halted member, such as to skip the command in the whole group."""
 
 
 class _ReplayEngine(LocalEngine):
@@ -109,7 +112,7 @@ class ReplayNode(Node):
     def check_running(self) -> None:
         """Raise ``Halted`` if the replay cannot continue."""
         if self._halted_reason:
-            raise Halted(self._halted_reason)
+            raise Halted(self._halted_reason.partition(_MEMBER_ADVICE)[0])
         if (index := self._resolver.paused_index) in self._activations:
             raise Halted(
                 f"the replay cannot pass index {index}: the group has run another migration there "
@@ -145,7 +148,8 @@ class ReplayNode(Node):
             self._proposals.propose_all(placeholders, _WAIT_S, self._loop)
         )
         try:
-            await self._applier.wait_paused(entries[-1].index)
+            with contextlib.suppress(Halted):
+                await self._applier.wait_paused(entries[-1].index)
             self.check_running()
             outcomes = await applying
         finally:

@@ -138,6 +138,10 @@ def _save(file: Path, history: History, machines: tuple[str, ...], **options: An
             )
     if not machines:
         stored = [each for each in history.snapshots if each.position.index == index]
+        if index > history.commit_index:
+            raise ConfigError(
+                f"index {index} is not available: {history.directory} has {describe_range(history)}"
+            )
         if options["skip"] or options["backup"] or not stored:
             raise ConfigError(
                 f"the state at index {index} is not in a snapshot. To apply the log, name the "

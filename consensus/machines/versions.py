@@ -102,13 +102,26 @@ class _Unstorable(Exception):
     """A migration has left a state without a snapshot. The message quotes no values."""
 
 
-def _check_storable(machine: Any) -> None:
-    """Raise unless the state has a snapshot. Without one, the migration could not be corrected."""
-    if not (adapter := adapter_of(machine)).is_durable:
+def _run_atomically(machine: Any, name: str) -> None:
+    """Run a migration, and undo it if it raises or leaves a state without a snapshot.
+
+    The command is not logged as atomic, so that a state that cannot be copied is a failure of the
+    migration too. Otherwise the members would propose the command again and again.
+    """
+    adapter: Any = adapter_of(machine)
+
+    def run(_: Any) -> None:
+        getattr(machine, name)()
         try:
-            run_steps(digest_steps(adapter.trial_snapshot()))
+            if not adapter.is_durable:
+                run_steps(digest_steps(adapter.trial_snapshot()))
         except SnapshotFailed as error:
             raise _Unstorable(f"a state that cannot be stored ({error})") from None
+
+    if adapter.always_atomic:
+        run(machine)
+    else:
+        adapter.invoke_atomically(machine, run, {})
 
 
 def _describe(error: BaseException) -> str:
@@ -150,7 +163,7 @@ class Versions:
         if self.active >= self.declared or not (is_due or on_request):
             return None
         arguments = {"code": _NEW if is_new else self.code(version)}
-        return Call(f"{PREFIX}{version}", arguments, checked=True, atomic=True).encode(None)
+        return Call(f"{PREFIX}{version}", arguments, checked=True).encode(None)
 
     def code(self, version: int) -> str:
         """Return the fingerprint of the migration to ``version``."""
@@ -198,8 +211,7 @@ class Versions:
         self.active = version
         try:
             if name := self._migrations.get(version):
-                getattr(machine, name)()
-                _check_storable(machine)
+                _run_atomically(machine, name)
         except BaseException as error:
             self.active = version - 1
             self._failure = version, _describe(error)

@@ -38,8 +38,9 @@ def survives_pickle(kind: Any, codec: ValueCodec) -> bool:
         return False
     layout = records.layout_of(kind)
     if kind.__getstate__ is object.__getstate__ and not hasattr(kind, "__setstate__"):
-        plain_slots = kind.__setattr__ is object.__setattr__ and not hasattr(kind, "__getattr__")
-        return plain_slots or not records.slots_of(kind)
+        if hasattr(kind, "__getattr__"):  # it would be asked for hooks of an empty object
+            return False
+        return kind.__setattr__ is object.__setattr__ or not records.slots_of(kind)
     if layout.other_slots:
         return False
     hooks = [getattr(kind, name, None) for name in ("__getstate__", "__setstate__")]

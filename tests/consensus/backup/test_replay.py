@@ -125,6 +125,7 @@ def test_mistakes_are_refused_with_what_is_available(written, member, tmp_path):
     extract = "backup", "extract", file, "--data-dir", directory
     for options, message in (
         (["--index", 6, "--machine", DIARY], "from index 0 to 5"),
+        (["--index", 6], "index 6 is not available"),
         (["--index", 2], "--machine MODULE:MACHINE"),
         (["--skip", 9, "--machine", DIARY], "not in the log"),
         (["--machine", "statemachines:Counter"], "Diary"),

@@ -91,6 +91,31 @@ def with_new_class():
     return Shop
 
 
+class Receipt:
+    """``copy.deepcopy`` cannot copy it, because it asks an empty object for ``__setstate__``."""
+
+    def __init__(self):
+        self.fields = {"total": 1}
+
+    def __getattr__(self, name):
+        if name in self.fields:
+            return self.fields[name]
+        raise AttributeError(name)
+
+
+def with_receipt(base, **options):
+    class Shop(base, **options):
+        @command
+        def keep(self) -> None:
+            self.receipt = Receipt()
+
+        @command
+        def discard(self) -> int:
+            return vars(self).pop("receipt").total
+
+    return Shop
+
+
 def first_sql():
     class Shop(SqliteMachine):
         migrations = ("CREATE TABLE orders (customer)",)

@@ -230,6 +230,18 @@ def test_a_migration_that_leaves_an_unstorable_state_has_failed(tmp_path):
         assert shop.read() == {"orders": ["a", "a"], "counts": {"a": 2}, "migrations": 1}
 
 
+def test_a_state_that_cannot_be_copied_is_reported_and_the_group_continues(tmp_path):
+    with alone(tmp_path, releases.with_receipt(first())) as (replica, shop):
+        shop.keep()
+        replica.save_snapshot()
+    with alone(tmp_path, releases.with_receipt(second())) as (replica, shop):
+        shop.buy("a")
+        (problem,) = replica.status().problems
+        assert "has failed with RecursionError at" in problem
+        assert shop.discard() == 1
+        assert replica.activate_versions() == {"Shop": 2}
+
+
 def test_a_version_is_not_activated_after_a_failed_script(tmp_path):
     with alone(tmp_path, releases.first_sql()) as (_, shop):
         shop.buy("a"), shop.buy("a")
@@ -270,6 +282,16 @@ def test_a_replay_with_the_corrected_migration_skips_the_failed_attempt(tmp_path
         replay.step()
     with Replay(releases.corrected()(), tmp_path / "a", skip=[failed]) as replay:
         assert replay.machine.counts == {"a": 1, "b": 1}
+
+
+def test_a_replay_with_the_former_release_does_not_advise_to_change_the_group(tmp_path):
+    for machine in first(), second():
+        with alone(tmp_path, machine) as (_, shop):
+            shop.buy("a")
+    with Replay(first()(), tmp_path / "a", index=1) as replay, pytest.raises(Halted) as raised:
+        replay.step()
+    assert "has activated version 2 of Shop" in str(raised.value)
+    assert "raftyard skip" not in str(raised.value)
 
 
 def test_a_state_that_a_program_gave_to_an_unused_machine_is_migrated(tmp_path):
