@@ -39,9 +39,10 @@ from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
 from consensus.machines.versions import Versions
 from consensus.runtime.logs import get_logger
+from consensus.runtime.releases import is_at_least
 from consensus.runtime.threadpool import ThreadPool
 from consensus.statemachine import NodeContext, StateMachine, Steps
-from consensus.types import MachineVersion
+from consensus.types import MachineVersion, NodeId
 
 log = get_logger(__name__)
 
@@ -172,6 +173,11 @@ class GroupMember:
                     is_current(programs.get(each.id)) for each in self._engine.status().members
                 )
         return False
+
+    def old_peers(self) -> set[NodeId]:
+        """Return the peers that have connected with a release that lacks these formats."""
+        releases = (self._engine.peer_releases() or {}).items()
+        return {name for name, each in releases if not is_at_least(each, NEWEST_FORMATS_RELEASE)}
 
     def _resolve(self, name: str) -> str:
         resolved = name or self._router.default()

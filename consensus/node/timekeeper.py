@@ -32,7 +32,6 @@ from consensus.node.readings import (
 )
 from consensus.runtime.clock import UNSET_BEFORE_MS, SteadyClock
 from consensus.runtime.logs import get_logger
-from consensus.runtime.releases import is_at_least
 from consensus.types import EngineStatus, NodeId
 
 log = get_logger(__name__)
@@ -217,10 +216,6 @@ class Timekeeper:
     def _date_ms(self) -> int:
         return self._clock.now_ms() + self._group.machine.time.offset_ms
 
-    def _old_peers(self) -> set[NodeId]:
-        releases = (self._engine.peer_releases() or {}).items()
-        return {name for name, each in releases if not is_at_least(each, NEWEST_FORMATS_RELEASE)}
-
     def _report(self) -> None:
         self.deviation_ms = deviation_ms = self._clock.wall_ms() - self._date_ms()
         problem = ""
@@ -243,7 +238,7 @@ class Timekeeper:
 
     async def _follow(self, status: EngineStatus) -> None:
         failures, limit_ms, term = 0, ROUND_TRIP_MS, status.term
-        while status.leader not in self._old_peers():
+        while status.leader not in self._group.old_peers():
             sent_ms = self._clock.steady_ms()
             try:
                 # The first request is lost if the connection to the leader is not open yet.
@@ -392,7 +387,7 @@ class Timekeeper:
             async with asyncio.timeout(READINGS_WAIT_S):
                 while True:
                     readings, voters = self._current(), self._voters()
-                    if len(readings) >= len(voters - self._old_peers()):
+                    if len(readings) >= len(voters - self._group.old_peers()):
                         return
                     if walls := majority_range(readings, len(voters)):
                         is_known = running_clock_ms(readings, last_term, term) is not None
@@ -418,7 +413,7 @@ class Timekeeper:
             clock_ms = max(from_ms, wall_ms - min(time.offset_ms, 0))
             offset_ms = max(from_ms + time.offset_ms - clock_ms, min(time.offset_ms, 0))
         if is_new:  # all its members have just started, so some may not have connected yet
-            is_logged = group.deduplicates and not self._old_peers()
+            is_logged = group.deduplicates and not group.old_peers()
         else:
             is_logged = group.machine.depends_on_clock() and self._can_log()
         if is_logged:
@@ -431,14 +426,15 @@ class Timekeeper:
 
     def _can_log(self) -> bool:
         group = self._group
-        return group.deduplicates and (bool(group.machine.schedule) or group.members_are_current())
+        is_used = bool(group.machine.schedule) and not group.old_peers()
+        return group.deduplicates and (is_used or group.members_are_current())
 
     async def _follow_wall_clocks(self) -> None:
         """Step the dates forward, or change the clock's rate, towards a majority of wall clocks."""
         clock, voters = self._clock, len(self._voters())
         walls, date_ms = majority_range(self._current(), voters), self._date_ms()
         if walls is None:
-            clock.gap_ms, self._ahead_ms = None if self._old_peers() else 0, 0
+            clock.gap_ms, self._ahead_ms = None if self._group.old_peers() else 0, 0
             return
         behind_ms, self._ahead_ms = walls[0] - date_ms, max(0, date_ms - walls[1])
         is_unset = clock.now_ms() < UNSET_BEFORE_MS <= walls[0]

@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from consensus.errors import ConsensusError
-from consensus.group.member import GroupMember
+from consensus.group.member import NEWEST_FORMATS_RELEASE, GroupMember
 from consensus.node.proposals import ProposalQueue
 from consensus.runtime.clock import SLEW, SteadyClock
 from consensus.types import Role
@@ -48,7 +48,8 @@ class TimerRunner:
             ConsensusError: a proposal has failed, so its command may still be due.
         """
         now_ms = self._clock.now_ms()
-        timers = self._group.machine.schedule.due_commands(now_ms, BATCH_TIMERS)
+        schedule = self._group.machine.schedule
+        timers = [] if self._waits_for_upgrade() else schedule.due_commands(now_ms, BATCH_TIMERS)
         loop = asyncio.get_running_loop()
         for outcome in await self._proposals.propose_all(timers, TIMEOUT_S, loop):
             if isinstance(outcome, ConsensusError):
@@ -63,7 +64,10 @@ class TimerRunner:
     async def run(self, leading: asyncio.Event) -> None:
         """Propose what is due while ``leading`` is set, until cancelled."""
         changed = self._group.machine.due_changed
-        while await leading.wait():
+        while True:
+            if not leading.is_set():
+                self._group.monitor.problems.report("timers", "")
+                await leading.wait()
             changed.clear()
             try:
                 if await self.propose_due():
@@ -76,9 +80,23 @@ class TimerRunner:
                     await changed.wait()
                     await asyncio.sleep(PAUSE_S)
 
+    def _waits_for_upgrade(self) -> bool:
+        """Return and report whether there are timers whose runs would halt an older member."""
+        old = self._group.old_peers() if self.next_timer_ms() is not None else set()
+        problem = (
+            f"timers wait until all members run {NEWEST_FORMATS_RELEASE}. Upgrade "
+            f"{', '.join(sorted(old))}, and then rebuild it: a member lacks the timers that were "
+            "set before its upgrade"
+        )
+        self._group.monitor.problems.report("timers", f"warning: {problem}" if old else "")
+        return bool(old)
+
     def _sleep_s(self) -> float | None:
+        timer_ms = self.next_timer_ms()
+        if self._waits_for_upgrade():
+            timer_ms = self._clock.now_ms() + round(SLEEP_MAX_S * 1000)
         expiry_ms = self._group.adapter.next_due_ms() if self.propose_expiry else None
-        times = [each for each in (self.next_timer_ms(), expiry_ms) if each is not None]
+        times = [each for each in (timer_ms, expiry_ms) if each is not None]
         if not times:
             return None
         left_s = (min(times) - self._clock.now_ms()) / 1000 * (1 - SLEW)
