@@ -30,6 +30,7 @@ from statemachines.recipes.leases import (
     Lease,
     check_proxy,
     check_seconds,
+    limited,
     new_owner,
     portal_of,
     until,
@@ -113,6 +114,7 @@ def subscribe(
     check_seconds("ttl_s", ttl_s)
     if idle_s is not None:
         check_seconds("idle_s", idle_s, 0)
+        proxy = limited(proxy, max(idle_s, ANSWER_S))
     return Subscriber(_Settings(proxy, kind, name, ttl_s, idle_s, skip_missed))
 
 

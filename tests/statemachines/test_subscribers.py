@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from consensus import EventsCompacted, MethodMachine, command, context, proxy
+from consensus import EventsCompacted, MethodMachine, ReadFailed, command, context, proxy
 from consensus.group import events as history
 from statemachines import SqliteMachine, subscribe, subscriptions, unsubscribe
 from tests.waiting import wait_until_sync
@@ -155,3 +155,11 @@ def test_a_consumer_waits_until_all_members_are_upgraded(replica_group, monkeypa
         wait_until_sync(lambda: "a consumer waits" in caplog.text, PATIENCE_S)
         assert not waiting.done()
     assert waiting.result().value == Sold(1)
+
+
+def test_idle_s_also_limits_the_wait_for_a_majority(replica_group, monkeypatch):
+    group = replica_group(Shop, size=2, timeout_s=3600)
+    group.stop("b")
+    monkeypatch.setattr("statemachines.recipes.subscribers.ANSWER_S", 0.05)
+    with pytest.raises(ReadFailed):
+        drain(group.proxy(Shop, member="a"))
