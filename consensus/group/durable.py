@@ -19,6 +19,7 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from consensus.errors import DataDamaged, StateUnavailable, StorageError
+from consensus.group.discarded import set_aside
 from consensus.group.machine import GroupMachine
 from consensus.machines.durable import durable_adapters
 from consensus.machines.exceptions import UncertainFailure
@@ -97,6 +98,7 @@ class DurableGroupMachine(GroupMachine):
         super().__init__(*args)
         self._stores = durable_adapters(self._router.adapters)
         self._directory = Path()
+        self._machine_directories: dict[str, Path] = {}
         self._position = self._applied = Position()
         self._required: dict[str, int] = {}
         """The index of the last command of each durable machine."""
@@ -114,10 +116,12 @@ class DurableGroupMachine(GroupMachine):
         for name in sorted(self._durable):
             own = self._router.former_name if name == self._router.unnamed else name
             own = name if (directory / MACHINES_DIRECTORY / name).is_dir() else own
+            path = self._machine_directories[name] = machine_directory(directory, own or name)
             try:
-                self._router.adapters[name].open_storage(machine_directory(directory, own or name))
+                self._router.adapters[name].open_storage(path)
             except DataDamaged as damage:  # the log or another member has the data
                 log.error("discarding the damaged state of a machine", reason=str(damage))
+                set_aside(self._router.adapters[name], path, is_open=False)
                 self._router.adapters[name].discard()
         stored = self._stored_positions()
         checkpoint = read_checkpoint(directory)
@@ -213,6 +217,8 @@ class DurableGroupMachine(GroupMachine):
         self._ahead = {name: at for name, at in stored.items() if at.index > position.index}
 
     def discard(self) -> None:
+        for name, path in self._machine_directories.items():
+            set_aside(self._router.adapters[name], path)
         self._replacements += 1
         self._remove_checkpoint()
         super().discard()

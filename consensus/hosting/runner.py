@@ -14,6 +14,8 @@ import attrs
 from consensus.calls.links import NodeLink
 from consensus.engine import Engine
 from consensus.errors import ConfigError, ConsensusError, Halted, ReadFailed, Stopped, StorageError
+from consensus.group import discarded
+from consensus.group.durable import MACHINES_DIRECTORY
 from consensus.hosting.leader import POLL_S, LeaderService
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_machine import MethodMachine
@@ -21,6 +23,7 @@ from consensus.node.node import Node
 from consensus.node.timers import propose_due_commands
 from consensus.runtime.clock import Clock
 from consensus.runtime.logs import get_logger
+from consensus.runtime.steps import wait_step
 from consensus.runtime.supervisor import TaskSupervisor, Work
 from consensus.statemachine import StateMachine
 from consensus.types import NodeStatus, Role
@@ -281,6 +284,10 @@ class Runner:
                     self.link.restarting = False
                 except ReadFailed:
                     await asyncio.sleep(POLL_S)
+            if (directory := self.node.engine.data_directory) is not None:
+                await wait_step(
+                    self.node.group.files.submit(discarded.prune, directory / MACHINES_DIRECTORY)
+                )
 
     async def _stop_node(self) -> None:
         if self._last_status is None:

@@ -27,6 +27,10 @@ from consensus.failures import messages
 from consensus.failures.progress import ReplayProgress
 from consensus.failures.resolver import Pause, Resolver
 from consensus.failures.votes import PREFIX
+from consensus.group.discarded import set_aside
+from consensus.group.durable import MACHINES_DIRECTORY
+from consensus.group.machine import PlainGroupMachine
+from consensus.machines.adapter import adapter_of
 from consensus.machines.codec import InvalidValue, snapshot_error
 from consensus.machines.exceptions import UncertainFailure
 from consensus.machines.unknown_calls import UnknownCall
@@ -91,7 +95,7 @@ class Applier:
         halt: Callable[..., None],
         rebuild: Callable[[str], None],
     ) -> None:
-        self._machine = machine
+        self._machine = self._own_machine = machine
         self._name = type(machine).__name__
         self._clock = clock
         self._proposals = proposals
@@ -416,9 +420,13 @@ class Applier:
             )
 
     def discard(self, reason: str) -> None:
-        """Discard the machine's state, which belongs to another log."""
+        """Discard the machine's state, which is damaged or belongs to another log."""
         log.warning("discarding local state", reason=reason)
         self._clear_deferred()
+        directory = self._engine.data_directory
+        if isinstance(self._machine, PlainGroupMachine) and directory is not None:
+            adapter = adapter_of(self._own_machine)
+            set_aside(adapter, directory / MACHINES_DIRECTORY / adapter.default_name)
         self._machine.discard()
         self.applied = Position()
 

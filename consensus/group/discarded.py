@@ -1,0 +1,92 @@
+"""Keeps the files of a machine whose state is discarded, because they may be the only copy.
+
+The directory ``machines/NAME`` becomes ``machines/NAME.discarded/N``, where ``N`` counts from 1.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+from pathlib import Path
+from typing import Final
+
+from consensus.errors import DataDamaged, StorageError
+from consensus.machines.adapter import Adapter
+from consensus.runtime.logs import get_logger
+from consensus.storage.durable import make_directory, sync_directory, sync_file
+
+log = get_logger(__name__)
+
+SUFFIX: Final = ".discarded"
+
+
+def set_aside(adapter: Adapter, directory: Path, *, is_open: bool = True) -> None:
+    """Keep the files of a machine, and open the machine again. Call it before ``discard``.
+
+    Args:
+        directory: the argument of the machine's ``open_storage``.
+        is_open: False if ``open_storage`` has failed.
+
+    Raises:
+        StorageError: the files cannot be kept.
+    """
+    if not (adapter.own.open_storage and directory.is_dir() and any(directory.iterdir())):
+        return
+    with contextlib.suppress(DataDamaged):
+        if is_open and not adapter.position().index:
+            return
+    if adapter.own.close:
+        adapter.own.close()
+    parent = directory.with_name(directory.name + SUFFIX)
+    kept = parent / str(max((int(each.name) for each in _copies(parent)), default=0) + 1)
+    try:
+        make_directory(parent)
+        if directory.is_symlink() or directory.is_mount():  # the machine must stay on that disk
+            _copy(directory, kept)
+        else:
+            directory.rename(kept)
+            directory.mkdir(0o700)
+        sync_directory(parent)
+        sync_directory(directory.parent)
+    except OSError as error:
+        raise StorageError(
+            f"the files in {directory} cannot be kept in {kept}: {error}. Make room, or move them "
+            "away, and start the member again"
+        ) from error
+    log.warning("the files of a discarded state are kept", directory=str(kept))
+    with contextlib.suppress(DataDamaged):  # files that were copied are still there
+        adapter.open_storage(directory)
+
+
+def kept_directories(machines: Path) -> list[Path]:
+    """Return the kept states in the directory of all machines."""
+    return [each for parent in sorted(machines.glob(f"*{SUFFIX}")) for each in _copies(parent)]
+
+
+def prune(machines: Path) -> None:
+    """Delete all kept states but the first and the last of each machine. It blocks.
+
+    Call it only when the member has the current state of its group.
+    """
+    for parent in machines.glob(f"*{SUFFIX}"):
+        for each in _copies(parent)[1:-1]:
+            shutil.rmtree(each, ignore_errors=True)
+
+
+def _copies(parent: Path) -> list[Path]:
+    numbered = (each for each in parent.glob("*") if each.name.isdecimal())
+    return sorted(numbered, key=lambda each: int(each.name))
+
+
+def _copy(source: Path, target: Path) -> None:
+    try:
+        shutil.copytree(source, target, symlinks=True, ignore=shutil.ignore_patterns("lost+found"))
+    except OSError:
+        shutil.rmtree(target, ignore_errors=True)
+        raise
+    for path in (*target.rglob("*"), target):
+        if path.is_dir():
+            sync_directory(path)
+        elif path.is_file():
+            with path.open("rb") as file:
+                sync_file(file.fileno())

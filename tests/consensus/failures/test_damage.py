@@ -1,0 +1,98 @@
+"""A member keeps the files of a state that it discards."""
+
+import json
+
+import pytest
+
+from consensus import Position, StateMachine
+from consensus.errors import DataDamaged
+from consensus.group import discarded
+from consensus.machines.adapter import adapter_of
+from consensus.statemachine import BytesSnapshot
+from tests.consensus.failures.machines import Table
+from tests.waiting import wait_until_sync
+
+slow = pytest.mark.slow
+
+
+class Careless(StateMachine):
+    """Overwrites its only file when it is discarded."""
+
+    member = ""
+
+    def open_storage(self, directory):
+        self.path = directory / "state"
+        if not self.path.exists():
+            self.discard()
+        if self.path.read_text() == "damaged":
+            raise DataDamaged("the file is damaged")
+
+    def discard(self):
+        self.path.write_text("[0, 0]")
+
+    def position(self):
+        return Position(*json.loads(self.path.read_text()))
+
+    def apply(self, entry):
+        self.path.write_text(json.dumps([entry.index, entry.term]))
+
+    def query(self, request):
+        return None
+
+    def snapshot(self):
+        return BytesSnapshot(b"")
+
+    def restore(self, data):
+        pass
+
+
+def report_damage(replica):
+    replica._started().read(lambda runner: runner.node.rebuild("A page is damaged."))
+
+
+def kept(group, name):
+    return discarded.kept_directories(group.directory / name / "machines")
+
+
+@pytest.mark.parametrize("is_link", [False, True])
+def test_no_discard_overwrites_a_kept_state(tmp_path, is_link):
+    directory, machine = tmp_path / "Careless", Careless()
+    (tmp_path / ("disk" if is_link else "Careless")).mkdir()
+    if is_link:
+        directory.symlink_to("disk")
+    machine.open_storage(directory)
+    for text in "damaged", "[0, 0]", "[5, 1]", "[6, 1]":
+        machine.path.write_text(text)
+        discarded.set_aside(adapter_of(machine), directory, is_open=text != "damaged")
+        machine.discard()
+
+    def texts():
+        return [(each / "state").read_text() for each in discarded.kept_directories(tmp_path)]
+
+    assert texts() == ["damaged", "[5, 1]", "[6, 1]"]
+    assert directory.is_symlink() == is_link
+    discarded.prune(tmp_path)
+    assert texts() == ["damaged", "[6, 1]"]
+
+
+@slow
+def test_the_file_of_a_plain_machine_is_kept_while_no_other_member_runs(members):
+    group = members(Careless)
+    group["a"]._run(lambda node: node.propose(b"one"))
+    group.stop("b", "c")
+    before = (group.directory / "a/machines/Careless/state").read_text()
+    report_damage(group["a"])
+    wait_until_sync(lambda: kept(group, "a"), 60)
+    assert [(each / "state").read_text() for each in kept(group, "a")] == [before] != ["[0, 0]"]
+
+
+@slow
+def test_rebuilds_keep_the_first_and_the_last_state(members):
+    group = members(Table)
+    for item in "xyz":
+        group.proxies["a"].add(item)
+        wait_until_sync(lambda: group["a"].health(), 60)
+        group["a"].rebuild()
+    wait_until_sync(lambda: [each.name for each in kept(group, "a")] == ["1", "3"], 60)
+    assert all(any(each.glob("state-*.sqlite")) for each in kept(group, "a"))
+    assert group.states() == [["x", "y", "z"]] * 3
