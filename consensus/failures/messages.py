@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from pathlib import Path
 
 from consensus.failures.notes import SKIP_WARNING
 from consensus.failures.votes import Ballot
@@ -56,6 +57,17 @@ def learner_skipping(index: int, obstacle: str) -> str:
         f"this member is paused at index {index} until it has the leader's state, because a "
         f"learner cannot skip a command for the group. {obstacle and f'{obstacle}. '}If the "
         "command has stopped the voters too, skip it there"
+    )
+
+
+def awaits_repair(damage: str, kept: Collection[Path]) -> str:
+    """Return the problem of a member that has discarded its state and has no other yet."""
+    files = f" Its earlier files are kept in {', '.join(map(str, kept))}." if kept else ""
+    return (
+        f"this member has discarded its state, and waits for that of an intact member: "
+        f"{damage.rstrip('.')}.{files} If all members report this, stop them and copy their "
+        "directories. Then start one with force_new_cluster (--force-new-cluster), which rebuilds "
+        "the state from its own snapshot and log if they are complete. Otherwise restore a backup"
     )
 
 

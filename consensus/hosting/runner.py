@@ -13,7 +13,9 @@ import attrs
 
 from consensus.calls.links import NodeLink
 from consensus.engine import Engine
+from consensus.engines.native import NativeEngine
 from consensus.errors import ConfigError, ConsensusError, Halted, ReadFailed, Stopped, StorageError
+from consensus.failures import messages
 from consensus.group import discarded
 from consensus.group.durable import MACHINES_DIRECTORY
 from consensus.hosting.leader import POLL_S, LeaderService
@@ -209,10 +211,19 @@ class Runner:
         failing = (*self.tasks.failing, *self._node_tasks.failing)
         problems = (
             *status.problems,
+            *self._repair_problems(),
             *self._provider.problems.values(),
             *(f"background task failing: {name}" for name in failing),
         )
         return attrs.evolve(status, problems=problems, halted=self._failure or status.halted)
+
+    def _repair_problems(self) -> list[str]:
+        engine = self.node.engine
+        if not (isinstance(engine, NativeEngine) and (damage := engine.awaited_repair)):
+            return []
+        directory = engine.data_directory
+        kept = discarded.kept_directories(directory / MACHINES_DIRECTORY) if directory else []
+        return [messages.awaits_repair(damage, kept)]
 
     def begin_rebuild(self, reason: str) -> None:
         """Discard the state on an operator's request, however often that has happened."""

@@ -135,6 +135,11 @@ class NativeEngine(Engine):
     def has_state(self) -> bool:
         return self._member is not None and self._member.driver.has_state
 
+    @property
+    def awaited_repair(self) -> str:
+        """Why the member has discarded its state, until it has another one; otherwise ""."""
+        return "" if self._member is None or self.has_state else self._member.driver.damage
+
     async def request_state(self, index: int) -> None:
         """Ask the leader for a snapshot until one is restored."""
         member = self._running()

@@ -96,3 +96,24 @@ def test_rebuilds_keep_the_first_and_the_last_state(members):
     wait_until_sync(lambda: [each.name for each in kept(group, "a")] == ["1", "3"], 60)
     assert all(any(each.glob("state-*.sqlite")) for each in kept(group, "a"))
     assert group.states() == [["x", "y", "z"]] * 3
+
+
+@slow
+def test_members_that_are_all_damaged_name_the_damage_the_files_and_the_remedy(members):
+    group = members(Table)
+    group.proxies["a"].add("only copy")
+    assert group.states() == [["only copy"]] * 3
+    group.stop()
+    for name in "abc":  # alone, so that no other member repairs it
+        group.start(name)
+        report_damage(group[name])
+        wait_until_sync(lambda name=name: kept(group, name), 60)
+        group.stop()
+    group.start()
+    for name, replica in group.items():
+        text = " ".join(replica.health(0.1).problems)
+        for part in "A page is damaged", str(*kept(group, name)), "--force-new-cluster":
+            assert part in text
+    group.stop()
+    group.start("a", force_new_cluster=True)
+    assert group.states() == [["only copy"]]
