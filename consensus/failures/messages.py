@@ -71,6 +71,14 @@ def awaits_repair(damage: str, kept: Collection[Path]) -> str:
     )
 
 
+def leader_is_paused(index: int) -> str:
+    """Return why a new member receives no state during a vote."""
+    return (
+        f"the leader is paused at index {index}, and sends its state when the group has decided "
+        "about that command. The leader's status names the remedy"
+    )
+
+
 def paused_on_request(index: int) -> str:
     """Return the problem of a member with ``pause_at``."""
     return (

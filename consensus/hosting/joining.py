@@ -9,6 +9,8 @@ from typing import Final
 
 from consensus import errors
 from consensus.engines.native import NativeEngine
+from consensus.failures import messages
+from consensus.failures.resolver import QUESTION
 from consensus.hosting.engines import peer_tls
 from consensus.node.node import Node
 from consensus.runtime.addresses import split_address
@@ -21,6 +23,7 @@ FIND_TIMEOUT_S: Final = 30.0
 ASK_TIMEOUT_S: Final = 3.0
 RETRY_S: Final = 0.1
 FOLLOW_INTERVAL_S: Final = 1.0
+NOT_JOINED: Final = "this member has not joined the group yet"
 
 
 async def ask(settings: MemberSettings, address: str, cluster: str) -> tuple[Member, ...]:
@@ -107,9 +110,11 @@ async def join(
         try:
             # A new leader may have discarded the entry that added this member.
             if status.leader is None or all(member.id != name for member in status.members):
-                with contextlib.suppress(errors.MemberExists):  # its log has not arrived yet
+                try:
                     step = AddMember(name, address, learner=True)
                     await engine.request_change([step], ASK_TIMEOUT_S)
+                except errors.MemberExists:  # its log has not arrived yet
+                    report(f"{NOT_JOINED}: {await _why_without_state(engine)}")
             else:
                 await node.read_index()
                 await node.change_membership([PromoteMember(name)])
@@ -119,5 +124,13 @@ async def join(
         except (errors.Halted, errors.Stopped):
             raise
         except errors.ConsensusError as error:
-            report(f"this member has not joined the group yet: {error}")
+            report(f"{NOT_JOINED}: {error}")
         await asyncio.sleep(RETRY_S)
+
+
+async def _why_without_state(engine: NativeEngine) -> str:
+    """Return why a member that the group has added has received nothing."""
+    with contextlib.suppress(errors.ConsensusError, ValueError):  # as from an earlier release
+        if index := int(await engine.ask_leader(QUESTION, ASK_TIMEOUT_S)):
+            return messages.leader_is_paused(index)
+    return "it was added as a learner, and waits for the state of the leader"
