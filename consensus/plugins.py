@@ -8,6 +8,7 @@ from consensus.group.snapshots import machine_states
 from consensus.machines.calls import encode_call
 from consensus.machines.durable import DurableMethodMachine, RolledBack
 from consensus.machines.frames import FileSnapshot
+from consensus.machines.running import timer_savepoint
 from consensus.runtime.stats import Durations, EngineStats, PeerTraffic
 from consensus.runtime.threads import Flag, start_thread, unpatched
 from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX, Hashes, Step, Steps, run_steps
@@ -36,5 +37,6 @@ __all__ = [
     "sync_data",
     "sync_directory",
     "sync_file",
+    "timer_savepoint",
     "unpatched",
 ]

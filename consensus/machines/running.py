@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from random import Random
 from typing import Any, Final
 
@@ -89,6 +90,13 @@ class RunningCommand(RunningCall):
         other = RunningCommand(machine, self.entry, self.time)
         other.events, other._random = list(self.events), copy.copy(self._random)
         return other
+
+    def undo_timers(self, count: int) -> None:
+        """Drop the changes of timers that have followed the first ``count`` items of ``events``.
+
+        The events remain, because members of release 0.2.0 give them positions.
+        """
+        self.events[count:] = [each for each in self.events[count:] if not each.startswith(CHANGE)]
 
     def emit(self, event: Any) -> None:
         self.add(type(self.machine)._raftyard_methods.codec.dumps(event))
@@ -184,6 +192,14 @@ def running_command(user: str) -> RunningCommand:
     if not isinstance(running, RunningCommand):
         raise RuntimeError(f"{user} works only in methods with @command")
     return running
+
+
+def timer_savepoint() -> Callable[[], None]:
+    """Return a function that undoes the changes of timers that the running command makes next."""
+    running = RUNNING.get()
+    if not isinstance(running, RunningCommand):
+        return lambda: None
+    return partial(running.undo_timers, len(running.events))
 
 
 def direct_clock_ms() -> int:

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any, Final, NoReturn, Self
 
+from consensus.plugins import timer_savepoint
 from statemachines.sqlite import tables
 from statemachines.sqlite.session import Session
 from statemachines.sqlite.syntax import first_word, statements_of
@@ -29,6 +30,7 @@ class Connection:
         self.row_factory: Callable[[Any, Any], Any] | None = None
         self._session: Session | None = session
         self._unfinished: list[weakref.ref[sqlite3.Cursor]] = []
+        self._undo_timers: list[Callable[[], None]] = []
 
     def execute(self, sql: str, parameters: Parameters = ()) -> Cursor:
         """Run one statement."""
@@ -66,12 +68,15 @@ class Connection:
     rollback = commit
 
     def __enter__(self) -> Self:
-        """Begin a block whose changes are undone if it raises."""
+        """Begin a block whose changes, also those of timers, are undone if it raises."""
         self.execute("SAVEPOINT with_block")
+        self._undo_timers.append(timer_savepoint())
         return self
 
     def __exit__(self, kind: type | None, *_: object) -> None:
+        undo_timers = self._undo_timers.pop()
         if kind is not None:
+            undo_timers()
             self.execute("ROLLBACK TO with_block")
         self.execute("RELEASE with_block")
 

@@ -1,5 +1,6 @@
 """Timers in unit tests, and in groups of machines in memory and on disk."""
 
+import contextlib
 import random
 from datetime import UTC, datetime, timedelta
 
@@ -201,6 +202,28 @@ def test_timers_run_once_through_restarts_failovers_and_a_restore(replica_group,
     assert alarms.identity() == identities[-1]
     assert identities[0] == ""
     assert len(set(identities)) == 3
+
+
+class Savepoints(OnDisk):
+    @command
+    def set_in_blocks(self):
+        self.set("before", key="a", after=1)
+        with self.db:
+            self.set("outer", after=2)
+            with contextlib.suppress(Refused), self.db:
+                self.unset("a")
+                with self.db:
+                    self.set("inner", after=3)
+                self.set("failed", after=4, fail=True)
+            self.set("after", after=5)
+
+
+def test_a_savepoint_that_is_rolled_back_undoes_its_changes_of_timers():
+    with context.testing(START) as test:
+        alarms = Savepoints()
+        alarms.set_in_blocks()
+        test.advance(10)
+    assert alarms.read() == [("before", 1), ("outer", 2), ("after", 5)]
 
 
 def test_a_date_in_another_time_zone_is_the_same_moment():
