@@ -151,6 +151,10 @@ class Applier:
             if self._progress is not None:
                 await wait_steps(self._resolver.close_steps())
 
+    def crash(self) -> None:
+        """Record nothing at the stop, like a process that is killed. The node must have halted."""
+        self._progress = None
+
     def close(self) -> None:
         """Stop freezing snapshots: the machine is about to be closed."""
         self._clear_deferred()

@@ -18,6 +18,7 @@ import attrs
 from consensus.calls.dispatcher import Dispatcher
 from consensus.calls.proxies import Machine, proxy
 from consensus.client import SyncClient
+from consensus.engines.native import NativeEngine
 from consensus.errors import ConfigError, OutcomeUnknown, ProposalDropped, ReadFailed, Stopped
 from consensus.hosting.replica import TIMEOUT_S, Replica
 from consensus.launcher.ports import ReservedPorts
@@ -428,6 +429,9 @@ def _named(machines: Machines) -> list[tuple[str | None, Factory]]:
 
 async def _crash(node: Node) -> None:
     node.halt("the test has crashed this member")
+    node._applier.crash()
+    if isinstance(node.engine, NativeEngine):
+        node.engine.crash()
 
 
 async def _apply_due_commands(node: Node) -> int | None:

@@ -140,6 +140,11 @@ class NativeEngine(Engine):
         """Why the member has discarded its state, until it has another one; otherwise ""."""
         return "" if self._member is None or self.has_state else self._member.driver.damage
 
+    def crash(self) -> None:
+        """Stop taking part without storing the commit index, like a process that is killed."""
+        if self._member is not None and not self._member.driver.closed:
+            self._member.leave()
+
     async def request_state(self, index: int) -> None:
         """Ask the leader for a snapshot until one is restored."""
         member = self._running()
