@@ -301,7 +301,7 @@ class ProposalQueue:
         for sequence in timeout.sequences:
             if self._held.pop(sequence, None) is not None:
                 reason = f"this member did not learn the time from its leader in {timeout_s:g} s"
-                self._fail(sequence, ProposalDropped(reason))
+                self._fail(sequence, NotLeader(None, reason))
             self._fail(sequence, OutcomeUnknown(f"not applied here within {timeout_s:g} s"))
 
     def _fail(self, sequence: int, error: ConsensusError) -> None:

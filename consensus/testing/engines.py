@@ -426,7 +426,7 @@ class EngineContract(abc.ABC):
         await cluster.start(name, machine)
         await propose(await cluster.agree(), b"next")
         await cluster.caught_up(9)
-        assert machine.discarded == 1
+        assert machine.discarded in (1, 2)  # twice if the member then needs the leader's state
         assert machine.commands == [*commands_of(*range(8)), b"next"]
 
     @with_cluster

@@ -106,6 +106,8 @@ def _from_click(
         elif record := parameter.get_help_record(context):
             takes_value = not (parameter.is_flag or parameter.count)
             value = record[0].rpartition(f"{names[-1]} ")[2] if takes_value else ""
+            if not values and value.startswith("["):  # such as [native|local|MODULE:NAME]
+                values = tuple(each for each in value.strip("[]").split("|") if each.islower())
             options.append(Option(names, value, record[1], values))
         else:
             hidden.add(names)

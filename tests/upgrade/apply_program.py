@@ -3,10 +3,13 @@
 It runs in the tree of any release. Each line of LOGS is a JSON object: ``machine`` and ``entries``,
 each a time in milliseconds and a command in hexadecimal. OUTCOMES gets a line for each machine,
 with the result of each command and the hash of the state after it.
+
+With ``--parameters MACHINE...`` it prints the methods and parameters that the release has.
 """
 
 from __future__ import annotations
 
+import inspect
 import json
 import sys
 import tempfile
@@ -42,6 +45,16 @@ def machine_class(name: str) -> type[MethodMachine]:
     return found
 
 
+def parameters(name: str) -> dict[str, list[str]]:
+    """Return the names of the parameters of each command and query of a machine."""
+    machine = machine_class(name)()
+    return {
+        method: list(inspect.signature(function).parameters)
+        for method, function in inspect.getmembers(type(machine))
+        if machine.kind(method)
+    }
+
+
 def as_json(result: Any) -> Any:
     """Return a result as a JSON value."""
     if hasattr(result, "SerializeToString"):
@@ -51,6 +64,9 @@ def as_json(result: Any) -> Any:
 
 def main() -> None:
     """Apply everything."""
+    if sys.argv[1] == "--parameters":
+        sys.stdout.write(json.dumps({name: parameters(name) for name in sys.argv[2:]}))
+        return
     logs, lines = Path(sys.argv[1]), []
     for line in logs.read_text().splitlines():
         log = json.loads(line)

@@ -26,6 +26,9 @@ WRONG: Final = 0.05
 HASH: Final = "aGFzaA=="
 NAMES: Final = ("ann", "bob", "reader", "root")
 
+Parameters = dict[str, list[str]]
+"""The names of the parameters of each method."""
+
 
 def times(rng: Random) -> Iterator[int]:
     """Yield timestamps that stay equal, advance slightly, or jump past all deadlines."""
@@ -35,9 +38,12 @@ def times(rng: Random) -> Iterator[int]:
         yield now_ms
 
 
-def calls(machine: MethodMachine, rng: Random) -> Iterator[bytes]:
-    """Yield calls of a machine's commands. Some do not fit: earlier releases logged those, too."""
-    methods = [name for name, _ in inspect.getmembers(type(machine)) if machine.kind(name)]
+def calls(machine: MethodMachine, known: Parameters, rng: Random) -> Iterator[bytes]:
+    """Yield calls of a machine's commands. Some do not fit: earlier releases logged those, too.
+
+    The calls use only the ``known`` methods and parameters, as in a group with an earlier member.
+    """
+    methods = sorted(known)
     while True:
         method = rng.choice(methods)
         function = getattr(type(machine), method)
@@ -45,7 +51,8 @@ def calls(machine: MethodMachine, rng: Random) -> Iterator[bytes]:
         arguments = {
             name: _value(rng, hints.get(name))
             for name, parameter in list(inspect.signature(function).parameters.items())[1:]
-            if parameter.default is parameter.empty or rng.random() < 0.5
+            if parameter.default is parameter.empty
+            or (name in known[method] and rng.random() < 0.5)
         }
         call = encode_call(method, arguments)
         if rng.random() < 0.5:
@@ -66,9 +73,9 @@ def _value(rng: Random, hint: Any) -> Any:
     return rng.choice((None, "x", 7, 1e300, [1, "ä", True], {"b": 2.5, "a": {"": []}}))
 
 
-def session_commands(rng: Random) -> Iterator[bytes]:
+def session_commands(known: Parameters, rng: Random) -> Iterator[bytes]:
     """Yield commands of sessions around a map."""
-    inner = calls(statemachines.Map(), rng)
+    inner = calls(statemachines.Map(), known, rng)
     opened = [1]
     yield encode_open(1_000_000)
     for index in range(2, 1_000_000):

@@ -18,8 +18,8 @@ import pytest
 
 from tests.upgrade.apply_program import KVSTORE, SESSIONS, machine_class
 from tests.upgrade.cluster import MACHINES as USERS_MACHINES
-from tests.upgrade.logged import calls, session_commands, store_commands, times
-from tests.upgrade.releases import PRESENT, ROOT, Release
+from tests.upgrade.logged import Parameters, calls, session_commands, store_commands, times
+from tests.upgrade.releases import COMMITS, PRESENT, PREVIOUS_COMMIT, ROOT, Release, released
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -30,39 +30,44 @@ MACHINES = (
 COMMANDS = 400
 
 
-def commands_of(name: str, rng: Random) -> Iterator[bytes]:
+def commands_of(name: str, known: dict[str, Parameters], rng: Random) -> Iterator[bytes]:
     """Random commands for a machine."""
     if name == KVSTORE:
         return store_commands(rng)
     if name == SESSIONS:
-        return session_commands(rng)
-    return calls(machine_class(name)(), rng)
+        return session_commands(known["Map"], rng)
+    return calls(machine_class(name)(), known[name], rng)
+
+
+def program(release: Release, *arguments: str) -> list[str]:
+    """Return the command line of ``apply_program`` in the tree of a release."""
+    words = [sys.executable, "-m", "tests.upgrade.apply_program", *arguments]
+    return ["env", "-C", str(release.tree), f"PYTHONPATH={ROOT}:{USERS_MACHINES}", *words]
 
 
 def start(release: Release, directory: Path) -> subprocess.Popen[bytes]:
     """Have a release apply the logs."""
-    words = [sys.executable, "-m", "tests.upgrade.apply_program"]
-    words += [str(directory / "logs"), str(directory / release.name)]
+    words = program(release, str(directory / "logs"), str(directory / release.name))
     with (directory / f"{release.name}.log").open("wb") as log:
-        return subprocess.Popen(
-            ["env", "-C", str(release.tree), f"PYTHONPATH={ROOT}:{USERS_MACHINES}", *words],
-            stdout=log,
-            stderr=log,
-        )
+        return subprocess.Popen(words, stdout=log, stderr=log)
 
 
+@pytest.mark.parametrize("commit", [*COMMITS, PREVIOUS_COMMIT])
 def test_both_releases_come_to_the_same_state(
-    old: Release,
+    commit: str,
     tmp_path: Path,
     record_property: Any,
     monkeypatch: pytest.MonkeyPatch,
     seed: int = 1,
 ) -> None:
     monkeypatch.syspath_prepend(USERS_MACHINES)
+    old = released(commit)
+    with_methods = [name for name in MACHINES if name not in (SESSIONS, KVSTORE)]
+    known = json.loads(subprocess.check_output(program(old, "--parameters", *with_methods)))
     logs: list[list[tuple[int, str]]] = []
     for name in MACHINES:
         rng = Random(f"{name}/{seed}")
-        commands = islice(commands_of(name, rng), COMMANDS)
+        commands = islice(commands_of(name, known, rng), COMMANDS)
         logs.append([(ms, each.hex()) for ms, each in zip(times(rng), commands, strict=False)])
     texts = [
         json.dumps({"machine": name, "entries": log})

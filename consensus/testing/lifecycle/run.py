@@ -327,7 +327,8 @@ class Run:
                 continue
             text = " ".join(status.problems)
             silent = re.search(r"and (.*) may have applied it and did not answer", text)
-            is_final = "before a restart" in text or (gone and "cannot vote" in text)
+            is_final = "before a restart" in text or "was removed" in text
+            is_final = is_final or bool(gone and "cannot vote" in text)
             paused_s = time.monotonic() - self.records.paused_s.setdefault(index, time.monotonic())
             # A rebuilt member abstains only if it knows that it has not applied the command.
             mute = {*gone, *(rebuilt if paused_s > ABSTENTION_S else ())}

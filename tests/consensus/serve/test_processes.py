@@ -174,9 +174,10 @@ async def test_a_machine_that_raises_stops_its_process_and_says_why(
             for name in ended(cluster):
                 assert cluster.processes[name].returncode == 1
                 last = cluster.log(name).read_text().splitlines()[-1]
-                assert last.startswith("raftyard: stopped: the state machine failed in the batch")
+                assert last.startswith("raftyard: stopped: the state machine failed at index")
                 assert "RuntimeError" in last
-                assert "this command is broken" not in cluster.log(name).read_text()
+                # The traceback shows the line of code, but not the message of the exception.
+                assert ": this command is broken" not in cluster.log(name).read_text()
 
 
 def ended(cluster: Served) -> list[str]:
