@@ -24,6 +24,7 @@ PARTS = (
     *("To find the index", "To read or back up", "the members have not voted yet"),
     *(" Otherwise call correct_time", "not all members run", "the leader has not heard from"),
     *("…. Correct the script", "….… of a new machine has", "… functions and collations"),
+    " Its earlier files are kept in",
 )
 """The beginnings of texts that are only a part of a problem, or only a log message."""
 BUILDS_TEXT = re.compile(r"(^|str, |Iterator\[|\[tuple\[)str\b")
@@ -51,11 +52,29 @@ def texts_in(node: ast.AST) -> Iterator[str]:
         yield text
 
 
+def parse_with_constants(source: str) -> ast.Module:
+    """Parse a module, and put its constant texts into the f-strings that use them."""
+    module = ast.parse(source)
+    constants = {}
+    for node in module.body:
+        match node:
+            case ast.AnnAssign(ast.Name(name), _, ast.Constant(str(text))):
+                if len(text) >= TEXT_CHARS_MIN:
+                    constants[name] = ast.Constant(text)
+    for node in ast.walk(module):
+        if isinstance(node, ast.JoinedStr):
+            for place, part in enumerate(node.values):
+                match part:
+                    case ast.FormattedValue(ast.Name(name)) if name in constants:
+                        node.values[place] = constants[name]
+    return module
+
+
 def problem_texts(sources: list[str]) -> set[str]:
     found, builders = [], {}
     for source in sources:
         lines = source.splitlines()
-        for node in ast.walk(ast.parse(source)):
+        for node in ast.walk(parse_with_constants(source)):
             if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
                 if REPORTS.search("\n".join(lines[node.lineno - 1 : node.end_lineno])):
                     found.append(node)
