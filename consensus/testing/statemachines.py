@@ -342,7 +342,8 @@ class StateMachineContract(abc.ABC):
 
         async def run() -> None:
             again = self.make_machine(_directory(tmp_path, "machine"))
-            async with Node(again, LocalEngine("one", log)) as node:
+            # The pause keeps timers that are due by now from changing the state.
+            async with Node(again, LocalEngine("one", log), pause_at=len(entries) + 1) as node:
                 assert node.status().applied_index == len(entries)
                 assert node.state_hash()[1] == wanted
 
