@@ -112,7 +112,7 @@ def derive_contexts(
 
 @contextlib.contextmanager
 def _as_file(data: bytes) -> Iterator[str]:
-    """Yield the path of a file with ``data``. On Linux it is in memory and needs no directory."""
+    """Yield the path of a file with ``data``. With ``memfd_create`` it needs no directory."""
     with contextlib.ExitStack() as opened:
         path = ""
         with contextlib.suppress(AttributeError, OSError):

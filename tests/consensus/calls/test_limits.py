@@ -132,8 +132,9 @@ def test_stalled_requests_end_and_idle_clients_stay(member, connect, monkeypatch
 
 def test_a_secret_needs_no_temporary_directory(tmp_path, monkeypatch):
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
-    assert derive_contexts(os.urandom(16), b"salt", "test").server_name
-    monkeypatch.delattr(os, "memfd_create")
+    if hasattr(os, "memfd_create"):  # conda's builds of Python lack it
+        assert derive_contexts(os.urandom(16), b"salt", "test").server_name
+        monkeypatch.delattr(os, "memfd_create")
     with pytest.raises(ConfigError, match="TMPDIR"):
         derive_contexts(os.urandom(16), b"salt", "test")
 
