@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import socket
 import time
 import uuid
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from typing import Any, Final, TypeVar
 
 from consensus.calls.proxies import Machine, channel_of, with_options
@@ -61,11 +62,21 @@ class Lease:
 
     def wait_lost(self, timeout_s: float | None = None) -> bool:
         """Block until it is lost or ``timeout_s`` seconds have passed; return ``lost``."""
-        return self.lost or self._lost.wait(timeout_s) or self.lost
+        for wait_s in self._waits(timeout_s):
+            self._lost.wait(wait_s)
+        return self.lost
 
     async def wait_lost_async(self, timeout_s: float | None = None) -> bool:
         """Like ``wait_lost``, without blocking the running event loop."""
-        return self.lost or await self._lost.wait_async(timeout_s) or self.lost
+        for wait_s in self._waits(timeout_s):
+            await self._lost.wait_async(wait_s)
+        return self.lost
+
+    def _waits(self, timeout_s: float | None) -> Iterator[float]:
+        """Yield durations that end with the grant, because the renewing loop may be blocked."""
+        ends_s = math.inf if timeout_s is None else _now_s() + timeout_s
+        while not self.lost and (left_s := ends_s - _now_s()) > 0:
+            yield min(left_s, self._left_s())
 
     async def _request(self, call: Awaitable[T]) -> T:
         """Await a call that grants or renews it. Its time counts from before the call."""

@@ -1,12 +1,15 @@
 """Grants while a long command of another machine delays their renewal."""
 
+import asyncio
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from consensus import command
 from statemachines import Locks
+from statemachines.recipes.leases import Lease
 from statemachines.sqlite import Database
 from tests.waiting import wait_until_sync
 
@@ -61,3 +64,15 @@ def test_a_grant_does_not_expire_while_its_renewal_waits_to_be_applied(replica_g
         )
     group.advance(0.4 * TTL_S)
     assert locks.holder("a")["owner"] == "waiter"
+
+
+@pytest.mark.parametrize("blocking", [True, False])
+def test_waiting_for_the_loss_needs_no_renewing_loop(blocking):
+    lease = Lease("the lock", ttl_s=0.2)
+    asyncio.run(lease._request(asyncio.sleep(0)))  # granted, and nothing renews it or sets a flag
+    began_s = time.monotonic()
+    if blocking:
+        assert lease.wait_lost(PATIENCE_S)
+    else:
+        assert asyncio.run(lease.wait_lost_async(PATIENCE_S))
+    assert time.monotonic() - began_s < PATIENCE_S / 2
