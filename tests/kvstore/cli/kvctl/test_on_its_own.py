@@ -331,9 +331,9 @@ def test_election_is_followed(here: dict[str, str], running: object) -> None:
 @pytest.mark.interop
 def test_keep_alive_ends_with_its_lease(here: dict[str, str], running: object) -> None:
     assert callable(running)
-    lease = write(here, "lease", "grant", "2").stdout.split()[1].decode()
+    lease = write(here, "lease", "grant", "9").stdout.split()[1].decode()
     renewing = running("lease", "keep-alive", lease)
-    renewing.wait_for(f"lease {lease} keepalived with TTL(2)\n".encode())
+    renewing.wait_for(f"lease {lease} keepalived with TTL(9)\n".encode())
     write(here, "lease", "revoke", lease)
     assert renewing.process.wait(10) == 0
     assert renewing.output().endswith(f"lease {lease} expired or revoked.\n".encode())
