@@ -67,14 +67,13 @@ class HttpEndpoints:
         self._context = context
         self._metrics = metrics
         self._tasks = tasks
-        serializable_read = partial(self._check_read, Consistency.SERIALIZABLE)
         self._live: Mapping[str, Check] = {
-            "serializable_read": serializable_read,
+            "serializable_read": self._check_alive,
             "background_tasks": self._check_background_tasks,
         }
         self._ready: Mapping[str, Check] = {
             "data_corruption": self._check_corruption,
-            "serializable_read": serializable_read,
+            "serializable_read": partial(self._check_read, Consistency.SERIALIZABLE),
             "linearizable_read": partial(self._check_read, Consistency.LINEARIZABLE),
             "non_learner": self._check_non_learner,
             "background_tasks": self._check_background_tasks,
@@ -138,7 +137,7 @@ class HttpEndpoints:
             if kind in raised and name not in excluded:
                 return f"ALARM {name}"
         if query.get("serializable", [""])[0] == "true":
-            problem = await self._check_read(Consistency.SERIALIZABLE)
+            problem = await self._check_alive()
         elif context.node.status().engine.leader is None:
             return "RAFT NO LEADER"
         else:
@@ -182,6 +181,13 @@ class HttpEndpoints:
             body = "ok\n"
         code = 503 if failed else 200
         await respond(send, code, body.encode(), TEXT, (NOSNIFF, *headers))
+
+    async def _check_alive(self) -> str:
+        """Accept a member that waits for the state of its group, because a restart cannot help."""
+        node = self._context.node
+        if not node.engine.has_state and not node.status().halted:
+            return ""
+        return await self._check_read(Consistency.SERIALIZABLE)
 
     async def _check_read(self, consistency: Consistency) -> str:
         request = pb.RangeRequest(key=HEALTH_CHECK_KEY, count_only=True)
