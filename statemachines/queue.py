@@ -234,6 +234,7 @@ class Queue(TimedMachine):
         """Return the number of claims so far, and of free items.
 
         Watches of this query wait in line: each free item wakes one of them on each member.
+        After its first result, a watch yields nothing while no item is free.
         """
         return [self._last_receipt, len(self._free)]
 

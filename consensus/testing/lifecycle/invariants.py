@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from functools import partial
 
 from consensus import errors
+from consensus.calls.wakeups import IN_LINE
 from consensus.testing.lifecycle.calls import attempt, prepare, target_of
 from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.model import Model, state_hashes
@@ -121,6 +122,9 @@ def _missing(run: Run, replay: Replay, subscription: Subscription) -> str:
             if not spans:
                 raise Violation(8, "watch goes back", f"{call} yielded {texts}")
         is_complete = bool(received) and matches(received[-1], spans[-1])
+        machine = replay.models[call.machine].machine
+        if getattr(machine, "_raftyard_wakeups", {}).get(call.method, ("",))[0] == IN_LINE:
+            is_complete = is_complete or not getattr(machine, call.method)()[1]  # no free item
     else:
         emitted = [event.exact for _, event in replay.models[call.machine].events]
         positions = subscription.positions[: len(received)]
