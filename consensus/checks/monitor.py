@@ -188,21 +188,21 @@ class Monitor:
         hasher = self.hasher
         hasher.schedule()
         saving: Future[None] | None = None
+        unsaved: Callable[[], None] | None = None
         while True:
             await asyncio.sleep(TICK_S)
             if self._clock_ms() >= hasher.due_ms + IDLE_HASH_DELAY_MS:
                 with contextlib.suppress(SnapshotFailed):
                     await hash_now()
             finished = await hasher.finish()
-            if not self._update_report(finished):
-                continue
-            self.exchange.request()
-            if finished and self._engine.data_directory and (saving is None or saving.done()):
-                index, hashes = finished
-                if kept := {k: each for k, each in hashes.items() if not self._is_durable(k)}:
-                    saving = self._files.submit(
-                        self.replay.save, index, hasher.hashed_clock_ms, kept
-                    )
+            if self._update_report(finished):
+                self.exchange.request()
+                if finished and self._engine.data_directory:
+                    index, hashes = finished
+                    if kept := {k: each for k, each in hashes.items() if not self._is_durable(k)}:
+                        unsaved = partial(self.replay.save, index, hasher.hashed_clock_ms, kept)
+            if unsaved is not None and (saving is None or saving.done()):
+                saving, unsaved = self._files.submit(unsaved), None
 
     def _is_durable(self, machine: str) -> bool:
         return self._adapters[machine].is_durable
