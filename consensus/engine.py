@@ -36,6 +36,9 @@ three members would elect another leader."""
 COMMAND_BYTES_LIMIT: Final = 128 * 1024 * 1024
 """Highest limit that an engine accepts, half of what a log record or a message can hold."""
 
+REBUILD_REQUESTED: Final = "A rebuild of this member was requested."
+"""The reason for a rebuild that an operator has begun without known damage."""
+
 
 class Fault(enum.Flag):
     """Faults that an engine survives without the loss of an acknowledged command."""

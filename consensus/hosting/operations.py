@@ -12,6 +12,7 @@ from typing import Final
 from consensus.backup.entries import LogFilter, LoggedCommand
 from consensus.backup.file import BackupInfo, describe_backup, encode_backup
 from consensus.backup.history import read_history
+from consensus.engine import REBUILD_REQUESTED
 from consensus.errors import (
     ConsensusError,
     Halted,
@@ -95,7 +96,7 @@ class LocalOperations(Operations):
         timeout_s = timeout_s or self._timeout_s
         ends_s = time.monotonic() + timeout_s
         await leader.prepare_rebuild(self._runner.node, timeout_s)
-        self._runner.begin_rebuild("A rebuild of this member was requested.")
+        self._runner.begin_rebuild(REBUILD_REQUESTED)
         try:
             await self._runner.wait_ready(max(leader.POLL_S, ends_s - time.monotonic()))
         except ReadFailed:

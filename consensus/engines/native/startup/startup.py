@@ -16,7 +16,7 @@ from typing import Final
 
 import attrs
 
-from consensus.engine import EngineHost
+from consensus.engine import REBUILD_REQUESTED, EngineHost
 from consensus.engines.native.config import DriverConfig, Storage
 from consensus.engines.native.proposals.index_map import IndexMap
 from consensus.engines.native.startup.repair import (
@@ -76,6 +76,8 @@ class StartUp:
         """If the machine waits for the leader's state: the command that it must include."""
         voters = set(newest_configuration(recovered, bootstrap).all_voters)
         others = voters - {config.core.node_id}
+        if rebuild_reason == REBUILD_REQUESTED and not others and not config.force_new_cluster:
+            rebuild_reason = ""  # the others were removed meanwhile, and no damage is known
         try:
             if rebuild_reason and not config.force_new_cluster:
                 raise _StateMissing(rebuild_reason)

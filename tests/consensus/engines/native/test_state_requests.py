@@ -7,12 +7,14 @@ from pathlib import Path
 
 import pytest
 
+from consensus.engine import REBUILD_REQUESTED
 from consensus.engines.native import NativeEngine
 from consensus.errors import SnapshotFailed, StateUnavailable, Unsupported
 from consensus.node.node import Node
 from consensus.statemachine import StateSnapshot
 from consensus.testing.machines import RecordingMachine
 from consensus.types import AddMember, Entry
+from statemachines import Counter
 from tests.consensus.engines.native.groups import NAMES, PATIENCE_S, Group, group
 from tests.interop import free_ports
 from tests.waiting import wait_until
@@ -141,3 +143,13 @@ async def test_a_new_member_gets_the_log_only_if_there_is_no_snapshot(
         for each in NAMES:
             machine(running, each).can_snapshot = True
         await running.caught_up()
+
+
+async def test_the_last_member_keeps_its_state_after_a_requested_rebuild(tmp_path: Path) -> None:
+    """The other members can be removed between the request and the member's next start."""
+    addresses = {"a": f"127.0.0.1:{free_ports(1)[0]}"}
+    async with Node(Counter(), NativeEngine("a", addresses, tmp_path)) as node:
+        await node.propose(Counter.encode("add", amount=5), PATIENCE_S)
+        node.rebuild(REBUILD_REQUESTED)
+    async with Node(Counter(), NativeEngine("a", addresses, tmp_path)) as node:
+        assert (await node.propose(Counter.encode("add", amount=1), PATIENCE_S)).result == 6
