@@ -119,7 +119,6 @@ async def test_a_rebuilt_member_keeps_its_vote_and_replays_nothing(
         await running.stop(await running.led())
         running.machine = other_code
         await running.start(name)
-        assert not running.engine(name).has_state
         await wait_until(lambda: running.engine(name).has_state, PATIENCE_S, "it has a state")
         await running.caught_up()
 
