@@ -19,7 +19,13 @@ from consensus.calls.links import Link, Outcome, Route
 from consensus.calls.options import CallOptions
 from consensus.calls.polls import Poll
 from consensus.calls.retries import Retry
-from consensus.errors import FeatureUnavailable, OutcomeUnknown, ProposalDropped, ReadFailed
+from consensus.errors import (
+    FeatureUnavailable,
+    InvalidCommand,
+    OutcomeUnknown,
+    ProposalDropped,
+    ReadFailed,
+)
 from consensus.group import headers
 from consensus.machines.machine_set import prefix_of
 from consensus.node.node import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
@@ -232,6 +238,8 @@ class Dispatcher:
                 if retry.allows(outcome, deduplicated=deduplicated) and not command.abandoned:
                     repeated.append(command)
                     continue
+                if command.uncertain is not None and isinstance(outcome, InvalidCommand):
+                    command.uncertain.__cause__ = outcome
                 command.error = command.uncertain or outcome
             else:
                 command.result = outcome

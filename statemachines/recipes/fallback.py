@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import time
 import weakref
 from typing import Any, Final
@@ -10,7 +9,7 @@ from typing import Any, Final
 from consensus.calls.dispatcher import Dispatcher, Target
 from consensus.calls.links import CallerLink
 from consensus.calls.proxies import channel_of
-from consensus.errors import InvalidCommand
+from consensus.errors import InvalidCommand, OutcomeUnknown
 from statemachines.timed import TimedMachine
 
 RECHECK_S: Final = 5.0
@@ -41,8 +40,12 @@ async def call_newest(proxy: object, method: str, *args: Any, **new: Any) -> tup
     refused, key = _refused.setdefault(channel.dispatcher(), {}), (channel.target, method)
     if not new or not is_checked(proxy) or time.monotonic() < refused.get(key, 0):
         return await call(*args), False
-    with contextlib.suppress(InvalidCommand):
+    try:
         return await call(*args, **new), True
+    except (InvalidCommand, OutcomeUnknown) as error:
+        # The refusal can follow an attempt without an answer. The recipes' calls may be repeated.
+        if isinstance(error, OutcomeUnknown) and not isinstance(error.__cause__, InvalidCommand):
+            raise
     result = await call(*args)
     refused[key] = time.monotonic() + RECHECK_S
     return result, False
