@@ -93,11 +93,15 @@ class LoopThread(Portal):
             await last
 
     async def _cancel_tasks(self) -> None:
-        tasks = asyncio.all_tasks() - {asyncio.current_task()}
-        for task in tasks:
-            task.cancel()
-        if running := tasks | self._workers:
-            await asyncio.wait(running, timeout=JOIN_TIMEOUT_S)
+        """Cancel all tasks, also those that cancelled ones start."""
+        ends_s = self.loop.time() + JOIN_TIMEOUT_S
+        while (left_s := ends_s - self.loop.time()) > 0:
+            tasks = asyncio.all_tasks() - {asyncio.current_task()}
+            for task in tasks:
+                task.cancel()
+            if not (running := tasks | self._workers):
+                break
+            await asyncio.wait(running, timeout=left_s)
         await self.loop.shutdown_asyncgens()
         await _abort_connections()
 

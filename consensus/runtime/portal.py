@@ -136,10 +136,14 @@ class Portal:
         return cast(T, job.outcome())
 
     def call_soon(self, function: Callable[[], object]) -> None:
-        """Call a function in the loop, unless the loop has ended."""
-        if not self.is_forked:
+        """Call a function in the loop, unless the portal is closed by then."""
+        if not self.closed:
             with contextlib.suppress(RuntimeError):
-                self.loop.call_soon_threadsafe(function, context=self._context)
+                self.loop.call_soon_threadsafe(self._call_if_open, function, context=self._context)
+
+    def _call_if_open(self, function: Callable[[], object]) -> None:
+        if not self.closed:  # a task that it starts during the loop's last iteration would not run
+            function()
 
     def spawn(self, call: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Start a task and keep a reference to it. Called in the loop."""

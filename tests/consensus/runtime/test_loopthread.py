@@ -1,0 +1,45 @@
+"""The end of an event loop that runs in its own thread."""
+
+import asyncio
+
+import pytest
+
+from consensus.runtime.loopthread import LoopThread
+
+
+@pytest.mark.parametrize("iterations", range(12))
+def test_work_that_arrives_during_the_end_leaves_no_task_behind(iterations):
+    thread, tasks = LoopThread("loop"), []
+
+    def start_task():
+        tasks.append(thread.spawn(asyncio.Event().wait()))
+
+    def start_after(count):
+        if count:
+            thread.loop.call_soon(start_after, count - 1)
+        else:
+            thread.call_soon(start_task)
+
+    async def last():
+        start_task()
+        start_after(iterations)
+
+    thread.close(last())
+    assert tasks and all(task.done() for task in tasks)
+
+
+def test_a_task_that_a_cancelled_task_starts_is_cancelled():
+    thread, tasks = LoopThread("loop"), []
+
+    async def clean_up_later():
+        try:
+            await asyncio.Event().wait()
+        finally:
+            tasks.append(thread.spawn(asyncio.Event().wait()))
+
+    async def last():
+        thread.spawn(clean_up_later())
+        await asyncio.sleep(0)
+
+    thread.close(last())
+    assert [task.cancelled() for task in tasks] == [True]
