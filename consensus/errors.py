@@ -41,7 +41,14 @@ class FeatureUnavailable(ProposalDropped):
 
 
 class OutcomeUnknown(ConsensusError):
-    """The proposal may have been applied, or may be applied later. Only the state can tell."""
+    """The proposal may have been applied, or may be applied later. Only the state can tell.
+
+    Attributes:
+        committed: the command is known to be in the group's log, and only its result is unknown.
+            It waits behind a long command, or is one.
+    """
+
+    committed = False
 
 
 class ReadFailed(ConsensusError):

@@ -71,7 +71,7 @@ class PendingCommand(Job):
         self.data = data
         self.checked = checked
         self.uncertain: OutcomeUnknown | None = None
-        """The error of the first attempt that may have been applied."""
+        """The error of the first attempt that may have been applied, or of a committed one."""
 
     def start(self) -> None:
         """Join the batch of this event-loop iteration."""
@@ -232,7 +232,9 @@ class Dispatcher:
         for command, outcome in zip(batch.commands, outcomes, strict=True):
             if type(outcome) is not Applied and isinstance(outcome, Exception):
                 failed = failed or isinstance(outcome, ProposalDropped | OutcomeUnknown)
-                if isinstance(outcome, OutcomeUnknown) and command.uncertain is None:
+                if isinstance(outcome, OutcomeUnknown) and (
+                    command.uncertain is None or outcome.committed
+                ):
                     command.uncertain = outcome
                 deduplicated = batch.first_sent_ms is not None
                 if retry.allows(outcome, deduplicated=deduplicated) and not command.abandoned:

@@ -99,6 +99,7 @@ class Applier:
         self._name = type(machine).__name__
         self._clock = clock
         self._proposals = proposals
+        proposals.unapplied = self.unapplied
         self._engine = engine
         self._resolver = resolver
         self._halt = halt

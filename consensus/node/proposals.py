@@ -95,6 +95,8 @@ class ProposalQueue:
         self._closed = False
         self.refusal: Callable[[], str] | None = None
         """While it is set, only votes are sent. It returns the reason for the other callers."""
+        self.unapplied: Callable[[], Sequence[Committed]] = tuple
+        """Returns the committed commands that wait to be applied."""
         self._votes: set[bytes] = set()
         self._clock_valid_until_s = math.inf
         self._held: dict[int, bytes] = {}
@@ -298,11 +300,17 @@ class ProposalQueue:
             self._fail(sequence, error)
 
     def _expire(self, timeout: TimeoutGroup, timeout_s: float) -> None:
+        own = self._member, self._incarnation
+        runs = (run for run in self.unapplied() if (run.member, run.incarnation) == own)
+        committed = {sequence for run in runs for sequence in run.sequences}
         for sequence in timeout.sequences:
             if self._held.pop(sequence, None) is not None:
                 reason = f"this member did not learn the time from its leader in {timeout_s:g} s"
                 self._fail(sequence, NotLeader(None, reason))
-            self._fail(sequence, OutcomeUnknown(f"not applied here within {timeout_s:g} s"))
+            known = "committed, but " * (sequence in committed)
+            error = OutcomeUnknown(f"{known}not applied here within {timeout_s:g} s")
+            error.committed = bool(known)
+            self._fail(sequence, error)
 
     def _fail(self, sequence: int, error: ConsensusError) -> None:
         waiter = self.pending.get(sequence)

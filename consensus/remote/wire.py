@@ -115,6 +115,8 @@ def encode_error(error: ConsensusError) -> tuple[HTTPStatus, dict[str, Any]]:
             response: dict[str, Any] = {"outcome": outcome, "message": str(error)}
             if isinstance(error, NotLeader):
                 response["leader"] = error.leader
+            elif isinstance(error, OutcomeUnknown) and error.committed:
+                response["committed"] = True
             return status, response
     response = {"outcome": BAD_REQUEST, "message": str(error)}
     for kind in _BAD_REQUESTS:
@@ -135,7 +137,10 @@ def decode_error(response: dict[str, Any]) -> ConsensusError:
         return BadRequest(message)
     for kind, known, _ in _ERRORS:
         if outcome == known:
-            return kind(message)
+            error = kind(message)
+            if isinstance(error, OutcomeUnknown):
+                error.committed = response.get("committed") is True
+            return error
     return OutcomeUnknown(f"the server answered {response!r}")
 
 

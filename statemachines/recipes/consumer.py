@@ -153,10 +153,10 @@ class Job(Lease):
         self.item, self.id, self.token = claim["item"], claim["id"], claim["receipt"]
         self.deliveries = claim["deliveries"]
         self._worker = {"worker": worker} if is_current else {}
-        return await self._keep(self._portal, lambda: self._call("extend", ttl_ms))
+        return await self._keep(self._queue, lambda proxy: self._call(proxy, "extend", ttl_ms))
 
-    async def _call(self, method: str, *args: Any) -> None:
-        await call_newest(self._queue, method, self.id, self.token, *args, **self._worker)
+    async def _call(self, queue: Queue, method: str, *args: Any) -> None:
+        await call_newest(queue, method, self.id, self.token, *args, **self._worker)
 
     async def _ack_for_loop(self) -> None:
         is_first = self._settling is None
@@ -192,7 +192,7 @@ class Job(Lease):
             elif decision == "fail_item" and not is_checked(self._queue):
                 raise InvalidCommand("fail() needs a Queue without a session or its own apply()")
             elif self.token:
-                await self._call(decision)
+                await self._call(self._queue, decision)
         except Refused:
             return LeaseLost(f"the claim of job {self.id} has expired")
         except ConsensusError as error:
@@ -207,7 +207,8 @@ class Job(Lease):
             with contextlib.suppress(InvalidCommand):
                 await self._queue.release.aio(self.id, self.token, self._worker["worker"], delay_ms)
                 return
-        await self._call("extend", min(delay_ms, TTL_MS_MAX))  # the job returns when that expires
+        # The job returns when that expires.
+        await self._call(self._queue, "extend", min(delay_ms, TTL_MS_MAX))
 
 
 class _Unacked:

@@ -23,6 +23,8 @@ UNAVAILABLE: Final = (ProposalDropped, OutcomeUnknown, ReadFailed)
 """Errors after which a recipe goes on waiting."""
 VALID_SHARE: Final = 0.9
 """The part of the time to live that a holder relies on. The rest covers differences of clocks."""
+RENEWAL_SHARE: Final = 0.75
+"""The part of a grant's remaining time for which a renewal waits for its result."""
 RETRY_S: Final = 0.1
 TTL_S: Final = 10.0
 ANSWER_S: Final = 3.0
@@ -85,14 +87,14 @@ class Lease:
         self._valid_until_s = sent_s + self._ttl_s * VALID_SHARE
         return result
 
-    async def _keep(self, portal: Portal, renew: Callable[[], Awaitable[object]]) -> bool:
+    async def _keep(self, proxy: Machine, renew: Callable[[Machine], Awaitable[object]]) -> bool:
         """Begin to renew a grant; return False if it has expired on its way here."""
         if self._left_s() < self._ttl_s / 2:
             try:
-                await self._request(renew())
+                await self._request(renew(proxy))
             except Refused:
                 return False
-        self._renewing = portal.spawn(self._renew(renew))
+        self._renewing = portal_of(proxy).spawn(self._renew(proxy, renew))
         return True
 
     def _end(self) -> None:
@@ -103,19 +105,32 @@ class Lease:
     def _left_s(self) -> float:
         return self._valid_until_s - _now_s()
 
-    async def _renew(self, renew: Callable[[], Awaitable[object]]) -> None:
+    async def _renew(self, proxy: Machine, renew: Callable[[Machine], Awaitable[object]]) -> None:
         try:
             while self._left_s() > 0:
                 async with asyncio.timeout(self._left_s()):
                     await asyncio.sleep(self._left_s() - self._ttl_s * 0.6)
                     try:
-                        await self._request(renew())
+                        hurried = limited(proxy, max(self._left_s() * RENEWAL_SHARE, 0.001))
+                        await self._request(self._until_committed(renew(hurried)))
                     except UNAVAILABLE:
                         await asyncio.sleep(RETRY_S)
         except (Refused, ConsensusError, TimeoutError):
             pass
         finally:
             self._lost.set()
+
+    async def _until_committed(self, renewal: Awaitable[object]) -> None:
+        """Accept a renewal that waits behind a long command.
+
+        If it is committed while the grant is valid, no earlier entry has a timestamp after the
+        grant's end. So it renews the grant, however late it is applied.
+        """
+        try:
+            await renewal
+        except OutcomeUnknown as error:
+            if not error.committed or self._left_s() <= 0:
+                raise
 
 
 def _now_s() -> float:

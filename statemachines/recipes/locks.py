@@ -250,7 +250,7 @@ class Request(abc.ABC):
             async with asyncio.timeout(min(RELEASE_TIMEOUT_S, max(self._ttl_ms / 1000, 1))):
                 token = self.lease.token if self.lease._renewing else await self._withdraw()
                 if token:
-                    await self._call_with_owner("release", token)
+                    await self._call_with_owner("release", token, self._proxy)
         except Refused:
             self.was_taken = self.lease._left_s() > 0
         except (ConsensusError, TimeoutError):
@@ -258,11 +258,11 @@ class Request(abc.ABC):
 
     async def _keep(self, token: int) -> bool:
         self.lease.token = token
-        return await self.lease._keep(self.portal, lambda: self._call_with_owner("renew", token))
+        return await self.lease._keep(self._proxy, partial(self._call_with_owner, "renew", token))
 
-    async def _call_with_owner(self, method: str, token: int) -> None:
+    async def _call_with_owner(self, method: str, token: int, proxy: object) -> None:
         new = {"owner": self._owner} if self._is_current else {}
-        await call_newest(self._proxy, method, self._name, token, **new)
+        await call_newest(proxy, method, self._name, token, **new)
 
     async def _wait_for_turn(self) -> None:
         """Wait until it is worth asking again."""

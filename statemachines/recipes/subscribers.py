@@ -17,7 +17,13 @@ from consensus.calls.polls import Poll
 from consensus.calls.proxies import channel_of
 from consensus.calls.streams import SKIP
 from consensus.calls.subscriptions import check_kind, decode_event
-from consensus.errors import ConsensusError, EventsCompacted, FeatureUnavailable, Refused
+from consensus.errors import (
+    ConsensusError,
+    EventsCompacted,
+    FeatureUnavailable,
+    OutcomeUnknown,
+    Refused,
+)
 from consensus.group.consumers import TEXT_CHARACTERS_MAX, encode_command
 from consensus.machines.method_machine import MethodMachine
 from consensus.machines.results import raise_error
@@ -278,14 +284,15 @@ class _Reader:
                 return False
 
     async def _try(self, ttl_s: float) -> bool:
-        async def renew() -> None:
-            if await self._send("advance", owner, position=0) is None:
+        async def renew(proxy: MethodMachine) -> None:
+            arguments = "advance", self._machine, self._settings.name
+            if await _propose(proxy, *arguments, owner=owner, position=0) is None:
                 raise Refused("another process has the consumer")
 
         owner = self._owner = new_owner()
         lease = Lease(f"the consumer {self._settings.name!r}", ttl_s)
         position = await lease._request(self._send("claim", owner, ttl_ms=math.ceil(ttl_s * 1000)))
-        if position is None or not await lease._keep(self.portal, renew):
+        if position is None or not await lease._keep(self._settings.proxy, renew):
             return False
         self._received.clear()
         self._lease, self._position, self._stored_position = lease, position, position
@@ -296,11 +303,15 @@ class _Reader:
         if self._position == self._stored_position:
             return
         self._stored_position = self._position
-        with contextlib.suppress(TimeoutError, *UNAVAILABLE):
-            async with asyncio.timeout(max(self._settings.ttl_s, ANSWER_S)):
-                if await self._send("advance", self._owner, position=self._position) is not None:
-                    return
-        log.warning("a handled event may be delivered again", consumer=self._settings.name)
+        proxy, _, name, ttl_s, _, _ = self._settings
+        arguments = limited(proxy, max(ttl_s, ANSWER_S)), "advance", self._machine, name
+        try:
+            if await _propose(*arguments, owner=self._owner, position=self._position) is not None:
+                return
+        except UNAVAILABLE as error:
+            if isinstance(error, OutcomeUnknown) and error.committed:
+                return
+        log.warning("a handled event may be delivered again", consumer=name)
         self._lease._end()
 
     def _start_release(self) -> asyncio.Task[None] | None:

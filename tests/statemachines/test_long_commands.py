@@ -1,14 +1,16 @@
 """Grants while a long command of another machine delays their renewal."""
 
 import asyncio
+import contextlib
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from consensus import command
-from statemachines import Locks
+from consensus import MethodMachine, OutcomeUnknown, command, context, proxy, with_options
+from statemachines import Locks, Queue, Semaphores, consume, hold, subscribe
+from statemachines.recipes import leases
 from statemachines.recipes.leases import Lease
 from statemachines.sqlite import Database
 from tests.waiting import wait_until_sync
@@ -17,8 +19,8 @@ PATIENCE_S = 60
 TTL_S = 10
 
 
-@pytest.mark.parametrize("through", ["leader", "follower"])
-def test_a_grant_does_not_expire_while_its_renewal_waits_to_be_applied(replica_group, through):
+def slow_machine():
+    """Return a machine, a semaphore that its command releases, and the event that ends it."""
     running, finish = threading.Semaphore(0), threading.Event()
 
     class Slow(Database):
@@ -27,6 +29,18 @@ def test_a_grant_does_not_expire_while_its_renewal_waits_to_be_applied(replica_g
             running.release()
             finish.wait(PATIENCE_S)
 
+    return Slow, running, finish
+
+
+class Bell(MethodMachine):
+    @command
+    def ring(self) -> None:
+        context.emit("rung")
+
+
+@pytest.mark.parametrize("through", ["leader", "follower"])
+def test_a_grant_does_not_expire_while_its_renewal_waits_to_be_applied(replica_group, through):
+    Slow, running, finish = slow_machine()
     group = replica_group(Locks, Slow, timeout_s=PATIENCE_S, election_timeout_ms=2000)
     leader = group.leader()
     member = leader if through == "leader" else min(set(group.names) - {leader})
@@ -64,6 +78,80 @@ def test_a_grant_does_not_expire_while_its_renewal_waits_to_be_applied(replica_g
         )
     group.advance(0.4 * TTL_S)
     assert locks.holder("a")["owner"] == "waiter"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("through", ["leader", "follower", "client"])
+def test_holders_keep_their_grants_through_a_long_command(replica_group, monkeypatch, through):
+    ttl_s, skipped_s, now_s = 100, 0.0, leases._now_s
+    monkeypatch.setattr(leases, "_now_s", lambda: now_s() + skipped_s)
+    monkeypatch.setattr(leases, "VALID_SHARE", 0.601)  # a renewal every 0.1 s
+    monkeypatch.setattr(leases, "RENEWAL_SHARE", 0.005)  # which waits 0.3 s
+    Slow, running, finish = slow_machine()
+    machines = Locks, Semaphores, Queue, Bell
+    group = replica_group(
+        *machines, Slow, ports=True, timeout_s=PATIENCE_S, election_timeout_ms=2000
+    )
+    leader = group.leader()
+    member = leader if through == "leader" else min(set(group.names) - {leader})
+    locks, semaphores, jobs, bell = (
+        proxy(group.client(), each, timeout_s=PATIENCE_S)
+        if through == "client"
+        else group.proxy(each, member=member)
+        for each in machines
+    )
+    semaphores.configure("a", 1), jobs.push("job"), bell.ring()
+
+    with contextlib.ExitStack() as stack:
+        loops = consume(jobs, ttl_s=ttl_s), subscribe(bell, name="a", ttl_s=ttl_s)
+        job, event = (next(stack.enter_context(contextlib.closing(iter(each)))) for each in loops)
+        holds = [stack.enter_context(hold(each, "a", ttl_s=ttl_s)) for each in (locks, semaphores)]
+        grants = [*holds, job, event.lease]
+        working = stack.enter_context(ThreadPoolExecutor()).submit(group.proxy(Slow).work)
+        stack.callback(finish.set)
+        assert all(running.acquire(timeout=PATIENCE_S) for _ in group.names)
+        for _ in range(5):
+            group.clock.advance(0.3 * ttl_s)
+            skipped_s += 0.3 * ttl_s
+            wait_until_sync(lambda: min(each._left_s() for each in grants) > ttl_s / 2, PATIENCE_S)
+        finish.set()
+        working.result()
+        assert locks.holder("a")["token"] == holds[0].token
+        assert jobs.claim("other", 1000) is None
+        assert not any(each.lost for each in grants)
+
+
+def test_only_a_committed_command_is_reported_as_committed(replica_group):
+    Slow, running, finish = slow_machine()
+    group = replica_group(Slow, Bell, timeout_s=PATIENCE_S, election_timeout_ms=2000)
+    leader = group.leader()
+    bell = with_options(group.proxy(Bell, member=leader), timeout_s=0.05)
+
+    def is_committed():
+        with pytest.raises(OutcomeUnknown) as raised:
+            bell.ring()
+        return raised.value.committed
+
+    with ThreadPoolExecutor() as pool:
+        try:
+            pool.submit(group.proxy(Slow, member=leader).work)
+            assert all(running.acquire(timeout=PATIENCE_S) for _ in group.names)
+            wait_until_sync(is_committed, PATIENCE_S)
+            group.partition(leader)
+            assert not is_committed()
+        finally:
+            finish.set()
+    group.heal()
+
+
+def test_a_renewal_that_is_committed_after_the_end_of_the_grant_does_not_count():
+    async def renewal():
+        error = OutcomeUnknown()
+        error.committed = True
+        raise error
+
+    with pytest.raises(OutcomeUnknown):
+        asyncio.run(Lease("the lock", TTL_S)._until_committed(renewal()))
 
 
 @pytest.mark.parametrize("blocking", [True, False])
