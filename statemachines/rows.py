@@ -191,8 +191,7 @@ class RowsAdapter(MethodAdapter):
         """The attributes that ``dump`` stands for; None if it stands for all."""
         kind = type(self.machine)
         owner: Any = next(base for base in kind.__mro__ if "dump" in vars(base))
-        is_default = getattr(self.own.snapshot, "__func__", None) is RowsMachine.snapshot
-        if owner is not kind and is_default:
+        if owner is not kind and self.owners["snapshot"] is RowsMachine:
             vars(blank := copy.copy(self.machine)).clear()
             with contextlib.suppress(AttributeError):  # it needs what ``__init__`` has assigned
                 owner.reset(blank)

@@ -12,13 +12,14 @@ from __future__ import annotations
 
 import abc
 import heapq
-from collections.abc import Hashable, Iterator
+from collections.abc import Iterator
 from typing import Any, Final
 
 from consensus import Entry, Node, command, context, query
-from consensus.machines.results import refusal_result
+from consensus.machines.calls import Call
+from consensus.machines.signatures import Method
 from consensus.node.timers import propose_due_commands
-from statemachines.rows import RowsAdapter, RowsMachine
+from statemachines.rows import RowsMachine
 
 TICK_INTERVAL_S: Final = 0.5
 """Seconds between two checks of ``tick_while_leading``."""
@@ -87,29 +88,13 @@ class Deadlines:
             yield key
 
 
-class TimedAdapter(RowsAdapter):
-    """The adapter of a ``TimedMachine``."""
-
-    @property
-    def takes_only_calls(self) -> bool:
-        return getattr(self.own.apply, "__func__", None) is TimedMachine.apply
-
-    def _resolve_logged(self, command: bytes, form: Hashable) -> Any:
-        """Refuse the calls that release 0.1.0 has logged without a check, and has then refused."""
-        resolved = super()._resolve_logged(command, form)
-        if type(resolved) is tuple and self.context is not None and not resolved[1].checked:
-            method, call, _ = resolved
-            function = f"{method.function.__module__}.{method.name}"
-            if not _ADDED.get(function, set()).isdisjoint(call.arguments):
-                return refusal_result(f"release 0.1.0 has refused this call of {method.name}")
-        return resolved
-
-
-class TimedMachine(RowsMachine, adapter=TimedAdapter):
+class TimedMachine(RowsMachine):
     """A machine that ends what has expired before it runs a command.
 
     Subclasses set deadlines in ``self.deadlines`` and implement ``lapse``.
     """
+
+    _raftyard_applies_calls = True  # although the class has its own ``apply``
 
     def reset(self) -> None:
         """Assign the initial value to every attribute. Subclasses extend it."""
@@ -124,6 +109,10 @@ class TimedMachine(RowsMachine, adapter=TimedAdapter):
         for key in self.deadlines.pop_due(entry.clock_ms):
             self.lapse(key, entry.clock_ms)
         return super().apply(entry)
+
+    def _raftyard_was_refused(self, method: Method, call: Call) -> bool:
+        added = _ADDED.get(f"{method.function.__module__}.{method.name}", set())
+        return not added.isdisjoint(call.arguments)
 
     def _raftyard_next_due_ms(self) -> int | None:
         return self.deadlines.next_ms()

@@ -8,11 +8,11 @@ one, and otherwise does the work itself.
 from __future__ import annotations
 
 import contextlib
-import functools
 import inspect
-from collections.abc import Callable, Iterable, Iterator, Sequence
+import operator
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 from consensus.errors import SnapshotFailed
 from consensus.machines.signatures import MARK
@@ -58,33 +58,46 @@ class Overrides(NamedTuple):
     close: Callable[[], None] | None = None
 
 
-def bind_overrides(machine: Any, names: tuple[str, ...]) -> dict[str, Any]:
-    """Return the machine's overrides of the methods ``names``, as bound methods."""
-    kind: type = type(machine)
-    return {name: each.__get__(machine, kind) for name, each in _find_overrides(kind, names)}
+def resolve_overrides(kind: Any) -> Mapping[str, type]:
+    """Return the class that implements each overridden method of the interface.
+
+    The table is built when a method machine's class is defined. It is built again for a new
+    instance if a class decorator or a test has added or replaced such a method since then.
+    """
+    interface = {
+        name
+        for base in kind.__mro__
+        if base.__module__ in _INTERFACE_MODULES
+        for name, member in vars(base).items()
+        if inspect.isfunction(member) and not name.startswith("_")
+    }
+    members = [vars(base).get(name) for name in interface for base in kind.__mro__]
+    known, owners = vars(kind).get("_raftyard_overrides", ((), {}))
+    if len(known) != len(members) or not all(map(operator.is_, known, members)):
+        owners = {name: owner for name in interface if (owner := _find_owner(kind, name))}
+        kind._raftyard_overrides = members, owners
+    return cast(Mapping[str, type], owners)
 
 
-@functools.lru_cache(maxsize=4096)
-def _find_overrides(kind: type, names: tuple[str, ...]) -> tuple[tuple[str, Any], ...]:
-    """Search a class once. This happens at its first instance, after class decorators have run."""
-    return tuple((name, found) for name in names if (found := _find_override(kind, name)))
-
-
-def _find_override(kind: type, name: str) -> Any:
+def _find_owner(kind: type, name: str) -> type | None:
     """Commands, queries, attributes and methods with other parameters only share the name."""
     owners = [base for base in kind.__mro__ if name in vars(base)]
-    interface = next((base for base in owners if base.__module__ in _INTERFACE_MODULES), None)
-    if interface is None:
-        return None
-    count = len(inspect.signature(getattr(interface, name)).parameters)
+    interface = next(base for base in owners if base.__module__ in _INTERFACE_MODULES)
     for owner in owners[: owners.index(interface)]:
-        function, member = getattr(owner, name, None), vars(owner)[name]
+        function = getattr(owner, name, None)
         if inspect.isroutine(function) and not hasattr(function, MARK):
-            is_bound = isinstance(member, staticmethod | classmethod)
+            count = len(inspect.signature(getattr(interface, name)).parameters)
+            is_bound = isinstance(vars(owner)[name], staticmethod | classmethod)
             with contextlib.suppress(TypeError, ValueError):
                 inspect.signature(function).bind(*range(count - is_bound))
-                return member
+                return owner
     return None
+
+
+def _bind(machine: Any, owner: type, name: str) -> Callable[..., Any]:
+    """Return an override as a function that also follows a mock in its class."""
+    members, kind, found = vars(owner), type(machine), vars(owner)[name]
+    return lambda *args: members.get(name, found).__get__(machine, kind)(*args)
 
 
 def adapter_of(machine: StateMachine) -> Adapter:
@@ -102,12 +115,17 @@ class Adapter(StateMachine):
     def __init__(self, machine: Any) -> None:
         self.machine = machine
         self._plain: StateMachine = machine
-        self.own = Overrides(**bind_overrides(machine, Overrides._fields))
+        self.owners = resolve_overrides(type(machine))
+        self.own = Overrides(**self.bind_overrides(Overrides._fields))
         self.context: NodeContext | None = None
         """Set by the node to which the machine belongs."""
         self.is_running = False
         """Whether that node has started and not ended."""
         self._initial_state: list[bytes] | None = None
+
+    def bind_overrides(self, names: Iterable[str]) -> dict[str, Any]:
+        """Return the machine's overrides among the methods ``names``."""
+        return {k: _bind(self.machine, self.owners[k], k) for k in names if k in self.owners}
 
     def for_copy(self, machine: Any) -> Adapter:
         """Return the adapter for a shallow copy of this machine."""
@@ -194,22 +212,20 @@ class Adapter(StateMachine):
             yield None
         return lambda: run_steps(self.restore_steps(kept, position))
 
-    # -- StateMachine: storage, which no adapter implements itself -----------------------------
+    # -- StateMachine, which ``MethodAdapter`` implements itself -------------------------------
 
     def open_storage(self, directory: Path) -> None:
-        (self.own.open_storage or super().open_storage)(directory)
+        self._plain.open_storage(directory)
 
     def position(self) -> Position:
-        return (self.own.position or super().position)()
+        return self._plain.position()
 
     def discard(self) -> None:
-        (self.own.discard or super().discard)()
+        self._plain.discard()
         self.reset()
 
     def close(self) -> None:
-        (self.own.close or super().close)()
-
-    # -- StateMachine: commands and states, which ``MethodAdapter`` implements itself ----------
+        self._plain.close()
 
     def prepare_command(self, command: bytes) -> bytes:
         return self._plain.prepare_command(command)

@@ -10,7 +10,7 @@ from concurrent.futures import wait
 from typing import Any, ClassVar, NamedTuple
 
 from consensus.errors import UncertainError
-from consensus.machines.adapter import Adapter, bind_overrides
+from consensus.machines.adapter import Adapter
 from consensus.machines.calls import decode_call
 from consensus.machines.codec import dumps_json
 from consensus.machines.exceptions import UncertainFailure
@@ -70,7 +70,7 @@ class DurableAdapter(MethodAdapter):
         self._checkpoint_index = 0
         self.ordinary_errors = type(machine).ordinary_errors
         self._last_begun: Entry | None = None
-        self.store = StoreMethods(**bind_overrides(machine, StoreMethods._fields))
+        self.store = StoreMethods(**self.bind_overrides(StoreMethods._fields))
 
     @property
     def is_durable(self) -> bool:

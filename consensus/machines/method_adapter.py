@@ -14,6 +14,7 @@ import traceback
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from contextvars import Context
+from pathlib import Path
 from time import perf_counter
 from typing import Any, ClassVar, Final, Self
 
@@ -157,7 +158,7 @@ class MethodAdapter(Adapter):
     @property
     def takes_only_calls(self) -> bool:
         """False for a class with its own ``apply``, which may have other commands."""
-        return not self.own.apply
+        return not self.own.apply or "_raftyard_applies_calls" in vars(self.owners["apply"])
 
     def identity(self) -> MachineIdentity:
         commands = {
@@ -186,6 +187,22 @@ class MethodAdapter(Adapter):
 
     def postpone(self, by_ms: int) -> None:
         self.change_state(super().postpone, by_ms)
+
+    def open_storage(self, directory: Path) -> None:
+        if self.own.open_storage:
+            self.own.open_storage(directory)
+
+    def position(self) -> Position:
+        return self.own.position() if self.own.position else Position()
+
+    def discard(self) -> None:
+        if self.own.discard:
+            self.own.discard()
+        self.reset()
+
+    def close(self) -> None:
+        if self.own.close:
+            self.own.close()
 
     # -- commands ------------------------------------------------------------------------------
 
@@ -248,6 +265,8 @@ class MethodAdapter(Adapter):
             return refuse_logged_call(call, str(error), self.table, self.context or NodeContext())
         if self.context is None and not call.checked:
             call.atomic = method.atomic
+        elif not call.checked and self.machine._raftyard_was_refused(method, call):
+            return refusal_result(f"release 0.1.0 has refused this call of {method.name}")
         is_plain = form and call.checked and arguments.keys() == call.arguments.keys()
         if is_plain and len(self._forms) < _FORMS_MAX:
             self._forms[form] = method, attrs.evolve(call, arguments={})

@@ -8,11 +8,12 @@ from typing import Any, ClassVar, Self, cast
 
 import attrs
 
-from consensus.machines.adapter import adapter_of
+from consensus.machines.adapter import adapter_of, resolve_overrides
+from consensus.machines.calls import Call
 from consensus.machines.decorators import command
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.running import RUNNING, RunningCommand, running_command
-from consensus.machines.signatures import MethodTable
+from consensus.machines.signatures import Method, MethodTable
 from consensus.machines.state import get_state, isolate_class_attributes
 from consensus.machines.versions import PREFIX, migrations_of
 from consensus.statemachine import Hashes, StateMachine, StateSnapshot, Step, Steps
@@ -115,6 +116,7 @@ class MethodMachine(StateMachine, adapter=MethodAdapter):
         for number in range(2, cls._raftyard_options.version + 1):
             setattr(cls, f"{PREFIX}{number}", _activation(number))
         cls._raftyard_methods = MethodTable(cls, json_only=cls._raftyard_options.adapter.json_only)
+        resolve_overrides(cls)
 
     @classmethod
     def encode(cls, method: str, /, **arguments: Any) -> bytes:
@@ -204,3 +206,7 @@ class MethodMachine(StateMachine, adapter=MethodAdapter):
     def hash_steps(self) -> Steps[Hashes]:
         """Return a hash of each attribute."""
         return _adapter(self).attribute_hashes()
+
+    def _raftyard_was_refused(self, method: Method, call: Call) -> bool:
+        """Return whether release 0.1.0, which logged calls without a check, refused this one."""
+        return False

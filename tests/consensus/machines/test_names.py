@@ -10,6 +10,7 @@ import pytest
 from consensus import MachineSet, MethodMachine, Node, command, proxy, query
 from consensus.engines.local import LocalEngine, LocalLog
 from consensus.machines.adapter import adapter_of
+from consensus.testing import RecordingMachine
 
 NAMES = [name for name in dir(MethodMachine) if not name.startswith("_")]
 
@@ -111,3 +112,32 @@ async def test_a_class_decorator_can_add_an_override():
     kind.close = lambda self: closed.append(True)
     await assert_replicates(kind)
     assert len(closed) == 2
+
+
+def test_overrides_are_known_before_the_first_instance():
+    kind = tickets(close=lambda self: None, snapshot=3)
+    _, owners = vars(kind)["_raftyard_overrides"]
+    assert owners == {"close": kind}
+    assert adapter_of(kind()).owners is owners
+
+
+def test_a_mock_in_the_class_is_called_after_the_first_instance(monkeypatch):
+    calls = []
+    kind = tickets(close=lambda self: calls.append("close"))
+    earlier = adapter_of(kind())
+    with monkeypatch.context() as patch:
+        patch.setattr(kind, "close", lambda self: calls.append("replaced"))
+        patch.setattr(kind, "dump_state", lambda self: "added")
+        earlier.close()
+        assert adapter_of(kind()).dump_state() == "added"
+    earlier.close()
+    assert calls == ["replaced", "close"]
+    assert adapter_of(kind()).dump_state() == {"value": 0}
+
+
+def test_a_mock_on_a_plain_machine_is_called():
+    machine, calls = RecordingMachine(), []
+    adapter = adapter_of(machine)
+    machine.close = lambda: calls.append("close")
+    adapter.close()
+    assert calls == ["close"]
