@@ -96,6 +96,7 @@ class ClassOptions:
     former_names: tuple[str, ...] = ()
     adapter: Any = None
     halt_on_error: bool = False
+    uncertain_errors: tuple[type[Exception], ...] | None = None
     atomic: bool = False
     version: int = 1
     oldest_version: int = 1

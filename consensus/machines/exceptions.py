@@ -26,14 +26,15 @@ from consensus.machines.signatures import MethodTable
 
 _OF_THE_SYSTEM: Final = (OSError, RecursionError, ImportError, SystemError)
 _DATABASE_MODULES: Final = frozenset({"lmdb", "sqlite3", "dbm"})
-"""Libraries that any command may use, and whose errors can come from the host's disk."""
+"""Their errors are uncertain for a class that declares no ``uncertain_errors``. Released programs
+rely on that: a member that returned such an error of its own disk would differ from the others."""
 _RESOURCE_ERRNOS: Final = (
     *(errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EROFS),
     *(errno.EMFILE, errno.ENFILE),
 )
 _NOT_CREATED: Final = (ConsensusError, StopIteration, StopAsyncIteration, BaseExceptionGroup)
 """A caller would mistake these for errors of the group or the end of a loop, or cannot make one."""
-_BUILT_IN_ATTRIBUTES: Final = ("errno", "strerror", "filename", "sqlite_errorcode")
+_BUILT_IN_ATTRIBUTES: Final = ("errno", "strerror", "filename")
 
 
 class Origin(enum.IntEnum):
@@ -79,11 +80,17 @@ def _own_origin(error: BaseException, machine: type, ordinary: tuple[type, ...])
     if is_system_error(error, machine):
         is_host = isinstance(error, ImportError) or getattr(error, "errno", 0) in _RESOURCE_ERRNOS
         return Origin.HOST if is_host else Origin.UNCERTAIN
-    modules = {kind.__module__.partition(".")[0] for kind in type(error).__mro__}
-    of_database = modules & _DATABASE_MODULES and not isinstance(error, ordinary)
-    if of_database or isinstance(error, MemoryError | UncertainError):
+    of_library = _is_declared_uncertain(error, machine) and not isinstance(error, ordinary)
+    if of_library or isinstance(error, MemoryError | UncertainError):
         return Origin.UNCERTAIN
     return Origin.COMMAND
+
+
+def _is_declared_uncertain(error: BaseException, machine: Any) -> bool:
+    if (declared := machine._raftyard_options.uncertain_errors) is not None:
+        return isinstance(error, declared)
+    modules = {kind.__module__.partition(".")[0] for kind in type(error).__mro__}
+    return not modules.isdisjoint(_DATABASE_MODULES)
 
 
 def _has_time_zones() -> bool:

@@ -34,6 +34,12 @@ def _adapter(machine: MethodMachine) -> MethodAdapter:
     return cast(MethodAdapter, adapter_of(machine))
 
 
+def _are_exceptions(classes: object) -> bool:
+    return isinstance(classes, tuple) and all(
+        isinstance(each, type) and issubclass(each, Exception) for each in classes
+    )
+
+
 def _activation(version: int) -> Any:
     def activate(self: MethodMachine, code: str) -> int:
         """Activate a version. Members call this themselves."""
@@ -71,6 +77,9 @@ class MethodMachine(StateMachine, adapter=MethodAdapter):
     ``class Ledger(MethodMachine, atomic=True)``: ``atomic`` undoes the changes, and
     ``halt_on_error`` halts the members at every exception except ``Refused``.
 
+    ``uncertain_errors`` lists the exceptions of libraries that one member may get alone, such as
+    those of a database. The members vote about them.
+
     A release that changes the effect of commands or the form of the state declares a higher
     ``version``; see ``migration`` and ``context.version``. The group activates it when all members
     have it, or with ``auto_activate=False`` on an operator's command. ``oldest_version`` is the
@@ -96,6 +105,7 @@ class MethodMachine(StateMachine, adapter=MethodAdapter):
         cls,
         *,
         halt_on_error: bool | None = None,
+        uncertain_errors: tuple[type[Exception], ...] | None = None,
         atomic: bool | None = None,
         version: int | None = None,
         oldest_version: int | None = None,
@@ -103,8 +113,11 @@ class MethodMachine(StateMachine, adapter=MethodAdapter):
         **options: Any,
     ) -> None:
         super().__init_subclass__(**options)
+        if uncertain_errors is not None and not _are_exceptions(uncertain_errors):
+            raise TypeError("uncertain_errors must be a tuple of exception classes")
         arguments: dict[str, Any] = {
             "halt_on_error": halt_on_error,
+            "uncertain_errors": uncertain_errors,
             "atomic": atomic,
             "version": version,
             "oldest_version": oldest_version,

@@ -11,7 +11,7 @@ import inspect
 import re
 import traceback
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, cast
 
 from consensus.errors import Refused, SnapshotFailed, StorageError, UncertainError
 from consensus.machines.adapter import adapter_of
@@ -216,7 +216,7 @@ class Versions:
             self.active = version - 1
             self._failure = version, _describe(error)
             log.error("a migration has failed", version=version, exc_info=without_message(error))
-            ordinary = getattr(self._kind, "ordinary_errors", ())
+            ordinary = cast(Any, adapter_of(machine)).ordinary_errors
             if (
                 isinstance(error, Exception)
                 and origin_of(error, self._kind, ordinary) is Origin.COMMAND

@@ -37,7 +37,7 @@ class LmdbSnapshot(StateSnapshot):
         self._transaction.abort()
 
 
-class LmdbMachine(DurableMethodMachine):
+class LmdbMachine(DurableMethodMachine, uncertain_errors=(lmdb.Error,)):
     """Commands and queries use ``self.store``, an ``lmdb.Transaction``."""
 
     map_bytes = 1 << 30

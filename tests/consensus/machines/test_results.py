@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import collections
+import contextlib
 import sqlite3
 import threading
 from typing import Any
@@ -12,6 +13,7 @@ import pytest
 
 from consensus import CommandFailed, Entry, Halted, Handle, MethodMachine, Node, command, query
 from consensus.engines.local import LocalEngine, LocalLog
+from consensus.machines.exceptions import describe_exception
 from consensus.machines.results import copy_result
 from statemachines import Session, SessionMachine
 
@@ -166,6 +168,39 @@ async def test_an_exception_that_may_depend_on_the_member_is_put_to_a_vote(how: 
         with pytest.raises(CommandFailed):
             await Handle(node, Shop).fail(how=how)
         assert await node.read_index() == 2, "the command and the vote"
+
+
+async def test_a_class_declares_the_errors_that_are_put_to_a_vote() -> None:
+    class Declaring(Shop, uncertain_errors=(ValueError,)):
+        pass
+
+    class Inheriting(Declaring):
+        pass
+
+    async with Node(Inheriting(), LocalEngine()) as node:
+        entries = {}
+        for how in ("address", "database", "memory"):
+            before = await node.read_index()
+            with pytest.raises(CommandFailed):
+                await Handle(node, Inheriting).fail(how=how)
+            entries[how] = await node.read_index() - before
+    assert entries == {"address": 2, "database": 1, "memory": 2}
+
+
+@pytest.mark.parametrize("wrong", [ValueError, [ValueError], ("sqlite3",), (int,)])
+def test_uncertain_errors_are_a_tuple_of_exceptions(wrong: Any) -> None:
+    with pytest.raises(TypeError, match="tuple of exception classes"):
+        type("Wrong", (MethodMachine,), {}, uncertain_errors=wrong)
+
+
+def test_the_code_of_a_database_error_is_sent_to_the_caller() -> None:
+    with (
+        contextlib.closing(sqlite3.connect(":memory:")) as database,
+        pytest.raises(sqlite3.Error) as raised,
+    ):
+        database.execute("SELECT * FROM missing")
+    values = describe_exception(raised.value, Shop._raftyard_methods)["values"]
+    assert values["sqlite_errorcode"] == str(sqlite3.SQLITE_ERROR)
 
 
 @pytest.mark.parametrize("how", ["disk", "caused by disk", "import"])
