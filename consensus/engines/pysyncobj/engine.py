@@ -272,7 +272,7 @@ class PySyncObjEngine(Engine):
         """Compare the releases of the peers, which must have connected since this start."""
         if self._driver is None:
             return False
-        known = {**self._driver.raft.transport.releases, self.node_id: __version__}
+        known = {**self._driver.raft.transport.handshakes.releases, self.node_id: __version__}
         return all(is_at_least(known.get(each.id, ""), release) for each in self.status().members)
 
     def status(self) -> EngineStatus:

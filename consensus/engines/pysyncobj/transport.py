@@ -1,6 +1,6 @@
 """PySyncObj's TCP transport with a handshake, flow control and the receiver rules of Raft.
 
-* A link begins with a handshake, which refuses members of other clusters and versions.
+* A link begins with a ``handshake``, which refuses members of other clusters and versions.
 * AppendEntries messages are compared with the log first (``append_entries``). Acknowledgements
   carry their term, and do not make the leader repeat entries that are already sent.
 * A link with too much unsent data is paused: PySyncObj treats the peer as disconnected until the
@@ -23,7 +23,6 @@ from pysyncobj.monotonic import monotonic
 from pysyncobj.tcp_connection import CONNECTION_STATE
 from pysyncobj.transport import TCPTransport
 
-from consensus import __version__
 from consensus.engines.pysyncobj.append_entries import (
     LogDiverged,
     Message,
@@ -31,6 +30,7 @@ from consensus.engines.pysyncobj.append_entries import (
     match_entries,
 )
 from consensus.engines.pysyncobj.config import MemberConfig, PeerNode
+from consensus.engines.pysyncobj.handshake import HELLO, Handshakes
 from consensus.engines.pysyncobj.journal import SegmentJournal
 from consensus.engines.pysyncobj.poller import EpollPoller
 from consensus.engines.pysyncobj.raft import Raft
@@ -45,8 +45,6 @@ from consensus.transport.listening import listen_error, warn_of_loopback
 
 log = get_logger(__name__)
 
-WIRE_VERSION: Final = 1
-HELLO: Final = "raftyard_hello"
 PING: Final = "raftyard_ping"
 
 CONNECT_INTERVAL_S: Final = 0.02  # seconds between attempts to connect to disconnected peers
@@ -99,15 +97,7 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
         self._on_message = on_message
         self._on_disconnected = on_disconnected
         self._on_divergence = on_divergence
-        self._hello: Message = {
-            "type": HELLO,
-            "version": WIRE_VERSION,
-            "cluster": config.cluster_digest,
-            "name": me.name,
-            "release": __version__,
-        }
-        self.releases: dict[str, str] = {}
-        """The release of each peer at its latest connection; empty before 0.3.0."""
+        self.handshakes = Handshakes(config)
         self._ping_interval_s = config.election_s / 2
         self._next_ping_s = 0.0
         self._next_connect_s = 0.0
@@ -193,32 +183,28 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
         super()._onIncomingMessageReceived(conn, message)
 
     def _onNodeConnected(self, node: PeerNode) -> None:
-        self._connections[node].send(self._hello)
+        # The member that connects waits for the other's hello. It would lose a hello that arrives
+        # together with the end of the connection, as that of release 0.1.0 does.
+        if not self._shouldConnect(node):
+            self._connections[node].send(self.handshakes.hello)
 
     def _onNodeDisconnected(self, node: PeerNode) -> None:
         link = self._links.pop(node, None)
         super()._onNodeDisconnected(node)
         if link is not None:
-            log.info("peer disconnected", peer=node.name, address=node.address)
+            self.handshakes.closed(node)
             self._on_disconnected(node)
 
     def _on_hello(self, node: PeerNode, message: Message) -> None:
-        for name in ("version", "cluster"):
-            if message.get(name) != self._hello[name]:
-                log.error(
-                    f"refused a peer with another {name}",
-                    peer=node.name,
-                    address=node.address,
-                    theirs=message.get(name),
-                    ours=self._hello[name],
-                )
-                self._connections[node].disconnect()
-                return
-        self.releases[node.name] = str(message.get("release", ""))
-        self._links[node] = PeerLink()
-        self._unreachable.connected(node)
-        self._resume(node)
-        log.info("peer connected", peer=node.name, address=node.address)
+        connection = self._connections[node]
+        if self._shouldConnect(node):
+            connection.send(self.handshakes.hello)
+        if not self.handshakes.accept(node, message):
+            connection.disconnect()
+        elif connection.state == CONNECTION_STATE.CONNECTED:  # sending may have failed
+            self._links[node] = PeerLink()
+            self._unreachable.connected(node)
+            self._resume(node)
 
     def _onTick(self) -> None:
         now_s = self._raft.now_s()
@@ -303,9 +289,12 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
         kind = message.get("type", "")
         if kind == HELLO:
             self._on_hello(node, message)
-        elif node not in self._links:
             return
-        elif kind == "append_entries":
+        if node not in self._links:
+            return
+        if node in self.handshakes.silent:
+            self.handshakes.confirm(node)
+        if kind == "append_entries":
             self._on_append_entries(node, message)
         elif kind == "next_node_idx":
             self._on_acknowledgement(node, message)
