@@ -34,6 +34,8 @@ class Admin(Actor):
     def __init__(self, cluster: SimulatedCluster) -> None:
         super().__init__(cluster, cluster.stream("admin"))
         self._steps_prng = cluster.stream("admin's steps")
+        self._rebuilt_log_base = 0
+        """A member without a state can send only the entries after this index, and no snapshot."""
 
     def schedule(self) -> None:
         self._repeat(self._cluster.options.transfer_every_s, self.transfer)
@@ -44,11 +46,13 @@ class Admin(Actor):
         """Let a member take the leader's state, with or without a restart, if another keeps one."""
         cluster = self._cluster
         member = self.prng.choice(cluster.active_members)
-        if not member.available or not any(
-            other is not member and other.available and not other.core.wants_state
-            for other in cluster.active_members
-        ):
+        if not member.available:
             return
+        needed = max(self._rebuilt_log_base, member.core.log.snapshot.index)
+        others = (other for other in cluster.active_members if other is not member)
+        if not any(_keeps_state(other, needed) for other in others):
+            return
+        self._rebuilt_log_base = needed
         cluster.note("rebuild", member.name)
         if self.prng.random() < 0.5:
             member.request_state()
@@ -189,3 +193,11 @@ def steps_between(
         elif node in voters and node in before.learners:
             steps.append(PromoteMember(node))
     return steps
+
+
+def _keeps_state(member: SimulatedMember, index: int) -> bool:
+    """Return whether a member has a state that includes the entry at ``index``."""
+    if not member.available or member.driver is None:
+        return False
+    core = member.core
+    return member.driver.has_state and not core.wants_state and core.applied_index >= index

@@ -314,3 +314,8 @@ def test_endless_loop_is_a_violation() -> None:
 
 def test_a_commit_is_not_looked_up_in_a_log_that_was_just_compacted():
     assert run_seed(504198).error == ""
+
+
+def test_a_member_that_never_had_a_state_does_not_count_as_its_copy() -> None:
+    result = run_seed(164517403317957, seconds=30)
+    assert result.error == ""
