@@ -12,6 +12,7 @@ import sys
 import threading
 import time
 from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from itertools import chain, pairwise
 from pathlib import Path
 from typing import Any, Final
@@ -25,7 +26,7 @@ Times = list[float]
 
 def counter_class() -> Any:
     """Return the machine under test."""
-    from consensus import MethodMachine, command
+    from consensus import MethodMachine, command, query
 
     class Counter(MethodMachine):
         value = 0
@@ -34,6 +35,10 @@ def counter_class() -> Any:
         def add(self, amount: int) -> int:
             self.value += amount
             return self.value
+
+        @query
+        def read(self, offset: int) -> int:
+            return self.value + offset
 
     return Counter
 
@@ -66,8 +71,13 @@ class RaftyardMember:
     def __init__(self, directory: Path, addresses: list[str], options: dict[str, Any]) -> None:
         from consensus import Replica
 
+        has_database = options.pop("database", False)
         self._replica = Replica(addresses[0], addresses[1:], directory, **options)
         self._counter = self._replica.replicate(counter_class()())
+        if has_database:
+            from statemachines import Database
+
+            self._database = self._replica.replicate(Database())
         self._replica.start()
 
     def leads(self) -> bool:
@@ -80,6 +90,17 @@ class RaftyardMember:
         import asyncio
 
         return asyncio.run(add_in_tasks(self._counter.add.aio, callers, until_s))
+
+    def reader(self, machine: str, consistency: str) -> Callable[[], object]:
+        """Return a function that reads one value from "memory" or from "SQLite"."""
+        from consensus import with_options
+
+        if machine == "memory":
+            return partial(with_options(self._counter, consistency=consistency).read, 0)
+        self._database.execute("CREATE TABLE IF NOT EXISTS t (k PRIMARY KEY, v)")
+        self._database.execute("REPLACE INTO t VALUES (1, 1)")
+        query = with_options(self._database, consistency=consistency).query
+        return partial(query, "SELECT v FROM t WHERE k = ?", [1])
 
 
 class PySyncObjMember:
@@ -125,33 +146,39 @@ class PySyncObjMember:
         return started
 
 
+def call_until(call: Callable[[], object], until_s: float) -> Times:
+    """Make blocking calls in this thread."""
+    times = [time.monotonic()]
+    while times[-1] < until_s:
+        call()
+        times.append(time.monotonic())
+    return times
+
+
 def add_in_threads(
     member: RaftyardMember | PySyncObjMember, callers: int, until_s: float
 ) -> list[Times]:
     """Make blocking calls."""
     from concurrent.futures import ThreadPoolExecutor
 
-    def caller(_: int) -> Times:
-        times = [time.monotonic()]
-        while times[-1] < until_s:
-            member.add()
-            times.append(time.monotonic())
-        return times
-
     with ThreadPoolExecutor(callers) as pool:
-        return list(pool.map(caller, range(callers)))
+        return list(pool.map(call_until, [member.add] * callers, [until_s] * callers))
+
+
+def compute() -> None:
+    sum(number * number for number in range(1000))
 
 
 @contextlib.contextmanager
-def computing() -> Iterator[None]:
-    """Run Python code without a pause in another thread."""
+def repeating(work: Callable[[], object]) -> Iterator[None]:
+    """Call a function without a pause in another thread."""
     ended = threading.Event()
 
-    def compute() -> None:
+    def repeat() -> None:
         while not ended.is_set():
-            sum(number * number for number in range(1000))
+            work()
 
-    (thread := threading.Thread(target=compute)).start()
+    (thread := threading.Thread(target=repeat)).start()
     try:
         yield
     finally:
@@ -173,8 +200,15 @@ def main() -> None:
         until_s = time.monotonic() + request.get("seconds", 0)
         if style == "asynchronous":
             load = summarize(member.add_concurrently(callers, until_s))
+        elif "machine" in request and isinstance(member, RaftyardMember):
+            read = member.reader(request["machine"], request["consistency"])
+            if style == "reads":
+                load = summarize([call_until(read, until_s)])
+            else:
+                with repeating(read):
+                    load = summarize(add_in_threads(member, callers, until_s))
         elif style != "status":
-            with computing() if style == "busy" else contextlib.nullcontext():
+            with repeating(compute) if style == "busy" else contextlib.nullcontext():
                 load = summarize(add_in_threads(member, callers, until_s))
         print(json.dumps({"leads": member.leads(), **load}), flush=True)
 

@@ -64,10 +64,12 @@ class Run:
                 member.ask("status", TIMEOUT_S)
             yield members
 
-    def load(self, members: list[MemberProcess], style: str, callers: int) -> dict[str, float]:
+    def load(
+        self, members: list[MemberProcess], style: str, callers: int, **reads: str
+    ) -> dict[str, float]:
         """Call inside the leader."""
-        timeout_s = self.seconds + TIMEOUT_S
-        return _leader(members).ask(style, timeout_s, callers=callers, seconds=self.seconds)
+        leader, timeout_s = _leader(members), self.seconds + TIMEOUT_S
+        return leader.ask(style, timeout_s, callers=callers, seconds=self.seconds, **reads)
 
     def _program(self, options: dict[str, Any]) -> list[str]:
         if self.system == HASHICORP:
@@ -136,7 +138,24 @@ def client(run: Run) -> Rows:
             yield f"client of {role}, {CLIENT_CALLERS}: % of inside", ratio(100 * rate, inside)
 
 
-SCENARIOS: Final[dict[str, Callable[[Run], Rows]]] = {"idle": idle, "busy": busy, "client": client}
+def reads(run: Run) -> Rows:
+    """One thread of the leader that reads by key, and one caller of commands next to it."""
+    if run.system not in (RAFTYARD, CHECKOUT):
+        return
+    with run.group([{"database": True}] * 3) as members:
+        for machine in "memory", "SQLite":
+            for consistency in "linearizable", "serializable":
+                rate = _rate(
+                    run.load(members, "reads", 1, machine=machine, consistency=consistency)
+                )
+                yield f"{consistency} read, {machine}: µs", ratio(1e6, rate)
+            load = run.load(members, "threads", 1, machine=machine, consistency="serializable")
+            yield f"next to serializable reads, {machine}: commands/s", _rate(load)
+
+
+SCENARIOS: Final[dict[str, Callable[[Run], Rows]]] = {
+    each.__name__: each for each in (idle, busy, client, reads)
+}
 
 
 def _leader(members: list[MemberProcess]) -> MemberProcess:

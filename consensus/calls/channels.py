@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import abc
+import asyncio
 import json
 import operator
 from collections.abc import Awaitable, Callable
@@ -13,6 +14,7 @@ import attrs
 from consensus.calls.dispatcher import Dispatcher, PendingCommand, Target
 from consensus.calls.options import CallOptions
 from consensus.calls.polls import Poll
+from consensus.calls.queries import PendingQuery
 from consensus.calls.streams import Stream
 from consensus.errors import InvalidCommand, Unsupported
 from consensus.machines.calls import Call
@@ -111,8 +113,14 @@ class MachineChannel(Channel):
         request, checked = self.encode(method, args, named, options)
         dispatcher = self.dispatcher()
         if method.mark.kind == "query":
-            reading = dispatcher.read(self.target, request, options)
-            return self.decode(dispatcher.portal.run(reading, writes=False), options)
+            if (queries := dispatcher.queries) is None:
+                reading = dispatcher.read(self.target, request, options)
+                return self.decode(dispatcher.portal.run(reading, writes=False), options)
+            request = queries.addressed(self.target, request)
+            is_local = options.consistency is Consistency.SERIALIZABLE
+            if is_local and (answer := queries.answer_here(request, options.timeout_s)):
+                return self.decode(answer[0], options)
+            return self.decode(PendingQuery(queries, request, options).run(), options)
         kind = self.target, options.timeout_s, options.idempotency_key
         dispatcher.portal.wait(command := PendingCommand(dispatcher, kind, request, checked))
         return self.decode(command.outcome().result, options)
@@ -123,8 +131,14 @@ class MachineChannel(Channel):
         request, checked = self.encode(method, args, named, options)
         dispatcher = self.dispatcher()
         if method.mark.kind == "query":
-            reading = dispatcher.read(self.target, request, options)
-            return self.decode(await dispatcher.portal.run_async(reading, writes=False), options)
+            queries = dispatcher.queries
+            if queries is None or asyncio._get_running_loop() is dispatcher.portal.loop:
+                reading = dispatcher.read(self.target, request, options)
+                result = await dispatcher.portal.run_async(reading, writes=False)
+            else:
+                request = queries.addressed(self.target, request)
+                result = await PendingQuery(queries, request, options).run_async()
+            return self.decode(result, options)
         kind = self.target, options.timeout_s, options.idempotency_key
         await dispatcher.portal.wait_async(
             command := PendingCommand(dispatcher, kind, request, checked)

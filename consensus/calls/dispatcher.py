@@ -15,9 +15,10 @@ from functools import partial
 from operator import attrgetter
 from typing import Any, Final, NamedTuple, cast
 
-from consensus.calls.links import Link, Outcome, Route
+from consensus.calls.links import Link, NodeLink, Outcome, Route
 from consensus.calls.options import CallOptions
 from consensus.calls.polls import Poll
+from consensus.calls.queries import MemberQueries
 from consensus.calls.retries import Retry
 from consensus.errors import (
     FeatureUnavailable,
@@ -102,6 +103,9 @@ class Dispatcher:
         self.route = route
         self.portal = portal
         self._only_link = route if isinstance(route, Link) else None
+        self.queries = None
+        if isinstance(route, NodeLink):
+            self.queries = MemberQueries(route, portal, partial(self.read, Target()))
         self._caller = headers.new_caller()
         self._sequence = 0
         self._first_sequences: dict[_CommandBatch, int] = {}
@@ -131,10 +135,12 @@ class Dispatcher:
         """Return the answer to a request as it is."""
         return await self.read(Target(), request, CallOptions(consistency, timeout_s))
 
-    async def read(self, target: Target, request: Any, options: CallOptions) -> Any:
+    async def read(
+        self, target: Target, request: Any, options: CallOptions, retry: Retry | None = None
+    ) -> Any:
         """Return the answer to a query, or to a ``Poll``; only a first poll has a timeout."""
         is_poll = type(request) is Poll
-        retry = Retry(math.inf if is_poll and request.waits else options.timeout_s)
+        retry = retry or Retry(math.inf if is_poll and request.waits else options.timeout_s)
         while True:
             link = None
             try:

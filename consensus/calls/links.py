@@ -19,7 +19,7 @@ from consensus.types import Applied, Caller, Consistency
 
 Outcome = Applied | Exception
 
-_REBUILDING: Final = "this member is being rebuilt"
+REBUILDING: Final = "this member is being rebuilt"
 
 
 class Route(abc.ABC):
@@ -126,7 +126,7 @@ class NodeLink(Link):
         self, commands: list[bytes], timeout_s: float, *, checked: bool, deduplicated: bool
     ) -> Sequence[Outcome]:
         if self.restarting or (self.node.is_halted() and self._is_replaced(self.node)):
-            raise ProposalDropped(_REBUILDING)
+            raise ProposalDropped(REBUILDING)
         began_s = perf_counter()
         try:
             if checked:
@@ -158,7 +158,7 @@ class NodeLink(Link):
                 raise
         finally:
             self.stats.queries.observe(perf_counter() - began_s)
-        raise ReadFailed(_REBUILDING)
+        raise ReadFailed(REBUILDING)
 
     async def poll(self, poll: Poll, timeout_s: float) -> PollResult:
         node = self.node
@@ -168,7 +168,7 @@ class NodeLink(Link):
         except (Halted, Stopped):
             if not self._is_replaced(node):
                 raise
-        raise ReadFailed(_REBUILDING)
+        raise ReadFailed(REBUILDING)
 
     def _is_replaced(self, node: Node) -> bool:
         asked = node.wants_restart and self.will_restart()

@@ -121,9 +121,14 @@ class GroupMachine(StateMachine):
         return header + self._router.prepare_command(command)
 
     def query(self, request: Any) -> Any:
+        adapter, request = self.route_query(request)
+        return adapter.query(request)
+
+    def route_query(self, request: Any) -> tuple[Adapter, Any]:
+        """Return the machine that answers a request, and its part of the request."""
         self.was_used = True
         name, request = self._router.route_request(request)
-        return self._router.adapters[name].query(request)
+        return self._router.adapters[name], request
 
     def visible_index(self) -> int:
         """Return the highest index whose effect a query may have seen, also within a batch."""

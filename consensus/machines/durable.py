@@ -23,6 +23,8 @@ from consensus.runtime.threadpool import ThreadPool
 from consensus.statemachine import NodeContext, Step, Steps, note_failed_entry
 from consensus.types import Entry, Position
 
+QuickScope = Callable[[Callable[[], Any]], Any]
+
 
 class RolledBack(Exception):
     """The last command of a batch has caused the rollback of the whole transaction.
@@ -54,6 +56,7 @@ class StoreMethods(NamedTuple):
     problems: Callable[[], list[str]] = list
     own_capabilities: Callable[[], list[str]] = list
     needs_capability: Callable[[str, Mapping[str, Any], str], bool] = lambda *_: False
+    quick_query: Callable[[Callable[..., Any]], QuickScope | None] = lambda _: None
 
 
 class DurableAdapter(MethodAdapter):
@@ -282,6 +285,15 @@ class DurableMethodMachine(MethodMachine, adapter=DurableAdapter):
     @abc.abstractmethod
     def query_scope(self) -> contextlib.AbstractContextManager[Any]:
         """Return the context of one query, which sees all committed batches and cannot write."""
+
+    def quick_query(self, function: Callable[..., Any]) -> QuickScope | None:
+        """Return what runs a query with this function in its caller's thread, if that is possible.
+
+        The result takes the place of ``query_scope``: it calls its argument and returns the result.
+        It must end within milliseconds, and use the store that is open now. If it raises or returns
+        None, the query runs again as usual.
+        """
+        return None
 
     def setup_commands(self) -> list[bytes]:
         """Return the commands that the machine still needs, such as schema migrations.

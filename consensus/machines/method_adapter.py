@@ -144,6 +144,7 @@ class MethodAdapter(Adapter):
         self.kept_rows = KeptRows()
         self._forms: dict[Hashable, tuple[Method, Call]] = {}
         """Logged calls that match their method as they are; see ``split_call``."""
+        self._query_forms: dict[Hashable, tuple[Method, Call]] = {}
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Let a copy of the machine belong to no node."""
@@ -383,8 +384,7 @@ class MethodAdapter(Adapter):
     def answer_call(self, request: bytes, may_wait: bool = False) -> Any:
         """Do the work of ``MethodMachine.query``. With ``may_wait`` it can return a future."""
         try:
-            call = decode_call(request)
-            method, arguments = self.table.resolve(call, "query")
+            method, call, arguments = self.resolve_query(request)
         except InvalidCommand as error:
             return invalid_call_result(str(error))
         run = functools.partial(method.body, self.machine, **arguments)
@@ -416,6 +416,18 @@ class MethodAdapter(Adapter):
         finally:
             if sizes:
                 undo_defaults(sizes)
+
+    def resolve_query(self, request: bytes) -> tuple[Method, Call, dict[str, Any]]:
+        """Return the method, call and arguments of a query; raise ``InvalidCommand`` if wrong."""
+        arguments, form = split_call(request)
+        if known := self._query_forms.get(form):
+            return *known, arguments
+        call = decode_call(request)
+        method, arguments = self.table.resolve(call, "query")
+        is_plain = form and not call.defaults and arguments.keys() == call.arguments.keys()
+        if is_plain and len(self._query_forms) < _FORMS_MAX and call.encode(None) == request:
+            self._query_forms[form] = method, attrs.evolve(call, arguments={}, arguments_text="")
+        return method, call, arguments
 
     def run_query(self, run: Callable[[], Any]) -> Any:
         """Call a function that only reads the state."""

@@ -86,6 +86,11 @@ class Node(NodeLifecycle):
         TypeError: ``machine`` is a class instead of an instance.
     """
 
+    @property
+    def has_proposals(self) -> bool:
+        """Whether callers on this member wait for the results of commands."""
+        return bool(self._proposals.pending)
+
     def prepare_command(self, command: bytes) -> bytes:
         """Check a command and return it as ``propose_batch`` takes it.
 
@@ -220,23 +225,26 @@ class Node(NodeLifecycle):
             ReadFailed: a linearizable query was not confirmed within ``timeout_s`` seconds.
             Halted, Stopped: this node answers no queries any more.
         """
-        if not self._running:
-            raise self._not_running()
         if type(consistency) is not Consistency:
             consistency = Consistency(consistency)
         if consistency is Consistency.LINEARIZABLE:
-            await self._reads.wait(timeout_s)
-            if self._timekeeper.is_starting:
-                await self._wait_for_time(timeout_s)
-            if self._admission.needs_setup:
-                await self._admission.wait_for_setup(timeout_s, ReadFailed)
+            await self.read_index(timeout_s)
         else:
-            self.check_state()
+            self.check_serializable()
         answer = self.group.machine.query(request)
-        if type(answer) is Future:
-            answer = asyncio.wrap_future(answer)
-        elif type(answer) is not PendingAnswer:
-            return answer
+        if type(answer) is Future or type(answer) is PendingAnswer:
+            return await self.wait_for_answer(answer, timeout_s)
+        return answer
+
+    def check_serializable(self) -> None:
+        """Raise the error of a serializable query if this member answers none now."""
+        if not self._running:
+            raise self._not_running()
+        self.check_state()
+
+    async def wait_for_answer(self, future: Future[Any] | PendingAnswer, timeout_s: float) -> Any:
+        """Return the answer to a query for which the machine has returned a future."""
+        answer = asyncio.wrap_future(future)
         deadline = self._deadlines.add(timeout_s, answer.cancel)
         try:
             return await answer

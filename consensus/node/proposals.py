@@ -143,10 +143,11 @@ class ProposalQueue:
         try:
             await batch.complete
         finally:
-            for sequence in sequences[1:]:
+            for sequence in sequences:
                 del self.pending[sequence]
-            timeout.finished += len(sequences) - 1
-            self.remove(sequences[0], timeout)
+            timeout.finished += len(sequences)
+            if timeout.deadline is not None and timeout.finished == len(timeout.sequences):
+                timeout.deadline.cancel()
         return [*map(batch.outcomes.__getitem__, sequences)]
 
     async def propose_vote(self, vote: bytes) -> None:

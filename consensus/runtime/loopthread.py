@@ -15,6 +15,7 @@ from typing import Any, Final, TypeVar
 from consensus.runtime import forksafety
 from consensus.runtime.portal import Portal
 from consensus.runtime.threads import Flag, in_thread, start_thread, under_gevent
+from consensus.runtime.turns import Turns
 
 T = TypeVar("T")
 
@@ -52,7 +53,7 @@ class LoopThread(Portal):
         if self.is_forked:
             return
         self.call_soon(self._closing.set)
-        if asyncio._get_running_loop() is self.loop:
+        if asyncio._get_running_loop() is self.loop or (self.turns and self.turns.is_own()):
             return
         if self._ended.wait(WAIT_IN_LOGGING_S if _inside_logging() else None):
             self._join()
@@ -61,6 +62,7 @@ class LoopThread(Portal):
 
     def forked(self) -> None:
         super().forked()
+        self.turns = None
         self._ended = Flag()
         self._ended.set()
 
@@ -70,6 +72,7 @@ class LoopThread(Portal):
             # the greenlets of this thread run.
             loop = asyncio.SelectorEventLoop() if under_gevent() else asyncio.new_event_loop()
             super().__init__(loop)
+            self.turns = Turns(loop)
             forksafety.detach_children(loop)
             self._run_in_pool = loop.run_in_executor
             vars(loop)["run_in_executor"] = self._run_in_executor
@@ -80,6 +83,7 @@ class LoopThread(Portal):
                 self.closed = True
                 self._refuse_jobs()
                 loop.run_until_complete(self._cancel_tasks())
+                self.turns.close()
                 loop.close()
         except BaseException as error:
             self._errors.append(error)

@@ -17,6 +17,7 @@ from typing import Any, Final, TypeVar, cast
 from consensus.errors import ConsensusError, Halted, OutcomeUnknown, Stopped
 from consensus.runtime import forksafety
 from consensus.runtime.threads import Waiter, new_waiter, thread_id
+from consensus.runtime.turns import Turns
 
 T = TypeVar("T")
 Loop = asyncio.AbstractEventLoop
@@ -66,6 +67,8 @@ class Portal:
     """The entry to ``loop`` for threads, greenlets and event loops, including ``loop`` itself."""
 
     closed_reason = "the event loop of the member or client has ended"
+    turns: Turns | None = None
+    """Only for a loop that runs nothing but the member or client."""
 
     def __init__(self, loop: Loop) -> None:
         self.loop = loop
@@ -81,9 +84,14 @@ class Portal:
         """Jobs do not inherit the context variables of a caller."""
         forksafety.notify_in_children(self)
 
+    @property
+    def has_jobs(self) -> bool:
+        """Whether jobs of other threads wait for their start."""
+        return bool(self._jobs)
+
     def wait(self, job: Job) -> None:
         """Start a job and block until it is finished."""
-        if asyncio._get_running_loop() is self.loop:
+        if asyncio._get_running_loop() is self.loop or (self.turns and self.turns.is_own()):
             job.refuse(RuntimeError(_WOULD_BLOCK))
             return
         job.waiter = waiter = new_waiter()
@@ -115,25 +123,13 @@ class Portal:
 
         If the loop ends first, it raises ``OutcomeUnknown``, or ``Stopped`` unless it ``writes``.
         """
-        job = _CoroutineJob(self, call, writes)
-        try:
-            self.wait(job)
-        except BaseException:
-            self.call_soon(job.cancel)
-            raise
-        return cast(T, job.outcome())
+        return cast(T, _CoroutineJob(self, call, writes).run())
 
     async def run_async(self, call: Coroutine[Any, Any, T], *, writes: bool = True) -> T:
         """Run a coroutine from any event loop."""
         if asyncio.get_running_loop() is self.loop and not self.closed:
             return await call
-        job = _CoroutineJob(self, call, writes)
-        try:
-            await self.wait_async(job)
-        except asyncio.CancelledError:
-            self.call_soon(job.cancel)
-            raise
-        return cast(T, job.outcome())
+        return cast(T, await _CoroutineJob(self, call, writes).run_async())
 
     def call_soon(self, function: Callable[[], object]) -> None:
         """Call a function in the loop, unless the portal is closed by then."""
@@ -228,40 +224,71 @@ _inherited: list[Portal] = []
 """Portals of the parent process. Freeing them would run the cleanup of the parent's tasks."""
 
 
-class _CoroutineJob(Job):
-    def __init__(self, portal: Portal, call: Coroutine[Any, Any, Any], writes: bool) -> None:
-        super().__init__()
-        self._writes = writes
-        self._portal = portal
-        self._call = call
-        self._task: asyncio.Task[Any] | None = None
+class TaskJob(Job):
+    """A job that can continue in a task, which an interrupt of its caller cancels."""
 
-    def start(self) -> None:
+    portal: Portal
+    writes = True
+    _task: asyncio.Task[Any] | None = None
+
+    def run(self) -> Any:
+        """Start the job, and block until its result is known."""
+        try:
+            self.portal.wait(self)
+        except BaseException:
+            self.portal.call_soon(self._cancel)
+            raise
+        return self.outcome()
+
+    async def run_async(self) -> Any:
+        """Like ``run``, from the running event loop."""
+        try:
+            await self.portal.wait_async(self)
+        except asyncio.CancelledError:
+            self.portal.call_soon(self._cancel)
+            raise
+        return self.outcome()
+
+    def begin(self, call: Coroutine[Any, Any, Any]) -> asyncio.Task[Any] | None:
+        """Let a coroutine compute the outcome, unless the caller no longer waits."""
         if self.abandoned:
-            self._call.close()
+            call.close()
         else:
-            self._task = self._portal.spawn(self._call)
-            self._task.add_done_callback(self._done)
+            self._task = self.portal.spawn(call)
+            self._task.add_done_callback(self.end)
+        return self._task
 
-    def refuse(self, error: BaseException) -> None:
-        self._call.close()
-        self.error = error
-
-    def cancel(self) -> None:
-        if self._task is not None:
-            self._task.cancel()
-
-    def _done(self, task: asyncio.Task[Any]) -> None:
+    def end(self, task: asyncio.Task[Any]) -> None:
+        """Finish the job with the outcome of a task."""
         if task.cancelled():
-            kind = OutcomeUnknown if self._writes else Stopped
-            closed = kind(f"the call was interrupted: {self._portal.closed_reason}")
-            self.error = closed if self._portal.closed else CancelledError()
+            kind = OutcomeUnknown if self.writes else Stopped
+            closed = kind(f"the call was interrupted: {self.portal.closed_reason}")
+            self.error = closed if self.portal.closed else CancelledError()
         elif (error := task.exception()) is not None:
             self.error = error
         else:
             self.result = task.result()
         self._task = None
-        self._portal._finish_soon(self)
+        self.portal._finish_soon(self)
+
+    def _cancel(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+
+
+class _CoroutineJob(TaskJob):
+    def __init__(self, portal: Portal, call: Coroutine[Any, Any, Any], writes: bool) -> None:
+        super().__init__()
+        self.writes = writes
+        self.portal = portal
+        self._call = call
+
+    def start(self) -> None:
+        self.begin(self._call)
+
+    def refuse(self, error: BaseException) -> None:
+        self._call.close()
+        self.error = error
 
 
 def _resolve(futures: list[asyncio.Future[None]]) -> None:

@@ -6,9 +6,10 @@ import shutil
 import sqlite3
 import tempfile
 import weakref
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from contextvars import Context
+from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar, Final, Self, cast
 
@@ -21,7 +22,7 @@ from statemachines.sqlite.directory import Directory
 from statemachines.sqlite.errors import is_statement_error
 from statemachines.sqlite.hashing import combined
 from statemachines.sqlite.migrations import Migrations, command_name
-from statemachines.sqlite.scopes import CURRENT, CommandScope, QueryScope, Scope
+from statemachines.sqlite.scopes import CURRENT, CommandScope, QueryScope, Scope, StatementScope
 from statemachines.sqlite.session import SessionSettings
 from statemachines.sqlite.store import Store
 
@@ -237,6 +238,9 @@ class SqliteMachine(DurableMethodMachine):
             directory.close()
 
 
+_NO_FUNCTIONS: Final = vars(SqliteMachine)["define_functions"].__func__
+
+
 def scope_of(machine: SqliteMachine) -> Scope:
     """Return the running command or query of a machine."""
     scope = CURRENT.get()
@@ -246,6 +250,18 @@ def scope_of(machine: SqliteMachine) -> Scope:
             "class attribute `migrations`"
         )
     return scope
+
+
+def quick_scope(machine: SqliteMachine) -> Callable[[Callable[[], Any]], Any] | None:
+    """Return the result of ``quick_query`` for a query that consists of one statement."""
+    store = _opened_store(machine)
+    # SQLite cannot interrupt a function of the user.
+    if store is None or getattr(machine.define_functions, "__func__", None) is not _NO_FUNCTIONS:
+        return None
+    scope = StatementScope(machine, store, machine._raftyard_sqlite.migrations)
+    return lambda query: store.quick_reads.run(
+        partial(scope.run, query), store.writer.schema_changes
+    )
 
 
 def _migration_command(number: int) -> Any:

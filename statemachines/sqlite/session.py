@@ -218,7 +218,13 @@ class Reader(Session):
             self._times = TimeFunctions(self._raw, None, context.now)
 
     def begin(self, schema_changes: int) -> None:
-        """Begin a query. All its statements see the same state.
+        """Begin a query. All its statements see the same state."""
+        self.prepare(schema_changes)
+        self.run("BEGIN")
+        self.restart_timeout()
+
+    def prepare(self, schema_changes: int) -> None:
+        """Forget the last query.
 
         Args:
             schema_changes: see ``Writer``. SQLite notices a new schema only in statements that read
@@ -228,8 +234,6 @@ class Reader(Session):
         if schema_changes != self._schema_changes:
             self.run("PRAGMA writable_schema = RESET")
             self._schema_changes = schema_changes
-        self.run("BEGIN")
-        self.restart_timeout()
 
     def restart_timeout(self) -> None:
         self._deadline_s = time.monotonic() + self.settings.query_timeout_s

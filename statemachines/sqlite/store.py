@@ -17,6 +17,7 @@ from statemachines.sqlite.batches import Batches
 from statemachines.sqlite.errors import storage_errors
 from statemachines.sqlite.hashing import hash_tables
 from statemachines.sqlite.pages import Files, PageSnapshot
+from statemachines.sqlite.quick import QuickReads
 from statemachines.sqlite.readers import OPEN_MAX, OpenRead, OpenReads
 from statemachines.sqlite.session import Reader, SessionSettings, connect
 from statemachines.sqlite.writer import Writer
@@ -68,6 +69,7 @@ class Store:
         self._readers: list[Reader] = []
         self._idle_readers: list[Reader] = []
         self.open_reads = OpenReads()
+        self.quick_reads = QuickReads(path, settings)
         self._long_reads: set[sqlite3.Connection] = set()
         self._snapshots: set[StateSnapshot] = set()
         self._checkpoint: Future[None] | None = None
@@ -283,6 +285,7 @@ class Store:
             self._users -= 1
             if self._users:
                 return
+        self.quick_reads.close()
         for session in [*self._readers, self.writer]:
             session.close()
         self._files.close()

@@ -13,5 +13,5 @@ def test_every_row_has_a_figure_of_raftyard():
     command += ["--checkout=."]
     output = subprocess.check_output(command, text=True, timeout=110)
     _, _, *rows = (line.split(" | ") for line in output.splitlines() if line.startswith("|"))
-    assert len(rows) == 14
+    assert len(rows) == 20
     assert all(int(row[1].replace(",", "")) > 0 for row in rows)

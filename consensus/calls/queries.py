@@ -1,0 +1,203 @@
+"""Takes the queries of other threads and event loops to the member of this process.
+
+Passing a query between threads costs more than running it. So a blocking, serializable query runs
+in its caller's thread if it can. Other queries that arrive together share one task and one
+confirmation. A query that fails or takes long there continues in a task of its own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future
+from functools import partial
+from time import monotonic
+from typing import Any, Final
+
+from consensus.calls.links import REBUILDING, NodeLink
+from consensus.calls.options import CallOptions
+from consensus.calls.retries import Retry
+from consensus.errors import ConsensusError, Halted, ReadFailed, Stopped
+from consensus.machines.query_threads import CHECK_S, PendingAnswer
+from consensus.machines.quick_queries import Answer, begin_quick_query
+from consensus.node.node import Node
+from consensus.runtime.portal import Portal, TaskJob
+from consensus.types import Consistency
+
+BATCH_QUERIES_MAX: Final = 1000
+PATIENCE_S: Final = 2 * CHECK_S
+"""The queries of a batch get their own tasks if none of them is answered for this time."""
+LENT_S_MAX: Final = 0.0004
+"""The time for which callers run queries between two iterations of the member's event loop. While
+commands are on their way, they run only one."""
+WASTED_SHARE: Final = 0.05
+"""The part of the time that attempts without an answer may take in the threads of callers."""
+
+Read = Callable[[bytes, CallOptions, Retry | None], Coroutine[Any, Any, Any]]
+"""Makes the attempts of one query."""
+_Kind = tuple[bool, float]
+"""What the queries of a batch share: whether they are linearizable, and their timeout."""
+_Batch = dict["PendingQuery", Any]
+"""The unfinished queries, each with what the machine has returned for it."""
+
+
+class PendingQuery(TaskJob):
+    """A query on its way. ``request`` begins with the name of its machine."""
+
+    writes = False
+
+    def __init__(self, queries: MemberQueries, request: bytes, options: CallOptions) -> None:
+        self.waiter = self.future = self.error = None  # as in ``TaskJob``, without a call
+        self.interrupted = False
+        self.portal = queries._portal
+        self._queries = queries
+        self.request = request
+        self.options = options
+
+    def start(self) -> None:
+        self._queries.add(self)
+
+
+class MemberQueries:
+    """The queries to the node of ``link``, whose event loop is that of ``portal``."""
+
+    def __init__(self, link: NodeLink, portal: Portal, read: Read) -> None:
+        self._portal = portal
+        self._link = link
+        self._read = read
+        self._open_batches: dict[_Kind, _Batch] = {}
+        self._next_attempt_s = 0.0
+
+    def addressed(self, target: tuple[str, bytes, bool], request: bytes) -> bytes:
+        """Return a request with the name of its ``Target``."""
+        name, prefix, is_default = target
+        return request if is_default and name not in self._link.machines() else prefix + request
+
+    def answer_here(self, request: bytes, timeout_s: float) -> Answer:
+        """Return the answer to a serializable query from the calling thread, or nothing."""
+        turns, began_s = self._portal.turns, monotonic()
+        if turns is None or self._portal.closed or began_s < self._next_attempt_s:
+            return ()
+        lent_s_max = 0 if self._link.node.has_proposals or self._portal.has_jobs else LENT_S_MAX
+        if (begun := turns.borrow(lent_s_max, self._begin_here, request)) is None:
+            return ()
+        answer = begun() if callable(begun) else begun
+        took_s = monotonic() - began_s
+        if answer:
+            self._link.stats.queries.observe(took_s)
+        else:
+            self._next_attempt_s = began_s + took_s / WASTED_SHARE
+        if took_s > timeout_s and callable(begun):
+            raise ReadFailed(f"the query did not end within {timeout_s:g} s")
+        return answer
+
+    def _begin_here(self, request: bytes) -> Answer | Callable[[], Answer] | None:
+        node = self._link.node
+        try:
+            if self._link.restarting or not node.group.deduplicates:
+                return None
+            node.check_serializable()
+            return begin_quick_query(*node.group.machine.route_query(request))
+        except ConsensusError:
+            return None
+
+    def add(self, query: PendingQuery) -> None:
+        """Add a query to the batch that runs in the next iteration of the event loop."""
+        options = query.options
+        kind = options.consistency is Consistency.LINEARIZABLE, options.timeout_s
+        batch = self._open_batches.get(kind)
+        if batch is None and not self._portal.has_jobs:
+            query.begin(self._read(query.request, options, None))
+            return
+        if batch is None or len(batch) >= BATCH_QUERIES_MAX:
+            batch = self._open_batches[kind] = {}
+            task = self._portal.spawn(self._answer(kind, batch, options))
+            task.add_done_callback(partial(self._end, batch))
+        batch[query] = None
+
+    async def _answer(self, kind: _Kind, batch: _Batch, options: CallOptions) -> None:
+        if self._open_batches.get(kind) is batch:
+            del self._open_batches[kind]
+        node, retry = self._link.node, Retry(options.timeout_s)
+        try:
+            if self._link.restarting:
+                raise ReadFailed(REBUILDING)
+            if options.consistency is Consistency.LINEARIZABLE:
+                await node.read_index(retry.left_s)
+            else:
+                node.check_serializable()
+        except Exception as error:
+            for query in [*batch]:
+                self._fail(batch, query, error, retry)
+            return
+        run = node.group.machine.query
+        for query in [*batch]:
+            try:
+                batch[query] = None if query.abandoned else run(query.request)
+            except Exception as error:
+                self._fail(batch, query, error, retry)
+        self._finish_answered(batch, retry)
+        while batch and monotonic() + PATIENCE_S < retry.began_s + options.timeout_s:
+            if type(last := next(reversed(batch.values()))) is PendingAnswer:
+                await asyncio.wait([last], timeout=PATIENCE_S)
+            if not self._finish_answered(batch, retry):
+                break
+        while batch:
+            query = next(iter(batch))
+            answer = batch.pop(query)
+            if task := query.begin(self._wait_for(query, node, answer, retry)):
+                task.add_done_callback(partial(_cancel, answer))
+            else:
+                answer.cancel()
+
+    def _finish_answered(self, batch: _Batch, retry: Retry) -> bool:
+        """Remove the queries that have an answer from a batch; return whether there are any."""
+        finished = []
+        for query, answer in batch.items():
+            if type(answer) is PendingAnswer and answer.done() and not answer.exception():
+                query.result = answer.result()
+            elif type(answer) is PendingAnswer or type(answer) is Future:
+                continue
+            else:
+                query.result = answer
+            finished.append(query)
+        for query in finished:
+            del batch[query]
+        self._link.stats.queries.observe(monotonic() - retry.began_s, len(finished))
+        self._portal.finish(finished)
+        return bool(finished)
+
+    def _fail(self, batch: _Batch, query: PendingQuery, error: Exception, retry: Retry) -> None:
+        del batch[query]
+        if _is_repeated(error, retry):
+            query.begin(self._read(query.request, query.options, retry))
+        else:
+            query.error = error
+            self._link.stats.queries.observe(monotonic() - retry.began_s)
+            self._portal.finish([query])
+
+    async def _wait_for(self, query: PendingQuery, node: Node, answer: Any, retry: Retry) -> Any:
+        try:
+            return await node.wait_for_answer(answer, retry.left_s)
+        except Exception as error:
+            if not _is_repeated(error, retry):
+                raise
+        finally:
+            self._link.stats.queries.observe(monotonic() - retry.began_s)
+        return await self._read(query.request, query.options, retry)
+
+    def _end(self, batch: _Batch, task: asyncio.Task[None]) -> None:
+        """Answer the callers of a batch whose task was cancelled."""
+        for query, answer in batch.items():
+            if type(answer) is PendingAnswer:
+                answer.cancel()
+            query.end(task)
+
+
+def _is_repeated(error: Exception, retry: Retry) -> bool:
+    """A node that has ended may be replaced. If it is not, the repetition has the same error."""
+    return isinstance(error, Halted | Stopped) or retry.allows(error)
+
+
+def _cancel(answer: PendingAnswer | Future[Any], _: object) -> None:
+    answer.cancel()
