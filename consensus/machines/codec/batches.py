@@ -5,15 +5,18 @@ The division depends on values only, which lets hashes rely on it.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from inspect import isfunction
 from itertools import chain, islice
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import attrs
 
 from consensus.machines.codec import registry
 from consensus.machines.codec.children import CONTAINERS, Siblings, children_of, grouped
+from consensus.machines.codec.columns import SHARED
 from consensus.machines.codec.models import generic_origin
+from consensus.machines.codec.records import layout_of
 from consensus.machines.codec.table import Table
 from consensus.machines.codec.values import SCALARS, ValueCodec
 
@@ -25,12 +28,20 @@ _LAYERS_MAX: Final = 12
 _PLAIN: Final = SCALARS | {list, dict}
 
 
+class Layer(NamedTuple):
+    """The objects at one depth."""
+
+    objects: list[Any]
+    types: list[type]
+    """The stored type of every object."""
+    groups: list[Siblings]
+
+
 @attrs.define
 class ValueBatch:
     """Some values and everything that they contain."""
 
-    layers: list[tuple[list[type], list[Siblings]]] = attrs.Factory(list)
-    """For each depth, the stored type of every object, and the groups."""
+    layers: list[Layer] = attrs.Factory(list)
     types: set[type] = attrs.Factory(set)
     weight: int = 0
     has_skipped: bool = False
@@ -38,30 +49,51 @@ class ValueBatch:
     def add_layer(self, objects: list[Any], codec: ValueCodec) -> list[Siblings]:
         """Add the objects of the next depth, and return their groups."""
         types = list(map(type, objects))
-        self.types.update(types)
-        if not codec.exact or (codec.canonical and not self.types <= _PLAIN):
-            stored = {kind: _grouped_type(kind, codec) for kind in self.types}
-            if any(kind is not other for kind, other in stored.items()):
+        groups = grouped(objects, types)
+        kinds = [group.kind for group in groups]
+        self.types.update(kinds)
+        if not codec.exact or (codec.canonical and not _PLAIN.issuperset(kinds)):
+            stored = {kind: _grouped_type(kind, codec) for kind in kinds}
+            if kinds != list(stored.values()):
                 types = list(map(stored.__getitem__, types))
-        groups = list(grouped(objects, types))
-        self.layers.append((types, groups))
+                groups = grouped(objects, types)
+        self.layers.append(Layer(objects, types, groups))
         return groups
 
     def contains_any(self, objects: Mapping[int, Any]) -> bool:
         """Return whether one of ``objects``, which are listed by ``id``, is in the batch."""
-        return bool(objects) and any(_has_any(groups, objects) for _, groups in self.layers)
+        return bool(objects) and any(_has_any(each.groups, objects) for each in self.layers)
+
+    def columns(self, names: Collection[str]) -> dict[str, tuple[list[Any], set[type]]] | None:
+        """Return each attribute's values and their types, if all values have these attributes."""
+        (kind, records, found), *others = self.layers[0].groups
+        if others or len(self.layers) < 2 or found.count(found[0]) != len(records):
+            return None
+        order, (children, types, _) = found[0].split(","), self.layers[1]
+        has_getters = layout_of(kind).managed.intersection(order) or isfunction(
+            kind.__getattribute__
+        )
+        if (
+            sorted(order) != sorted(names)
+            or len(children) != len(order) * len(records)  # a name contains a comma
+            or (has_getters and kind.__dictoffset__)  # they may return other than stored values
+            or SHARED in order
+        ):
+            return None
+        places = {name: slice(order.index(name), None, len(order)) for name in names}
+        return {name: (children[place], set(types[place])) for name, place in places.items()}
 
     def inside(self) -> ValueBatch:
         """Return the batch of the objects in the values, for an exact codec."""
-        types = {group.kind for _, groups in self.layers[1:] for group in groups}
+        types = {group.kind for layer in self.layers[1:] for group in layer.groups}
         return ValueBatch(self.layers[1:], types)
 
     def is_plain(self, codec: ValueCodec) -> bool:
         """Return whether the batch needs no tags."""
         return self.types <= _PLAIN and all(
             codec.are_names(chain.from_iterable(group.objects))
-            for _, groups in self.layers
-            for group in groups
+            for layer in self.layers
+            for group in layer.groups
             if group.kind is dict
         )
 

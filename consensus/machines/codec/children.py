@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import contextlib
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Iterable, Iterator
-from itertools import chain, islice
+from collections.abc import Iterable
+from itertools import chain, compress, cycle, islice
 from operator import attrgetter, itemgetter, methodcaller
 from typing import Any, Final, NamedTuple
 
@@ -20,6 +20,7 @@ MAPPINGS: Final = frozenset({dict, OrderedDict, Counter, defaultdict})
 CONTAINERS: Final = MAPPINGS | {list, tuple, deque, *SETS}
 
 _END_ITEMS: Final = 16
+_PERIOD_MAX: Final = 32
 _flatten: Final = chain.from_iterable
 
 
@@ -37,14 +38,35 @@ def has_children(kind: type, codec: ValueCodec) -> bool:
     return kind in CONTAINERS or bool((form := codec.form_of(kind)) and form.has_children)
 
 
-def grouped(objects: list[Any], types: list[type]) -> Iterator[Siblings]:
-    """Yield the objects by type, in the order in which the types first occur."""
+def grouped(objects: list[Any], types: list[type]) -> list[Siblings]:
+    """Return the objects by type, in the order in which the types first occur."""
+    if pattern := _repeated_types(types):
+        kinds = dict.fromkeys(pattern)
+        return [Siblings(kind, _select(objects, pattern, kind), []) for kind in kinds]
     groups: dict[type, list[Any]] = {kind: [] for kind in dict.fromkeys(types)}
-    if len(groups) == 1:
-        groups[types[0]] = objects
-    else:
-        deque(map(list.append, map(groups.__getitem__, types), objects), maxlen=0)
-    return (Siblings(kind, members, []) for kind, members in groups.items())
+    deque(map(list.append, map(groups.__getitem__, types), objects), maxlen=0)
+    return [Siblings(kind, members, []) for kind, members in groups.items()]
+
+
+def _repeated_types(types: list[type]) -> list[type]:
+    """Return the first types if the others repeat them, as in the attributes of similar records."""
+    if types and types[-1] is types[0] and types.count(types[0]) == len(types):
+        return types[:1]
+    first = types[: 2 * _PERIOD_MAX]
+    for period in range(2, len(first) // 2 + 1):
+        if first[period] is first[0] and first[period:] == first[:-period]:
+            expected = first[:period] * (len(types) // period)
+            expected += first[: len(types) % period]
+            return first[:period] if types == expected else []
+    return []
+
+
+def _select(objects: list[Any], pattern: list[type], kind: type) -> list[Any]:
+    if len(pattern) == 1:
+        return objects
+    if pattern.count(kind) == 1:
+        return objects[pattern.index(kind) :: len(pattern)]
+    return list(compress(objects, cycle([each is kind for each in pattern])))
 
 
 def children_of(group: Siblings, codec: ValueCodec) -> Iterable[Any]:

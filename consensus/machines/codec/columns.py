@@ -12,34 +12,11 @@ A column ``__shared__`` has the number of each record that is in several places,
 from __future__ import annotations
 
 from collections.abc import Callable
-from operator import attrgetter, itemgetter
 from typing import Any, Final
 
-from consensus.machines.codec.records import layout_of
 from consensus.machines.codec.references import ReadObjects
 
 SHARED: Final = "__shared__"
-
-
-def columns_of(
-    records: list[Any], split: Callable[[Any], tuple[str, Any]]
-) -> tuple[str, dict[str, list[Any]]] | None:
-    """Return the tag and the columns of records; None unless all have the same attributes."""
-    kind = type(records[0])
-    layout = layout_of(kind)
-    tag, first = split(records[0])
-    is_special = layout.other_slots or layout.stored_names or layout.caches.intersection(first)
-    if is_special or not first or set(map(type, records)) != {kind}:
-        return None
-    getter: Any = attrgetter
-    if kind.__dictoffset__:
-        getter, records = itemgetter, list(map(vars, records))
-        if layout.managed.intersection(first) or set(map(len, records)) != {len(first)}:
-            return None
-    try:
-        return f"columns {tag}", {name: list(map(getter(name), records)) for name in first}
-    except (AttributeError, KeyError):
-        return None
 
 
 def contents_of(columns: Any) -> list[tuple[int | None, Any]]:

@@ -5,9 +5,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import enum
-from collections.abc import Callable
+import marshal
+import pickle
+from collections.abc import Callable, Set
+from functools import partial
 from typing import Any, Final
 
 from consensus.machines.codec import records
@@ -26,6 +30,34 @@ from consensus.machines.codec.values import SCALARS, SETS, ValueCodec
 CLASSLESS_CODEC: Final = ValueCodec(level=Level.TAGGED_2)
 """Knows the types that are copied and compared here. Ordinary objects are left to the caller."""
 _COMPARING_CODEC: Final = ValueCodec(level=Level.TAGGED_2, canonical=True)
+
+_CONSTANTS: Final = SCALARS | CONVERSIONS.keys() - CONTAINERS - {bytearray}
+_MARSHALLED: Final = SCALARS | {bytes, tuple, list, dict, *SETS}
+_MARSHAL_VERSION: Final = 2
+"""Later versions spend most of their time on finding repeated objects."""
+
+
+def is_constant(kind: type) -> bool:
+    """Return whether instances of a supported type contain nothing that can change."""
+    return kind in _CONSTANTS or issubclass(kind, enum.Enum)
+
+
+def frozen_copy(items: Any, types: Set[type], codec: ValueCodec) -> Callable[[], Any] | None:
+    """Return a function that returns the present content of a container, or None.
+
+    Args:
+        items: a list or dictionary that nothing else refers to.
+        types: the types of all objects in its values.
+        codec: knows the classes.
+    """
+    if all(map(is_constant, types)):
+        return lambda: items
+    with contextlib.suppress(Exception):  # such as an instance of a local class
+        if types <= _MARSHALLED:
+            return partial(marshal.loads, marshal.dumps(items, _MARSHAL_VERSION))
+        if all(survives_pickle(kind, codec) for kind in types):
+            return partial(pickle.loads, pickle.dumps(items, pickle.HIGHEST_PROTOCOL))
+    return None
 
 
 def survives_pickle(kind: Any, codec: ValueCodec) -> bool:

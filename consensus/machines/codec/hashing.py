@@ -4,27 +4,32 @@ A hash covers types, values and the order of dictionaries. It does not cover wha
 correct members: the order of sets and of attributes, cached properties, and whether equal objects
 are one object (a module's constant in the state is a copy after a restore). Only in an attribute
 with an object that contains itself does it matter which mutable objects are one object.
+
+The state must not change while its objects are collected. Their texts are made and hashed later.
 """
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 from collections import defaultdict, deque
-from collections.abc import Generator, Iterable
-from datetime import datetime
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from datetime import date, datetime, timedelta
+from decimal import Decimal
+from functools import partial
 from itertools import islice
 from typing import Any, Final
 from uuid import UUID
 
 from consensus.machines.codec import registry
-from consensus.machines.codec.batches import ValueBatch, batches_of
+from consensus.machines.codec.batches import Layer, ValueBatch, batches_of
 from consensus.machines.codec.children import CONTAINERS, Siblings, children_of, has_children
 from consensus.machines.codec.conversions import is_fixed_zone
 from consensus.machines.codec.errors import in_state
 from consensus.machines.codec.records import UNCHANGED, UNSET, caches_of
 from consensus.machines.codec.sharing import is_mutable
 from consensus.machines.codec.table import Table
-from consensus.machines.codec.values import SCALARS, SETS, ValueCodec
+from consensus.machines.codec.values import SCALARS, SETS, ValueCodec, no_garbage_collection
 
 WHOLE_STATE: Final = "state"
 """The only part of a state that is not a dictionary of attributes."""
@@ -33,18 +38,61 @@ _ATTRIBUTES_MAX: Final = 256
 _GRAPH_OBJECTS: Final = 500
 _SET_ITEMS: Final = 500
 _CHARACTERS: Final = 256 * 1024
+_DEFERRED: Final = SCALARS | {bytes, date, timedelta, Decimal, UUID}
+"""Types whose instances cannot change, and can all be encoded."""
 
-_Work = Generator[list[Any], bytes, bytes]
+_Text = Callable[[], bytes]
+"""Returns some input of a digest. The result does not depend on later changes of the state."""
+
+
+class _Digest:
+    """A digest whose input is computed later."""
+
+    def __init__(self, *texts: _Text) -> None:
+        self.inputs = deque([list(texts)])
+        """The texts of each step."""
+        self.sha = hashlib.sha256()
+
+
+_Work = Generator[list[Any], _Digest, _Digest]
 """Yields an empty list after a step, or a list with a large value to receive its digest."""
 
 
+class DeferredHashes(Mapping[str, bytes]):
+    """The hashes of a state that may have changed since. Reading one runs all ``steps``."""
+
+    def __init__(self, by_name: dict[str, _Digest], unfinished: deque[_Digest]) -> None:
+        self._by_name = by_name
+        self._unfinished = unfinished
+
+    def steps(self) -> Iterator[None]:
+        """Do the remaining work in steps of a few milliseconds."""
+        while self._unfinished:
+            if (digest := self._unfinished[0]).inputs:
+                digest.sha.update(b"".join(text() for text in digest.inputs.popleft()))
+                yield
+            else:
+                self._unfinished.popleft()
+
+    def __getitem__(self, name: str) -> bytes:
+        deque(self.steps(), maxlen=0)
+        return self._by_name[name].sha.digest()
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._by_name)
+
+    def __len__(self) -> int:
+        return len(self._by_name)
+
+
 def hash_steps(
-    state: Any, codec: ValueCodec, *, attributes: bool = True
-) -> Generator[None, None, dict[str, bytes]]:
+    state: Any, codec: ValueCodec, *, attributes: bool = True, defer: bool = False
+) -> Generator[None, None, Mapping[str, bytes]]:
     """Return the hash of each attribute, after steps of a few milliseconds.
 
     The state must not change meanwhile. With ``attributes=False`` its keys are data, which must
-    not appear in reports.
+    not appear in reports. With ``defer`` most of the work is left to ``DeferredHashes``,
+    and the caller must finish or close the steps, because they suspend garbage collection.
 
     Raises:
         TypeError: the state cannot be stored.
@@ -61,23 +109,41 @@ def hash_steps(
             parts = {WHOLE_STATE: parts}
     options: dict[str, Any] = {"exact": codec.exact, "keeps_supported": codec.keeps_supported}
     hasher = _StateHasher(ValueCodec(codec.classes, canonical=True, **options), codec.owner)
-    hashes = {}
-    for name, value in parts.items():
-        with in_state(f".{name}"):
-            hashes[name] = yield from hasher.digest(value)
-    return hashes
+    digests = {}
+    # Reading the attributes of new records creates their dictionaries, which would cause full
+    # collections while commands wait.
+    with no_garbage_collection() if defer else contextlib.nullcontext():
+        for name, value in parts.items():
+            with in_state(f".{name}"):
+                digests[name] = yield from hasher.digest(value)
+    hashes = DeferredHashes(digests, hasher.finished)
+    if not defer:
+        yield from hashes.steps()
+    return hashes if defer else dict(hashes)
+
+
+def _now(data: bytes) -> _Text:
+    return lambda: data
+
+
+def _layer_bytes(types: list[type], kinds: list[type]) -> bytes:
+    numbers = {kind: chr(number) for number, kind in enumerate(kinds)}
+    order = "".join(map(numbers.__getitem__, types)) if len(kinds) > 1 else ""
+    return f"/{len(types)}:{order}".encode()
 
 
 class _StateHasher:
     def __init__(self, codec: ValueCodec, owner: dict[int, Any]) -> None:
         self._codec = codec
         self._owner = owner
-        self._large: dict[int, tuple[Any, bytes]] = {}
-        """Large values by ``id``, each with its digest, which is empty while it is computed."""
+        self._large: dict[int, tuple[Any, _Digest | None]] = {}
+        """Large values by ``id``, each with its digest, which is None while it is visited."""
+        self.finished: deque[_Digest] = deque()
+        """The digests whose objects are collected, each after those that it contains."""
 
-    def digest(self, value: Any) -> Generator[None, None, bytes]:
+    def digest(self, value: Any) -> Generator[None, None, _Digest]:
         """Return the digest of a value of any depth."""
-        stack: list[tuple[Any, _Work]] = [(None, self._sequence(b"", [value]))]
+        stack: list[tuple[Any, _Work]] = [(None, self._sequence(_Digest(), [value]))]
         answer: Any = None
         while stack:
             try:
@@ -85,6 +151,7 @@ class _StateHasher:
             except StopIteration as done:
                 finished, answer = stack.pop()[0], done.value
                 self._large[id(finished)] = finished, answer
+                self.finished.append(answer)
                 continue
             answer = None
             if request and id(request[0]) in self._large:
@@ -92,14 +159,14 @@ class _StateHasher:
                     self._large.clear()
                     return (yield from self._graph_digest(value))
             elif request:
-                self._large[id(request[0])] = request[0], b""
+                self._large[id(request[0])] = request[0], None
                 stack.append((request[0], self._large_value(request[0])))
             yield
-        return bytes(answer)
+        return self.finished[-1]
 
-    def _graph_digest(self, value: Any) -> Generator[None, None, bytes]:
+    def _graph_digest(self, value: Any) -> Generator[None, None, _Digest]:
         """Return the digest of a value with cycles. Each mutable object is visited once."""
-        digest, codec = hashlib.sha256(b"graph"), self._codec
+        digest, codec = _Digest(_now(b"graph")), self._codec
         seen = {key: (-1, machine) for key, machine in self._owner.items()}
         pending = deque([iter([value])])
         while pending:
@@ -119,13 +186,15 @@ class _StateHasher:
                     others.append((at, codec.text(each)))
             groups = (batch := ValueBatch()).add_layer(new, codec)
             pending += [iter(children_of(group, codec)) for group in groups]
-            digest.update(self._batch_bytes(batch) + repr(others).encode())
+            digest.inputs.append([*self._layer_texts(batch.layers), _now(repr(others).encode())])
             yield
-        return digest.digest()
+        self.finished.append(digest)
+        return digest
 
     def _large_value(self, value: Any) -> _Work:
         kind = self._codec.stored_type(type(value))
-        digest = hashlib.sha256(self._name(kind).encode())
+        digest = _Digest()
+        digest.sha.update(self._name(kind).encode())
         if kind in SETS:
             items, total = iter(value), 0
             while texts := list(map(self._codec.order_key, islice(items, _SET_ITEMS))):
@@ -133,37 +202,33 @@ class _StateHasher:
                     int.from_bytes(hashlib.sha256(text.encode()).digest()) for text in texts
                 )
                 yield []
-            digest.update(b"%x" % total)
+            digest.sha.update(b"%x" % total)
         elif kind in (str, bytes, bytearray):
             for start in range(0, len(value), _CHARACTERS):
                 part = value[start : start + _CHARACTERS]
-                digest.update(part.encode(errors="surrogatepass") if kind is str else part)
+                digest.sha.update(part.encode(errors="surrogatepass") if kind is str else part)
                 yield []
         else:
             group = Siblings(kind, [value], [])
             children = children_of(group, self._codec)
-            return (yield from self._sequence(self._group_bytes(group), children))
-        return digest.digest()
+            return (yield from self._sequence(_Digest(self._group_text(group)), children))
+        return digest
 
-    def _sequence(self, start: bytes, values: Iterable[Any]) -> _Work:
-        digest = hashlib.sha256(start)
+    def _sequence(self, digest: _Digest, values: Iterable[Any]) -> _Work:
         for items, batch in batches_of(values, self._codec, self._owner):
             if batch is None:
-                digest.update(b"#" + (yield items))
+                digest.inputs.append([_now(b"#"), (yield items).sha.digest])
             else:
-                digest.update(self._batch_bytes(batch))
+                digest.inputs.append(list(self._layer_texts(batch.layers)))
                 yield []
-        return digest.digest()
+        return digest
 
-    def _batch_bytes(self, batch: ValueBatch) -> bytes:
-        parts = []
-        for types, groups in batch.layers:
-            numbers = {group.kind: chr(number) for number, group in enumerate(groups)}
-            order = "".join(map(numbers.__getitem__, types)) if len(groups) > 1 else ""
-            parts += [f"/{len(types)}:{order}".encode(), *map(self._group_bytes, groups)]
-        return b"".join(parts)
+    def _layer_texts(self, layers: list[Layer]) -> Iterator[_Text]:
+        for _, types, groups in layers:
+            yield partial(_layer_bytes, types, [group.kind for group in groups])
+            yield from map(self._group_text, groups)
 
-    def _group_bytes(self, group: Siblings) -> bytes:
+    def _group_text(self, group: Siblings) -> _Text:
         """Describe the objects of a group, without what the next layer contains."""
         kind, objects, names = group
         facts: list[Any] = objects
@@ -179,12 +244,18 @@ class _StateHasher:
                 self._codec.classes.name_of(kind)  # raises the same error as a snapshot
         elif kind is Table:
             facts = [f"{self._codec.rows_of(each).digest:x}" for each in objects]
-        elif kind is UUID:
-            facts = [each.int for each in objects]
         elif kind is datetime:
             for zone in {type(each.tzinfo): each.tzinfo for each in objects}.values():
                 self._codec.text(zone)  # raises the same error as a snapshot
-            facts = [f"{each.isoformat()} {each.fold} {each.tzinfo}" for each in objects]
+        elif kind not in _DEFERRED:
+            return _now(self._group_bytes(kind, objects))
+        return partial(self._group_bytes, kind, facts)
+
+    def _group_bytes(self, kind: type, facts: list[Any]) -> bytes:
+        if kind is UUID:
+            facts = [each.int for each in facts]
+        elif kind is datetime:
+            facts = [f"{each.isoformat()} {each.fold} {each.tzinfo}" for each in facts]
         return f"{self._name(kind)}{self._codec.container_text(facts, None, '')}".encode()
 
     def _name(self, kind: type) -> str:

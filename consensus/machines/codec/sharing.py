@@ -8,6 +8,7 @@ from itertools import islice
 from sys import getrefcount
 from typing import Any, Final
 
+from consensus.machines.codec.batches import ValueBatch
 from consensus.machines.codec.children import Siblings, children_of, grouped, has_children
 from consensus.machines.codec.records import layout_of
 from consensus.machines.codec.table import Table
@@ -65,46 +66,57 @@ def may_be_shared(holder: dict[str, Any], name: str, codec: ValueCodec) -> bool:
     return False
 
 
-def find_shared(
-    state: Any, codec: ValueCodec, shared: dict[int, Any], types: set[type]
-) -> Iterator[int]:
-    """Add the shared mutable objects to ``shared``, by ``id``, and all classes to ``types``.
+class SharedObjects:
+    """Notes the objects of one state as they are visited, and finds those in several places."""
 
-    Yields the size of each step.
-    """
-    seen: dict[int, Any] = {}
-    constants: set[int] = set()
-    pending: list[Iterator[Any]] = [iter([state])]
-    while pending:
-        objects = list(islice(pending[-1], _STEP_OBJECTS))
-        if (visited := len(objects)) < _STEP_OBJECTS:
-            pending.pop()
-        kinds = set(map(type, objects))
-        stored = {kind: codec.stored_type(kind) for kind in kinds - SCALARS}
-        types.update(stored.values())
-        wanted = {
-            kind for kind in stored if kind in _MUTABLE_LEAVES or has_children(stored[kind], codec)
-        }
-        if wanted != kinds:
-            objects = [each for each in objects if type(each) in wanted] if wanted else []
-        if codec.classes.machine in wanted:
-            objects = [each for each in objects if id(each) not in codec.owner]
-        counts = _reference_counts(objects)
-        new = objects if max(counts, default=0) <= _ONE_PLACE else []
-        for count, each in zip(counts, objects, strict=True) if not new else ():
-            if count <= _ONE_PLACE:
-                new.append(each)
-            elif id(each) not in seen:
-                seen[id(each)] = each
-                new.append(each)
-            elif id(each) not in shared and id(each) not in constants:
-                if is_mutable(each, codec):
-                    shared[id(each)] = each
-                else:
-                    constants.add(id(each))
-        if len(wanted) == 1 and new:
-            groups: Iterable[Siblings] = [Siblings(stored[wanted.pop()], new, [])]
-        else:
-            groups = grouped(new, list(map(stored.__getitem__, map(type, new))))
-        pending += (iter(_children(group, codec)) for group in groups)
-        yield visited
+    def __init__(self, codec: ValueCodec) -> None:
+        self._codec = codec
+        self._seen: dict[int, Any] = {}
+        self._constants: set[int] = set()
+        self.found: dict[int, Any] = {}
+        """The mutable objects that were visited twice, by ``id``."""
+
+    def visit(self, value: Any) -> bool:
+        """Note one place of an object; return whether it is the first."""
+        if (key := id(value)) not in self._seen:
+            self._seen[key] = value
+            return True
+        if key not in self.found and key not in self._constants:
+            if is_mutable(value, self._codec):
+                self.found[key] = value
+            else:
+                self._constants.add(key)
+        return False
+
+    def visit_batch(self, batch: ValueBatch) -> None:
+        """Note all objects in a batch."""
+        for layer in batch.layers:
+            for group in layer.groups:
+                self._visit_group(group, layer.objects)
+
+    def search(self, state: Any) -> Iterator[int]:
+        """Visit a whole state. Yields the size of each step."""
+        codec = self._codec
+        pending: list[Iterator[Any]] = [iter([state])]
+        while pending:
+            objects = list(islice(pending[-1], _STEP_OBJECTS))
+            if (visited := len(objects)) < _STEP_OBJECTS:
+                pending.pop()
+            for kind, members, _ in grouped(objects, list(map(type, objects))):
+                if kind is codec.classes.machine:
+                    members[:] = [each for each in members if id(each) not in codec.owner]
+                stored = codec.stored_type(kind)
+                if new := self._visit_group(Siblings(stored, members, []), objects):
+                    pending.append(iter(_children(Siblings(stored, new, []), codec)))
+            yield visited
+
+    def _visit_group(self, group: Siblings, layer: list[Any]) -> list[Any]:
+        """Note a group of the objects in ``layer``; return the new ones that may be mutable."""
+        kind, objects, _ = group
+        if kind in SCALARS or not (kind in _MUTABLE_LEAVES or has_children(kind, self._codec)):
+            return []
+        counts, one_place = _reference_counts(objects), _ONE_PLACE + (objects is not layer)
+        if max(counts, default=0) <= one_place:
+            return objects
+        pairs = zip(counts, objects, strict=True)
+        return [each for count, each in pairs if count <= one_place or self.visit(each)]

@@ -1,22 +1,23 @@
 """Snapshots of a method machine's state, as JSON with tagged values (see ``values``).
 
-A snapshot is written in three stages, each in steps of a few milliseconds:
+A snapshot is written in two stages, each in steps of a few milliseconds:
 
-1. The objects that are in several places are found.
-2. The state is frozen: copied with ``pickle``, a batch of items at a time. A batch that ``pickle``
-   would not copy exactly is encoded at once. The state must not change before this has ended.
-3. The batches are encoded as JSON while later commands are applied.
+1. The state is frozen: copied, a batch of items at a time. A batch that cannot be copied quickly
+   and exactly is encoded at once. The state must not change before this has ended.
+2. The batches are encoded as JSON while later commands are applied.
+
+If the first stage meets a mutable object twice, it searches the state for all such objects and
+begins again, because the first place of each is written with a number.
 """
 
 from __future__ import annotations
 
 import contextlib
 import heapq
-import pickle
 import time
 import traceback
 from collections import deque
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Collection, Generator, Iterator
 from itertools import chain, islice
 from operator import itemgetter
 from typing import Any, Final
@@ -26,8 +27,7 @@ import attrs
 from consensus.errors import SnapshotFailed
 from consensus.machines.codec.batches import ValueBatch, batches_of
 from consensus.machines.codec.children import CONTAINERS
-from consensus.machines.codec.columns import columns_of
-from consensus.machines.codec.copying import survives_pickle
+from consensus.machines.codec.copying import frozen_copy, is_constant
 from consensus.machines.codec.errors import (
     ENDLESS,
     ITEM,
@@ -39,7 +39,7 @@ from consensus.machines.codec.errors import (
 from consensus.machines.codec.levels import TRAILERS, Level, level_of
 from consensus.machines.codec.reader import read_steps
 from consensus.machines.codec.references import References, tag_start
-from consensus.machines.codec.sharing import find_shared
+from consensus.machines.codec.sharing import SharedObjects
 from consensus.machines.codec.table import Rows, Table, mark_replicated
 from consensus.machines.codec.values import (
     SCALARS,
@@ -55,6 +55,10 @@ log = get_logger("consensus.methods")
 
 BATCH_BYTES: Final = 32 * 1024
 """Approximate size of the text that one step produces."""
+OBJECT_BYTES: Final = 8
+"""Approximate size of the text for each unit of a batch's weight."""
+STEP_BYTES_MIN: Final = 512
+"""A step of freezing continues while it has produced less, such as only brackets."""
 SORTED_ITEMS_MAX: Final = 1_000
 CHUNK_CHARACTERS: Final = 128 * 1024
 DEPTH_MAX: Final = 350
@@ -67,18 +71,15 @@ SLOW_FREEZE_S: Final = 0.1
 TABLE_ROWS_MIN: Final = 10_000
 """A table is suggested for a dictionary of this size, if commands have waited for that long."""
 
-_COLUMN: Final = "column"
-"""The last step of a path whose items are columns."""
-
 _Path = tuple[str, ...]
 
 
 @attrs.frozen(slots=True)
 class _Part:
-    """A part of the JSON text: either ``text``, or pickled items of a container."""
+    """A part of the JSON text: either ``text``, or frozen items of a container."""
 
     text: str = ""
-    items: bytes = b""
+    items: Callable[[], Any] | None = None
     is_plain: bool = False
     """Whether the items consist of JSON's types."""
     path: _Path = ()
@@ -88,9 +89,13 @@ class _Part:
     rows: Rows | None = None
     """The content of a table, which needs no copy."""
 
-    @property
-    def size(self) -> int:
-        return len(self.text) + len(self.items)
+
+_RESTART: Final = _Part()
+"""Says that the parts before it are void."""
+
+
+class _FoundShared(Exception):
+    """The state has an object in several places."""
 
 
 @contextlib.contextmanager
@@ -114,6 +119,9 @@ class _Encoder:
     def __init__(self, codec: ValueCodec) -> None:
         self._codec = codec
         self._references = References(codec.empty_text, codec.owner)
+        self._visited: SharedObjects | None = None
+        """The objects so far, while the state is assumed to share none."""
+        self._types: set[type] = set()
         self._is_compact = self._may_defer = False
         self._converted = 0
         """The number of objects around the current one whose content a function will read."""
@@ -135,7 +143,7 @@ class _Encoder:
     def _text(self, part: _Part) -> str:
         text = part.text
         if part.items:
-            items = pickle.loads(part.items)
+            items = part.items()
             if part.is_plain:
                 with contextlib.suppress(ValueError):  # an integer with too many digits
                     return dumps_json(items)[1:-1]
@@ -146,27 +154,49 @@ class _Encoder:
 
     def freeze(self, state: Any, attributes: bool, share: bool) -> Iterator[_Part]:
         """Freeze a state part by part. The texts of all parts together are its JSON."""
-        if share:
-            types: set[type] = set()
-            for count in find_shared(state, self._codec, self._references.shared, types):
-                yield _Part(visited=count)
-            self.may_be_unreadable = any(map(self._codec.runs_own_code, types)) or any(
-                # Inside itself it is incomplete, and may not be able to compute its hash.
-                not _is_hashed_by_identity(kind)
-                for kind in set(map(type, self._references.shared.values()))
-            )
-        if self._codec.level >= Level.TAGGED_3:
-            self._is_compact = share and self._codec.exact
-            self._may_defer = share or self._codec.exact  # not for a class's own ``restore``
+        codec, step = self._codec, ".{}" if attributes else ITEM
+        if codec.level >= Level.TAGGED_3:
+            self._is_compact = share and codec.exact
+            self._may_defer = share or codec.exact  # not for a class's own ``restore``
         try:
-            yield from self._freeze(state, (), ".{}" if attributes else ITEM)
-            while self._references.deferred:
-                yield _Part("\n")
-                yield from self._freeze_object(self._references.deferred.popleft(), (), ITEM)
+            self._visited = SharedObjects(codec) if share else None
+            with contextlib.suppress(_FoundShared):
+                yield from self._freeze_state(state, step)
+            if self._visited and self._visited.found:
+                self._visited, self._converted, shared = None, 0, SharedObjects(codec)
+                self._references = References(codec.empty_text, codec.owner)
+                yield _RESTART
+                yield from (_Part(visited=count) for count in shared.search(state))
+                self._references.shared = shared.found
+                yield from self._freeze_state(state, step)
+            self.may_be_unreadable = share and (
+                any(map(codec.runs_own_code, self._types))
+                # Inside itself it is incomplete, and may not be able to compute its hash.
+                or not all(
+                    map(_is_hashed_by_identity, set(map(type, self._references.shared.values())))
+                )
+            )
         except RecursionError:
             raise TypeError(f"in the state, {ENDLESS}") from None
         finally:
-            self._references = References(self._codec.empty_text, {})
+            self._visited, self._references = None, References(codec.empty_text, {})
+
+    def _freeze_state(self, state: Any, step: str) -> Iterator[_Part]:
+        yield from self._freeze(state, (), step)
+        while self._references.deferred:
+            yield _Part("\n")
+            yield from self._freeze_object(self._references.deferred.popleft(), (), ITEM)
+
+    def _batches(self, values: Collection[Any]) -> Iterator[tuple[list[Any], ValueBatch | None]]:
+        """Do the work of ``batches_of``, and note the objects and types in each batch."""
+        for items, batch in batches_of(values, self._codec, self._references.numbers):
+            if batch is not None:
+                self._types.update(map(self._codec.stored_type, batch.types))
+                if self._visited:
+                    self._visited.visit_batch(batch)
+                    if self._visited.found:
+                        raise _FoundShared
+            yield items, batch
 
     def _freeze(self, value: Any, path: _Path, step: str = ITEM) -> Iterator[_Part]:
         references = self._references
@@ -191,6 +221,9 @@ class _Encoder:
     def _freeze_object(self, value: Any, path: _Path, step: str) -> Iterator[_Part]:
         codec, references = self._codec, self._references
         kind, is_shared = codec.stored_type(type(value)), id(value) in references.shared
+        self._types.add(kind)
+        if self._visited and not self._visited.visit(value) and self._visited.found:
+            raise _FoundShared
         has_columns = step == ITEM and kind in (list, dict) and self._has_columns(value)
         if is_shared:
             yield _Part(references.begin(value))
@@ -210,6 +243,12 @@ class _Encoder:
             kind is dict and not has_columns and (yield from self._has_names(value))
         ):
             yield from self._freeze_container(value, path, step)
+        elif type(value) is dict:  # its content, without the copies that ``split`` makes
+            for start, view in (f"{tag_start('dict')}[", value.keys()), (",", value.values()):
+                yield _Part(start)
+                freeze = self._freeze_joined if self._has_columns(view) else self._freeze_container
+                yield from freeze(view, (*path, "", ""))
+            yield _Part("]}")
         else:
             with _errors_at(path):
                 tag, content = codec.split(value)
@@ -230,28 +269,40 @@ class _Encoder:
         first = next(iter(value.values() if isinstance(value, dict) else value))
         return self._codec.is_record(type(first))
 
-    def _freeze_joined(self, values: list[Any], path: _Path) -> Iterator[_Part]:
+    def _freeze_joined(self, values: Collection[Any], path: _Path) -> Iterator[_Part]:
         """Freeze a list in parts, each as columns if its items are records of one class."""
-        comma, shared, path = "", self._references.shared, (*path, "", "")
+        comma, path = "", (*path, "", "", ITEM)
         yield _Part(f"{tag_start('joined')}[")
-        for items, batch in batches_of(values, self._codec, self._references.numbers):
-            columns = None
-            if batch and not batch.has_skipped and not batch.contains_any(shared):
-                with _errors_at((*path, ITEM)):
-                    is_record = self._codec.is_record(type(items[0]))
-                    columns = columns_of(items, self._codec.split) if is_record else None
-            if batch is None:
-                yield _Part(f"{comma}[")
-                yield from self._freeze(items[0], (*path, ITEM))
-            elif columns is None:
-                yield _Part(f"{comma}[")
-                yield self._freeze_items(items, batch, (*path, ITEM))
-            else:
-                yield _Part(f"{comma}{tag_start(columns[0])}{{")
-                yield self._freeze_items(columns[1], batch.inside(), (*path, ITEM, _COLUMN))
-            yield _Part("}}" if columns else "]")
+        for items, batch in self._batches(values):
+            yield _Part(comma)
+            if batch is None or not (yield from self._freeze_columns(items[0], batch, path)):
+                yield _Part("[")
+                if batch is None:
+                    yield from self._freeze(items[0], path)
+                else:
+                    yield self._freeze_items(items, batch, path)
+                yield _Part("]")
             comma = ","
         yield _Part("]}")
+
+    def _freeze_columns(
+        self, first: Any, batch: ValueBatch, path: _Path
+    ) -> Generator[_Part, None, bool]:
+        """Freeze the values of a batch as columns; return False if they have none."""
+        if self._has_references(batch) or not self._codec.is_record(type(first)):
+            return False
+        with _errors_at(path):
+            tag, content = self._codec.split(first)
+        if not (columns := batch.columns(content)):
+            return False
+        start, inside = f"{tag_start(f'columns {tag}')}{{", batch.inside()
+        for name, (column, types) in columns.items():
+            yield _Part(f"{start}{dumps_json(name)}:[")
+            own = ValueBatch(types=types) if all(map(is_constant, types)) else inside
+            yield self._freeze_items(column, own, (*path, f".{name}", ""))
+            start = "],"
+        yield _Part("]}}", visited=batch.weight * OBJECT_BYTES)
+        return True
 
     def _has_names(self, value: dict[Any, Any]) -> Generator[_Part, None, bool]:
         keys = iter(value)
@@ -261,12 +312,12 @@ class _Encoder:
             yield _Part(visited=len(batch))
         return True
 
-    def _freeze_container(self, value: Any, path: _Path, step: str) -> Iterator[_Part]:
+    def _freeze_container(self, value: Any, path: _Path, step: str = ITEM) -> Iterator[_Part]:
         is_object = isinstance(value, dict)
         keys, comma = iter(value), ""
         yield _Part("{" if is_object else "[")
         values = value.values() if is_object else value
-        for items, batch in batches_of(values, self._codec, self._references.numbers):
+        for items, batch in self._batches(values):
             if batch is None:
                 key = next(keys) if is_object else ""
                 yield _Part(f"{comma}{dumps_json(key)}:" if is_object else comma)
@@ -297,23 +348,19 @@ class _Encoder:
             yield _Part(visited=len(run))
         return items
 
+    def _has_references(self, batch: ValueBatch) -> bool:
+        return batch.has_skipped or batch.contains_any(self._references.shared)
+
     def _freeze_items(self, items: Any, batch: ValueBatch, path: _Path) -> _Part:
         """Freeze some items of a dictionary or list."""
-        if batch.has_skipped or batch.contains_any(self._references.shared):
+        if self._has_references(batch):
             return _Part(self._items_text(items, path, self._references))
-        if all(survives_pickle(kind, self._codec) for kind in batch.types):
-            with contextlib.suppress(Exception):  # such as an instance of a local class
-                data = pickle.dumps(items, pickle.HIGHEST_PROTOCOL)
-                return _Part(items=data, is_plain=batch.is_plain(self._codec), path=path)
-        return _Part(self._items_text(items, path, None))
+        if (frozen := frozen_copy(items, batch.types, self._codec)) is None:
+            return _Part(self._items_text(items, path, None))
+        is_plain, size = batch.is_plain(self._codec), batch.weight * OBJECT_BYTES
+        return _Part(items=frozen, is_plain=is_plain, path=path, visited=size)
 
     def _items_text(self, items: Any, path: _Path, references: References | None) -> str:
-        if path[-1] == _COLUMN:
-            texts = []
-            for name, column in items.items():
-                text = self._items_text(column, (*path[:-1], f".{name}", ""), None)
-                texts.append(f"{dumps_json(name)}:[{text}]")
-            return ",".join(texts)
         with _errors_at(path[:-1]):
             return self._codec.container_text(items, references, path[-1])[1:-1]
 
@@ -348,6 +395,7 @@ class JsonSnapshot(StateSnapshot):
         self._codec = codec or ValueCodec(exact=False)
         self._encoder = _Encoder(self._codec)
         self._machine = machine
+        self._may_restart = share
         self._unfrozen: Iterator[_Part] | None = self._encoder.freeze(state, attributes, share)
         self._parts: list[_Part] = []
         self._error: Exception | None = None
@@ -413,8 +461,10 @@ class JsonSnapshot(StateSnapshot):
         yield from read
 
     def _encoded_chunks(self) -> Iterator[bytes]:
+        if self._may_restart:
+            self.freeze()
         text, number = "", 0
-        while number < len(self._parts) or self._freeze_next():
+        while self._has_part(number):
             for piece in self._encoder.encode(self._parts[number]):
                 if len(text := text + piece) >= BATCH_BYTES:
                     for start in range(0, len(text), CHUNK_CHARACTERS):
@@ -426,6 +476,11 @@ class JsonSnapshot(StateSnapshot):
         text += TRAILERS[self._encoder.level]
         if text:
             yield text.encode()
+
+    def _has_part(self, number: int) -> bool:
+        if number == len(self._parts):
+            self._freeze_next()
+        return number < len(self._parts)
 
     def release(self) -> None:
         """Free the copy of the state."""
@@ -442,22 +497,25 @@ class JsonSnapshot(StateSnapshot):
             )
 
     def _freeze_next(self) -> bool:
-        """Freeze the next part; return whether there was one."""
+        """Freeze the next parts; return whether there were any."""
         if self._unfrozen is None:
             return False
         began_s = time.thread_time() if self._dictionaries else 0.0
+        step_bytes, part = 0, None
         try:
             with no_garbage_collection():
-                part = next(self._unfrozen, None)
+                while step_bytes < STEP_BYTES_MIN and (part := next(self._unfrozen, None)):
+                    step_bytes += len(part.text) + part.visited
+                    if part is _RESTART:
+                        self._parts, self._work_bytes = [], 0
+                    self._parts.append(part)
         except Exception as error:  # raised by ``chunks``
             self._error, part = error, None
+        self._work_bytes += step_bytes
         if self._dictionaries:
             self._freeze_s += time.thread_time() - began_s
         if part is None:
             self._unfrozen = None
             if self._freeze_s >= SLOW_FREEZE_S:
                 self._suggest_tables()
-            return False
-        self._parts.append(part)
-        self._work_bytes += part.size + part.visited
-        return True
+        return part is not None

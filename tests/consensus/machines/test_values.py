@@ -132,7 +132,7 @@ def test_collections_keep_their_behaviour(value):
 )
 def test_large_values_are_written_in_many_steps(make):
     value = make(range(20_000))
-    assert len(list(Box(value).snapshot().freeze_steps())) > 10
+    assert len(list(Box(value).snapshot().freeze_steps())) >= 4
     assert restored(value) == value
 
 
