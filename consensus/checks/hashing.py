@@ -18,6 +18,7 @@ from typing import Final
 from consensus.checks.reports import StateHashes
 from consensus.errors import DataDamaged, SnapshotFailed
 from consensus.machines.adapter import Adapter
+from consensus.machines.codec.hashing import DeferredHashes
 from consensus.runtime.logs import get_logger
 from consensus.runtime.steps import wait_step
 from consensus.statemachine import Hashes, StateSnapshot, Steps, T, digest_steps
@@ -53,6 +54,8 @@ def complete_steps(result: Hashes) -> Steps[Mapping[str, bytes]]:
         finally:
             result.cancel()  # if the member stops meanwhile
         return dict(result.result())
+    if isinstance(result, DeferredHashes):
+        yield from result.steps()
     return result
 
 

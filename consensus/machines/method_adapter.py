@@ -504,7 +504,11 @@ class MethodAdapter(Adapter):
         if self.own.snapshot:
             return (yield from freeze(self.trial_snapshot()))
         codec = self._state_codec().at_level(self.level())
-        return (yield from hash_steps(self.dump_state(), codec, attributes=not self.own.dump_state))
+        state, named = self.dump_state(), not self.own.dump_state
+        # An override that calls ``super()`` receives a plain dictionary.
+        return (
+            yield from hash_steps(state, codec, attributes=named, defer=not self.own.hash_steps)
+        )
 
     # -- restoring -----------------------------------------------------------------------------
 
