@@ -18,7 +18,7 @@ from consensus.backup.file import BackupInfo
 from consensus.calls.retries import Retry
 from consensus.node.node import CHANGE_TIMEOUT_S
 from consensus.operations import Health, Operations, save_backup
-from consensus.remote.http import CONNECT_TIMEOUT_S
+from consensus.remote.http import CONNECT_TIMEOUT_S, reason_of
 from consensus.remote.wire import (
     TIMEOUT_S_MAX,
     BadRequest,
@@ -44,6 +44,7 @@ _REFUSALS: Final = (
     *(errors.SnapshotFailed, errors.Unsupported),
 )
 """Errors that a client raises with the class that the member has raised."""
+_OF_ONE_MEMBER: Final = (errors.ReadFailed, errors.QueueFull, errors.Halted, errors.Stopped)
 
 
 class RemoteOperations(Operations):
@@ -91,10 +92,8 @@ class RemoteOperations(Operations):
         consistency = Consistency(consistency)
 
         async def download(endpoint: str, left_s: float) -> AsyncGenerator[bytes, None]:
-            url, body = (
-                f"{endpoint}/backup",
-                {"consistency": consistency.value, "timeout_s": left_s},
-            )
+            url = f"{endpoint}/backup"
+            body = {"consistency": consistency.value, "timeout_s": left_s}
             # A member may need minutes to copy a large state, and reports its own timeouts.
             timeout = _timeouts(max(left_s, 600))
             with _unreachable(endpoint):
@@ -114,17 +113,12 @@ class RemoteOperations(Operations):
     async def read_log(
         self, where: LogFilter | None = None, timeout_s: float | None = None
     ) -> list[LoggedCommand]:
-        def read(endpoint: str, left_s: float) -> Awaitable[Answer]:
-            return self._post(endpoint, "/log", (where or LogFilter()).to_json(), left_s)
-
-        answer = await self._on_any_member(read, timeout_s, ready=False)
+        body = (where or LogFilter()).to_json()
+        answer = await self._post_to_any("/log", body, timeout_s, ready=False)
         return [*map(LoggedCommand.from_json, answer["entries"])]
 
     async def activate_versions(self, timeout_s: float | None = None) -> dict[str, int]:
-        def activate(endpoint: str, left_s: float) -> Awaitable[Answer]:
-            return self._post(endpoint, "/activate", {}, left_s)
-
-        return dict((await self._on_any_member(activate, timeout_s, ready=True))["versions"])
+        return dict((await self._post_to_any("/activate", {}, timeout_s))["versions"])
 
     async def skip_entry(self, index: int) -> None:
         requests = [self._post(each, "/skip", {"index": index}, None) for each in self._endpoints]
@@ -137,16 +131,10 @@ class RemoteOperations(Operations):
     async def transfer_leadership(
         self, target: str | None = None, timeout_s: float | None = None
     ) -> str:
-        def transfer(endpoint: str, left_s: float) -> Awaitable[Answer]:
-            return self._post(endpoint, "/leader", {"target": target}, left_s)
-
-        return str((await self._on_any_member(transfer, timeout_s, ready=True))["leader"])
+        return str((await self._post_to_any("/leader", {"target": target}, timeout_s))["leader"])
 
     async def correct_time(self, timeout_s: float | None = None) -> float:
-        def correct(endpoint: str, left_s: float) -> Awaitable[Answer]:
-            return self._post(endpoint, "/correct-time", {}, left_s)
-
-        return float((await self._on_any_member(correct, timeout_s, ready=True))["step_s"])
+        return float((await self._post_to_any("/correct-time", {}, timeout_s))["step_s"])
 
     async def list_members(self) -> tuple[Member, ...]:
         statuses = await Retry(self._timeout_s).run(lambda _: self._statuses())
@@ -204,6 +192,15 @@ class RemoteOperations(Operations):
             seen.append(status.get("error") or f"{endpoint} is {status['name']!r}")
         raise errors.UnknownMember(f"no endpoint is the member {member!r}: {'; '.join(seen)}")
 
+    async def _post_to_any(
+        self, path: str, body: Answer, timeout_s: float | None, *, ready: bool = True
+    ) -> Answer:
+        return await self._on_any_member(
+            lambda endpoint, left_s: self._post(endpoint, path, body, left_s),
+            timeout_s,
+            ready=ready,
+        )
+
     async def _on_any_member(
         self, call: Callable[[str, float], Awaitable[T]], timeout_s: float | None, *, ready: bool
     ) -> T:
@@ -219,12 +216,7 @@ class RemoteOperations(Operations):
                     continue
                 try:
                     return await call(endpoint, max(1.0, ends_s - time.monotonic()))
-                except (
-                    errors.ReadFailed,
-                    errors.QueueFull,
-                    errors.Halted,
-                    errors.Stopped,
-                ) as error:
+                except _OF_ONE_MEMBER as error:
                     reasons.append(str(error))
             if time.monotonic() >= ends_s:
                 raise errors.ReadFailed(f"no member is ready: {'; '.join(reasons)}")
@@ -288,7 +280,7 @@ def _unreachable(
     try:
         yield
     except (httpx.HTTPError, ssl.SSLError) as error:
-        reason = str(error) or type(error).__name__
+        reason = reason_of(error)
         is_refused = isinstance(error, httpx.ConnectError) and "attempts failed" in reason
         if not (is_refused or isinstance(error, httpx.TimeoutException)):
             reason += " (does it need another secret or certificate?)"
