@@ -11,6 +11,7 @@ environment or the order of a set.
 from __future__ import annotations
 
 import abc
+import contextlib
 import hashlib
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
@@ -380,16 +381,30 @@ def freeze(snapshot: StateSnapshot) -> Steps[StateSnapshot]:
     return snapshot
 
 
+@contextlib.contextmanager
+def releasing(snapshot: StateSnapshot) -> Iterator[StateSnapshot]:
+    """Release a snapshot at the end of a ``with`` block."""
+    try:
+        yield snapshot
+    finally:
+        snapshot.release()
+
+
+def read_chunks(snapshot: StateSnapshot) -> list[bytes]:
+    """Return all chunks of a snapshot at once, and release it."""
+    with releasing(snapshot):
+        run_steps(snapshot.freeze_steps())
+        return list(snapshot.chunks())
+
+
 def digest_steps(snapshot: StateSnapshot) -> Steps[bytes]:
     """Return the hash of a snapshot's bytes, and release it."""
     digest = hashlib.sha256()
-    try:
+    with releasing(snapshot):
         yield from snapshot.freeze_steps()
         for chunk in snapshot.chunks():
             digest.update(chunk)
             yield None
-    finally:
-        snapshot.release()
     return digest.digest()
 
 

@@ -44,7 +44,7 @@ from consensus.machines.machine_record import FILE_NAME
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.results import EncodedResult, is_failure, raise_error
 from consensus.machines.router import prefix_of
-from consensus.statemachine import StateMachine
+from consensus.statemachine import StateMachine, releasing
 from consensus.storage.directory import stored_group
 from consensus.types import Entry, Position
 
@@ -350,11 +350,9 @@ class Replay(Generic[M]):
         self._node.check_running()
         self._node.note_changed_machines()
         position, snapshot = await self._node.take_snapshot()
-        try:
+        with releasing(snapshot):
             info = describe_backup(position, self._directory, self._members)
             return write_backup(path, attrs.evolve(info, cluster=self._cluster), snapshot.chunks())
-        finally:
-            snapshot.release()
 
     def close(self) -> None:
         """Close the machine, and remove the temporary files. A state in memory stays readable."""

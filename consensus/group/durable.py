@@ -27,7 +27,15 @@ from consensus.machines.frames import used_machines
 from consensus.machines.results import load_result
 from consensus.runtime.logs import get_logger
 from consensus.runtime.threadpool import ThreadPool
-from consensus.statemachine import StateSnapshot, Step, Steps, failed_entry, freeze, run_steps
+from consensus.statemachine import (
+    StateSnapshot,
+    Step,
+    Steps,
+    failed_entry,
+    freeze,
+    releasing,
+    run_steps,
+)
 from consensus.storage.durable import sync_directory, sync_file
 from consensus.types import Entry, Position
 
@@ -243,10 +251,8 @@ class DurableGroupMachine(GroupMachine):
         replacements = self._replacements
         if self._waiting is None and self._applied != self._position:
             position, required, snapshot = await between_batches(self._freeze_steps())
-            try:
+            with releasing(snapshot):
                 chunks = [await asyncio.sleep(0, chunk) for chunk in snapshot.chunks()]
-            finally:
-                snapshot.release()
             if replacements == self._replacements:
                 self._waiting = Checkpoint(position, required, chunks)
         if (checkpoint := self._waiting) is not None and self._is_complete(checkpoint):

@@ -28,6 +28,7 @@ from consensus.hosting.runner import Runner
 from consensus.operations import TIMEOUT_S, Health, Operations, save_backup
 from consensus.runtime.extras import needs_extra
 from consensus.runtime.threads import in_thread
+from consensus.statemachine import releasing
 from consensus.types import Consistency, Member, MemberChange, NodeStatus, RemoveMember
 
 HEALTH_TIMEOUT_S: Final = 0.8
@@ -127,7 +128,7 @@ class LocalOperations(Operations):
             raise ReadFailed("this member has not received the state yet: use another one")
         node = self._runner.node
         position, snapshot = await node.take_snapshot()
-        try:
+        with releasing(snapshot):
             block = bytearray()
             info = describe_backup(position, node.engine.data_directory, await self.members())
             for chunk in encode_backup(info, snapshot.chunks()):
@@ -137,8 +138,6 @@ class LocalOperations(Operations):
                     block.clear()
                 await asyncio.sleep(0)
             yield bytes(block)
-        finally:
-            snapshot.release()
 
     async def read_log(
         self, where: LogFilter | None = None, timeout_s: float | None = None

@@ -24,6 +24,8 @@ from consensus.statemachine import (
     StateSnapshot,
     Step,
     Steps,
+    read_chunks,
+    releasing,
     run_steps,
 )
 from consensus.types import Entry, Position
@@ -173,24 +175,17 @@ class Adapter(StateMachine):
         """Raise ``TypeError`` if the beginning of a snapshot cannot be written."""
         if self.is_durable:
             return
-        snapshot = self.trial_snapshot()
-        try:
-            next(snapshot.chunks(), None)
-        except SnapshotFailed as error:
-            raise TypeError(str(error)) from None
-        finally:
-            snapshot.release()
+        with releasing(self.trial_snapshot()) as snapshot:
+            try:
+                next(snapshot.chunks(), None)
+            except SnapshotFailed as error:
+                raise TypeError(str(error)) from None
 
     def remember_initial_state(self) -> None:
         """Let ``reset`` return a machine in memory to its current state."""
         if self._initial_state is None and not self.is_durable:
             with contextlib.suppress(Exception):  # ``check_state`` reports it
-                snapshot = self.trial_snapshot()
-                try:
-                    run_steps(snapshot.freeze_steps())
-                    self._initial_state = list(snapshot.chunks())
-                finally:
-                    snapshot.release()
+                self._initial_state = read_chunks(self.trial_snapshot())
 
     def reset(self) -> None:
         """Return to the state of ``remember_initial_state``."""

@@ -29,7 +29,7 @@ from consensus.errors import InvalidCommand
 from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.state import get_state
 from consensus.node.node import Node
-from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX, StateMachine, run_steps
+from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX, StateMachine, read_chunks, run_steps
 from consensus.types import Entry, Position, Proposal, ProposalId
 
 CHILD_TIMEOUT_S: Final = 60.0
@@ -83,12 +83,7 @@ def position_of(entry: Entry) -> Position:
 
 def chunks_of(machine: StateMachine) -> list[bytes]:
     """Take a snapshot and return its chunks."""
-    frozen = machine.snapshot()
-    try:
-        run_steps(frozen.freeze_steps())
-        return list(frozen.chunks())
-    finally:
-        frozen.release()
+    return read_chunks(machine.snapshot())
 
 
 def restore(machine: StateMachine, chunks: Iterable[bytes], position: Position) -> None:

@@ -7,12 +7,12 @@ import functools
 import inspect
 import tempfile
 from collections.abc import Hashable, Mapping
-from concurrent.futures import Future
 from datetime import datetime
 from pathlib import Path
 from typing import Any
 
 from consensus import context
+from consensus.checks.hashing import complete_steps
 from consensus.machines.adapter import adapter_of
 from consensus.machines.calls import decode_call
 from consensus.machines.exceptions import UncertainFailure
@@ -20,14 +20,7 @@ from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.results import ErrorResult, decode_result
 from consensus.machines.running import running_command
 from consensus.machines.timers import CHANGE
-from consensus.statemachine import (
-    NodeContext,
-    StateMachine,
-    StateSnapshot,
-    digest_steps,
-    freeze,
-    run_steps,
-)
+from consensus.statemachine import NodeContext, StateMachine, read_chunks, run_steps
 from consensus.testing.lifecycle.records import Answer, Call
 from consensus.testing.lifecycle.subject import Subject, create, derive
 from consensus.testing.lifecycle.values import canonical
@@ -48,10 +41,7 @@ def _emitting(kind: Any) -> Any:
 
 def state_hashes(machine: StateMachine) -> Mapping[str, bytes]:
     """Return the hash of each part of a machine's state."""
-    hashes = run_steps(adapter_of(machine).hash_steps())
-    if isinstance(hashes, StateSnapshot):
-        return {"": run_steps(digest_steps(hashes))}
-    return dict(hashes.result() if isinstance(hashes, Future) else hashes)
+    return dict(run_steps(complete_steps(run_steps(adapter_of(machine).hash_steps()))))
 
 
 class Model:
@@ -72,9 +62,7 @@ class Model:
     def upgrade(self) -> None:
         """Continue with an object of the latest release."""
         if self.subject.earlier is not None:
-            snapshot = run_steps(freeze(adapter_of(self.machine).snapshot()))
-            chunks = list(snapshot.chunks())
-            snapshot.release()
+            chunks = read_chunks(adapter_of(self.machine).snapshot())
             self.close()
             self.machine = self._create(False)
             run_steps(adapter_of(self.machine).restore_steps(chunks, self._position))
