@@ -1,4 +1,4 @@
-"""The HTTP API of the client port; docs/HTTP.md describes it."""
+"""The HTTP API of the client port and of the metrics port; docs/HTTP.md describes it."""
 
 from __future__ import annotations
 
@@ -8,15 +8,18 @@ import json
 import os
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
+from functools import partial
+from http import HTTPStatus
 from typing import Any, Final
 
 import attrs
 
 from consensus.backup.entries import LogFilter, LoggedCommand
 from consensus.errors import QueueFull, Stopped
+from consensus.hosting import metrics
 from consensus.hosting.call_routes import CallRoutes
-from consensus.hosting.monitoring import MonitoringApplication
-from consensus.hosting.routing import Request, Response
+from consensus.hosting.operations import LocalOperations
+from consensus.hosting.routing import HttpRouter, Request, Response, json_response
 from consensus.hosting.runner import Runner
 from consensus.remote.wire import (
     ANSWERED,
@@ -27,6 +30,7 @@ from consensus.remote.wire import (
     decode_timeout_s,
     encode_result,
 )
+from consensus.statemachine import releasing
 from consensus.types import Consistency, NodeStatus
 
 SERVE_STATE_VARIABLE: Final = "RAFTYARD_SERVE_STATE"
@@ -65,11 +69,48 @@ def describe(status: NodeStatus, notes: Sequence[str] = ()) -> dict[str, Any]:
     }
 
 
+class MonitoringApplication(HttpRouter):
+    """Serves health and metrics."""
+
+    _shows_problems = False
+    """Whether responses have the texts of problems, which may quote user data."""
+
+    def __init__(self, runner: Runner) -> None:
+        super().__init__()
+        self._runner = runner
+        self._operations = LocalOperations(runner)
+        self.routes |= {
+            ("GET", "/livez"): self._live,
+            ("GET", "/readyz"): partial(self._health, "ready"),
+            ("GET", "/health"): partial(self._health, "healthy"),
+            ("GET", "/metrics"): self._metrics,
+        }
+
+    async def _live(self, _: None) -> Response:
+        return json_response(_status(self._runner.is_live), {"live": self._runner.is_live})
+
+    async def _health(self, verdict: str, _: None) -> Response:
+        """Return the member's health; the field ``verdict`` decides the status."""
+        health = await self._operations.health()
+        fields = {"live": health.live, "ready": health.ready, "healthy": health.healthy}
+        problems = {"problems": health.problems} if self._shows_problems else {}
+        return json_response(_status(fields[verdict]), {**fields, **problems})
+
+    async def _metrics(self, _: None) -> Response:
+        return Response((await self._operations.metrics()).encode(), metrics.CONTENT_TYPE)
+
+
+def _status(is_good: bool) -> HTTPStatus:
+    return HTTPStatus.OK if is_good else HTTPStatus.SERVICE_UNAVAILABLE
+
+
 class ClientApplication(MonitoringApplication):
     """The ASGI application of a member's client port."""
 
+    _shows_problems = True
+
     def __init__(self, runner: Runner) -> None:
-        super().__init__(runner, shows_problems=True)
+        super().__init__(runner)
         self._backups = 0
         self._reading_log = asyncio.Lock()
         self.routes = {
@@ -106,13 +147,11 @@ class ClientApplication(MonitoringApplication):
     async def _state(self, _: None) -> dict[str, Any]:
         position, snapshot = await self._runner.node.take_snapshot()
         data = bytearray()
-        try:
+        with releasing(snapshot):
             for chunk in snapshot.chunks():
                 data += chunk
                 if len(data) > STATE_BYTES_MAX:
                     raise BadRequest(f"the state has more than {STATE_BYTES_MAX} bytes")
-        finally:
-            snapshot.release()
         return {"applied_index": position.index, "snapshot": base64.b64encode(data).decode()}
 
     async def _change_members(self, request: Request) -> dict[str, Any]:

@@ -33,21 +33,17 @@ def create_engine(settings: MemberSettings) -> Engine:
     if settings.join or settings.restore:
         raise ConfigError(f"{'join' if settings.join else 'restore'} needs the native engine")
     if callable(settings.engine):
-        return checked_engine(settings.engine(settings))
+        engine: object = settings.engine(settings)
+        if not isinstance(engine, Engine):
+            raise ConfigError(f"the engine factory returned {engine!r}, which is not an Engine")
+        check_peer_port(engine)
+        return engine
     if settings.engine == "pysyncobj":
         return _pysyncobj_engine(settings)
     if len(settings.members) > 1:
         raise ConfigError("the local engine is one member in memory; it cannot be a cluster")
     _check_names(settings, ())
     return LocalEngine(settings.name)
-
-
-def checked_engine(engine: object) -> Engine:
-    """Return an engine that a program has created; raise ``ConfigError`` if it cannot be used."""
-    if not isinstance(engine, Engine):
-        raise ConfigError(f"the engine factory returned {engine!r}, which is not an Engine")
-    check_peer_port(engine)
-    return engine
 
 
 def native_engine(

@@ -100,7 +100,5 @@ def cluster_token(name: str, machine: StateMachine) -> str:
     For a renamed class it is the oldest name, so that members of all releases have the same token.
     """
     path = name.partition(":")[2]
-    identity = adapter_of(machine).identity()
-    if adapter_of(machine).is_durable or identity.name != path:
-        return path
-    return next(iter(identity.former_names), path)
+    adapter = adapter_of(machine)
+    return path if adapter.is_durable or adapter.identity().name != path else adapter.default_name

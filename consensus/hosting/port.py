@@ -8,9 +8,8 @@ import ssl
 from collections.abc import Sequence
 
 from consensus.errors import ConfigError
-from consensus.hosting.application import ClientApplication
+from consensus.hosting.application import ClientApplication, MonitoringApplication
 from consensus.hosting.exposure import warn_if_unprotected
-from consensus.hosting.monitoring import MonitoringApplication
 from consensus.hosting.runner import Runner
 from consensus.remote.server import CallServer
 from consensus.runtime import forksafety

@@ -7,22 +7,25 @@ import contextlib
 import time
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
+from pathlib import Path
 from typing import Final
 
+from consensus.backup.file import storage_errors
 from consensus.backup.restore import restore_once
 from consensus.engine import Engine
 from consensus.engines.native import NativeEngine
+from consensus.engines.native.startup.bootstrap import stored_configuration
 from consensus.errors import ConfigError, Halted, Stopped
 from consensus.hosting import addresses, joining
 from consensus.hosting.engines import create_engine, native_engine
 from consensus.hosting.exposure import check_peer_port
-from consensus.hosting.recovery import record_first_start, should_force
 from consensus.hosting.runner import EngineProvider
 from consensus.node.node import Node
 from consensus.runtime.logs import get_logger
 from consensus.runtime.supervisor import TaskSupervisor
 from consensus.settings import MemberSettings
-from consensus.storage.directory import StoredGroup, stored_group
+from consensus.storage.directory import IDENTITY, StoredGroup, stored_group
+from consensus.storage.durable import make_directory
 from consensus.storage.host_record import HostRecord
 from consensus.types import UpdateMember
 
@@ -74,9 +77,9 @@ class _NativeProvider(EngineProvider):
             cluster, record.joining = await joining.find_group(settings, cluster)
         self._cluster = cluster
         asked = bool(options.get("force_new_cluster"))
-        self._forces = asked and bool(stored) and await should_force(settings, record, cluster)
+        self._forces = asked and bool(stored) and await _should_force(settings, record, cluster)
         if asked and not stored:
-            record_first_start(settings.directory)
+            _record_first_start(settings.directory)
         record.forced = asked
         record.recovered |= self._forces
         origin = options.get("origin")
@@ -160,3 +163,58 @@ class _NativeProvider(EngineProvider):
                 yield report
         finally:
             self.problems.pop(task, None)
+
+
+async def _should_force(settings: MemberSettings, record: HostRecord, cluster: str) -> bool:
+    """Return whether a member with data and ``force_new_cluster`` continues as the only one.
+
+    In a group that works, that would lose commands.
+    """
+    if record.forced:
+        reason = "it was set at the last start, or this is the first start after a restore"
+    else:
+        reason = await _survey(settings, cluster)
+    if reason:
+        log.warning(
+            "force_new_cluster is ignored. To recover from a lost majority, stop all other "
+            "members, start this one once without it, and then with it",
+            reason=reason,
+        )
+    else:
+        log.warning("force_new_cluster: this member continues as the only one", name=settings.name)
+    return not reason
+
+
+def _record_first_start(directory: Path) -> None:
+    """Record the argument in a new directory, so that it does not act if this start fails."""
+    if not (directory / IDENTITY).exists():
+        with storage_errors(f"data directory {directory} cannot be used"):
+            make_directory(directory)
+        HostRecord(forced=True).write(directory)
+
+
+async def _survey(settings: MemberSettings, cluster: str) -> str:
+    """Ask the other voters; return why the group needs no recovery, or an empty string."""
+    configuration = stored_configuration(settings.directory, cluster, settings.name)
+    others = [name for name in configuration.voters if name != settings.name]
+
+    async def members_known_to(name: str) -> set[str]:
+        stored = configuration.peer(name).address
+        for address in {stored, settings.members.get(name, stored)}:
+            try:
+                known = {member.id for member in await joining.ask(settings, address, cluster)}
+            except OSError:
+                continue
+            if name in known:
+                return known
+        return set()
+
+    answers = await asyncio.gather(*map(members_known_to, others))
+    running = {name: known for name, known in zip(others, answers, strict=True) if known}
+    for name, known in running.items():
+        if settings.name not in known:
+            return f"{name} has continued without this member"
+    votes = len(running) + (settings.name in configuration.voters)
+    if running and 2 * votes > len(configuration.voters):
+        return f"the group has a majority with {', '.join(running)}"
+    return ""

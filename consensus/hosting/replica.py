@@ -36,9 +36,7 @@ from consensus.settings import (
     named_members,
 )
 from consensus.statemachine import StateMachine
-from consensus.types import (
-    Consistency,
-)
+from consensus.types import Consistency
 
 T = TypeVar("T")
 

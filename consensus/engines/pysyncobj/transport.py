@@ -30,11 +30,10 @@ from consensus.engines.pysyncobj.append_entries import (
     match_entries,
 )
 from consensus.engines.pysyncobj.config import MemberConfig, PeerNode
-from consensus.engines.pysyncobj.handshake import HELLO, Handshakes
+from consensus.engines.pysyncobj.handshake import HELLO, Handshakes, UnreachablePeers
 from consensus.engines.pysyncobj.journal import SegmentJournal
 from consensus.engines.pysyncobj.poller import EpollPoller
 from consensus.engines.pysyncobj.raft import Raft
-from consensus.engines.pysyncobj.unreachable import UnreachablePeers
 from consensus.runtime import descriptors
 from consensus.runtime.addresses import split_address
 from consensus.runtime.logs import get_logger

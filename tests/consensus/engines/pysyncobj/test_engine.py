@@ -28,7 +28,7 @@ from consensus import (
     StateSnapshot,
     StorageError,
 )
-from consensus.engines.pysyncobj import PySyncObjEngine, serializer, unreachable
+from consensus.engines.pysyncobj import PySyncObjEngine, handshake, serializer
 from consensus.testing import RecordingMachine
 from tests.consensus.links import Link
 from tests.interop import free_ports
@@ -172,7 +172,7 @@ async def test_without_a_leader_a_proposal_that_does_not_wait_is_refused(tmp_pat
 async def test_a_peer_that_cannot_be_reached_is_logged_once_with_the_reason(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(unreachable, "UNREACHABLE_S", 0.1)
+    monkeypatch.setattr(handshake, "UNREACHABLE_S", 0.1)
     with capture_logs() as logs:
 
         def said(event: str) -> list[tuple[str, str]]:
