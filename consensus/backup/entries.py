@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import attrs
 
-from consensus.backup.history import History, paced, read_history
+from consensus.backup.history import StoredHistory, paced, read_history
 from consensus.backup.untagged import loads_untagged
 from consensus.errors import ConfigError, InvalidCommand
 from consensus.group import headers
@@ -138,7 +138,7 @@ class LogFilter:
         fields = attrs.asdict(self).items()
         return {k: each.isoformat() if isinstance(each, datetime) else each for k, each in fields}
 
-    def select(self, history: History) -> list[LoggedCommand]:
+    def select(self, history: StoredHistory) -> list[LoggedCommand]:
         """Return the selected entries of a log, the oldest first."""
         describe = Describer(history).describe
         found: deque[LoggedCommand] = deque()
@@ -153,7 +153,7 @@ class LogFilter:
                 found.appendleft(each)
         return list(found)
 
-    def _in_range(self, history: History) -> Iterator[Entry]:
+    def _in_range(self, history: StoredHistory) -> Iterator[Entry]:
         """Yield the entries within the indexes and times, the newest first."""
         for entry in paced(reversed(history.entries)):
             time = time_of(entry.clock_ms)
@@ -178,7 +178,7 @@ def read_log(directory: Path | str, where: LogFilter | None = None) -> list[Logg
 class Describer:
     """Describes the entries of one log."""
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: StoredHistory) -> None:
         self._history = history
         self._record = MachineRecord(history.directory)
         self.verdicts = history.verdicts()

@@ -54,7 +54,7 @@ class StoredState(NamedTuple):
 
 
 @attrs.define
-class History:
+class StoredHistory:
     """What a data directory has of its group's past.
 
     Args:
@@ -111,7 +111,7 @@ class History:
         return verdicts
 
 
-def read_history(directory: Path | str, commit_index: int = 0) -> History:
+def read_history(directory: Path | str, commit_index: int = 0) -> StoredHistory:
     """Read a data directory. ``commit_index`` is that of its member, if the member runs.
 
     Raises:
@@ -141,7 +141,7 @@ def read_history(directory: Path | str, commit_index: int = 0) -> History:
     return history
 
 
-def _read_native(directory: Path) -> History:
+def _read_native(directory: Path) -> StoredHistory:
     log, damage = _read_segments(directory / "wal")
     compacted = log.compacted or []
     base_index = commit_index = log.base.command_index - sum(map(entry_command_count, compacted))
@@ -162,7 +162,7 @@ def _read_native(directory: Path) -> History:
         for each in store.readable()
     ]
     addresses = {each.id: each.address for each in newest_configuration(log, Configuration()).peers}
-    return History(directory, base_index, entries, commit_index, snapshots, addresses, damage)
+    return StoredHistory(directory, base_index, entries, commit_index, snapshots, addresses, damage)
 
 
 def _read_segments(path: Path) -> tuple[RecoveredLog, str]:
@@ -188,7 +188,7 @@ def _snapshot_chunks(store: SnapshotStore, meta: StoredMeta) -> Iterator[bytes]:
     return store.contents(meta.raft)
 
 
-def _read_pysyncobj(directory: Path) -> History:
+def _read_pysyncobj(directory: Path) -> StoredHistory:
     from consensus.engines.pysyncobj.export import exported
     from consensus.engines.pysyncobj.journal import SegmentJournal
 
@@ -207,7 +207,7 @@ def _read_pysyncobj(directory: Path) -> History:
                     entries.append(Entry(term, base.index + len(entries) + 1, clock_ms, command))
                 if log_index <= committed:
                     commit_index = base.index + len(entries)
-    return History(directory, base.index, entries, commit_index, snapshots)
+    return StoredHistory(directory, base.index, entries, commit_index, snapshots)
 
 
 _READERS: Final = {"native": _read_native, "pysyncobj": _read_pysyncobj}

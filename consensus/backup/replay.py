@@ -32,7 +32,7 @@ from consensus.backup.file import (
     storage_errors,
     write_backup,
 )
-from consensus.backup.history import History, StoredState, read_history
+from consensus.backup.history import StoredHistory, StoredState, read_history
 from consensus.backup.replay_node import ReplayNode
 from consensus.backup.untagged import loads_untagged
 from consensus.errors import ConfigError, DataDamaged, Stopped
@@ -55,13 +55,13 @@ PART_ENTRIES: Final = 1000
 _SKIPPED: Final = Verdict(Outcome.SKIPPED, NO_EFFECT, 0, skips=2**31)
 
 
-def base_states(history: History) -> list[StoredState | None]:
+def base_states(history: StoredHistory) -> list[StoredState | None]:
     """Return the states from which the log continues, the oldest first; None is the initial one."""
     snapshots = [each for each in history.snapshots if history.continues(each.position)]
     return [*([] if history.base_index else [None]), *snapshots]
 
 
-def describe_range(history: History) -> str:
+def describe_range(history: StoredHistory) -> str:
     """Return the indexes and times of the states that a directory's snapshots and log give."""
     if not (bases := base_states(history)):
         return "no snapshot from which its log continues"
@@ -72,7 +72,7 @@ def describe_range(history: History) -> str:
     return f"the states from index {first.index} to {history.commit_index} ({times or 'empty'})"
 
 
-def index_at(history: History, time: datetime.datetime | str) -> int:
+def index_at(history: StoredHistory, time: datetime.datetime | str) -> int:
     """Return the index of the last committed command up to a time."""
     time = parse_time(time)
     count = bisect.bisect_right(history.entries, time, key=lambda each: time_of(each.clock_ms))
@@ -190,7 +190,7 @@ class Replay(Generic[M]):
         info = reader.info
         position = Position(info.index, info.term, info.clock_ms)
         if directory is None:
-            self._history = History(self._directory, info.index, [], info.index, [])
+            self._history = StoredHistory(self._directory, info.index, [], info.index, [])
             self._cluster, self._members = info.cluster, info.members
             if info.machine is not None:
                 (self._directory / FILE_NAME).write_text(json.dumps(info.machine))

@@ -6,12 +6,7 @@ import contextlib
 from collections.abc import Iterator, Mapping
 from typing import Final, NotRequired, TypedDict
 
-from consensus.machines.adapter import Adapter
-from consensus.machines.calls import Call
-from consensus.machines.durable import DurableAdapter
-from consensus.machines.fingerprints import fingerprint, has_changed
-from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.shapes import (
+from consensus.checks.shapes import (
     Shape,
     changed_initial_values,
     changed_meaning,
@@ -19,6 +14,11 @@ from consensus.machines.shapes import (
     missing_shape,
     shapes_of,
 )
+from consensus.machines.adapter import Adapter
+from consensus.machines.calls import Call
+from consensus.machines.durable import DurableAdapter
+from consensus.machines.fingerprints import fingerprint, has_changed
+from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.signatures import Method, matches_types
 from consensus.machines.versions import PREFIX
 

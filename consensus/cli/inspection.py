@@ -13,7 +13,7 @@ import click
 
 from consensus.backup.entries import LogFilter, format_time, time_of
 from consensus.backup.file import BackupInfo, describe_backup, write_backup
-from consensus.backup.history import History, read_history
+from consensus.backup.history import StoredHistory, read_history
 from consensus.backup.replay import Replay, base_states, describe_range, index_at
 from consensus.backup.show import write_backup_json
 from consensus.cli.common import with_client
@@ -115,14 +115,16 @@ def extract(file: Path | None, data_dir: Path, **options: Any) -> None:
         click.echo(f"saved {file} (index {info.index}{time})")
 
 
-def _history(directory: Path) -> History:
+def _history(directory: Path) -> StoredHistory:
     history = read_history(directory)
     if history.damage:
         _warn(f"the log is read only up to index {history.last_index}: {history.damage}")
     return history
 
 
-def _save(file: Path, history: History, machines: tuple[str, ...], **options: Any) -> BackupInfo:
+def _save(
+    file: Path, history: StoredHistory, machines: tuple[str, ...], **options: Any
+) -> BackupInfo:
     """Write the state that the options describe as a backup."""
     index, time = options.pop("index"), options.pop("time")
     if index is not None and time is not None:

@@ -1,6 +1,8 @@
-"""Modules that keep released import paths define nothing themselves."""
+"""Modules that keep released import paths define nothing themselves, and names are distinct."""
 
 import ast
+import re
+from collections import defaultdict
 from pathlib import Path
 
 import pytest
@@ -36,3 +38,16 @@ def test_a_released_path_only_exports_names_again(path):
 
 def test_the_check_finds_definitions():
     assert definitions('"Text."\nfrom a import b\n__all__ = ["b"]\nc = b') == ["c = b"]
+
+
+def test_different_classes_have_different_names():
+    places = defaultdict(list)
+    for path in sorted(ROOT.rglob("*.py")):
+        for name in re.findall(r"^class ([A-Z]\w*)", path.read_text(), re.MULTILINE):
+            places[name].append(str(path.relative_to(ROOT)))
+    assert {name: paths for name, paths in places.items() if len(paths) > 1} == {
+        # A client raises subclasses with the released names, and PySyncObj's API has a Node.
+        "CommandTooLarge": ["errors.py", "remote/wire.py"],
+        "InvalidCommand": ["errors.py", "remote/wire.py"],
+        "Node": ["node/node.py", "syncobj/node.py"],
+    }

@@ -10,8 +10,8 @@ import pytest
 from consensus import Entry
 from consensus.testing.lifecycle import Subject, Violation
 from consensus.testing.lifecycle.model import Model
-from consensus.testing.lifecycle.records import Answer, Call, Outcome, Records
-from consensus.testing.lifecycle.replay import Replay
+from consensus.testing.lifecycle.records import Answer, CallOutcome, RecordedCall, Records
+from consensus.testing.lifecycle.replay import ModelReplay
 from statemachines import Counter
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
@@ -23,10 +23,12 @@ class Script:
     def __init__(self) -> None:
         self.records = Records()
 
-    def begin(self, method: str = "add", outcome: Outcome = Outcome.DROPPED) -> Call:
+    def begin(
+        self, method: str = "add", outcome: CallOutcome = CallOutcome.DROPPED
+    ) -> RecordedCall:
         is_command = method == "add"
         arguments = {"amount": 1} if is_command else {}
-        call = Call("Counter", method, arguments, is_command, self.records.moment(NOW))
+        call = RecordedCall("Counter", method, arguments, is_command, self.records.moment(NOW))
         call.outcome = outcome
         self.records.calls.append(call)
         return call
@@ -35,8 +37,8 @@ class Script:
         entry = Entry(1, self.records.last_index + 1, 0, Counter.encode("add", amount=amount))
         self.records.add_entries("Counter", [entry])
 
-    def end(self, call: Call, result: int) -> None:
-        call.ended, call.outcome = self.records.moment(NOW), Outcome.ACKNOWLEDGED
+    def end(self, call: RecordedCall, result: int) -> None:
+        call.ended, call.outcome = self.records.moment(NOW), CallOutcome.ACKNOWLEDGED
         call.answers.append(Answer.of(result))
 
     def add(self, result: int) -> None:
@@ -45,7 +47,9 @@ class Script:
         self.end(call, result)
 
     def verdict(self) -> str:
-        replay = Replay(self.records, {"Counter": Model(Subject(Counter), False, Path())}, [NOW])
+        replay = ModelReplay(
+            self.records, {"Counter": Model(Subject(Counter), False, Path())}, [NOW]
+        )
         try:
             replay.check_commands()
             replay.check_queries()
@@ -98,15 +102,15 @@ def test_a_result_must_be_that_of_the_model(script: Script) -> None:
 @pytest.mark.parametrize(
     ("outcome", "entries", "is_correct"),
     [
-        (Outcome.UNKNOWN, 0, True),
-        (Outcome.UNKNOWN, 1, True),
-        (Outcome.UNKNOWN, 2, False),
-        (Outcome.DROPPED, 0, True),
-        (Outcome.DROPPED, 1, False),
+        (CallOutcome.UNKNOWN, 0, True),
+        (CallOutcome.UNKNOWN, 1, True),
+        (CallOutcome.UNKNOWN, 2, False),
+        (CallOutcome.DROPPED, 0, True),
+        (CallOutcome.DROPPED, 1, False),
     ],
 )
 def test_entries_of_a_call_without_a_result(
-    script: Script, outcome: Outcome, entries: int, is_correct: bool
+    script: Script, outcome: CallOutcome, entries: int, is_correct: bool
 ) -> None:
     script.begin(outcome=outcome)
     for _ in range(entries):
@@ -135,7 +139,7 @@ def test_a_query_between_two_commands(
 
 
 def test_a_query_cannot_be_older_than_an_earlier_query(script: Script) -> None:
-    script.begin(outcome=Outcome.UNKNOWN)
+    script.begin(outcome=CallOutcome.UNKNOWN)
     script.apply()
     script.end(script.begin("read"), 1)
     script.end(script.begin("read"), 0)

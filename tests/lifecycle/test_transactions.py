@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from consensus.testing.lifecycle import History, Lifecycle, Setup, Step
-from consensus.testing.lifecycle.records import Outcome
+from consensus.testing.lifecycle.records import CallOutcome
 from statemachines.sqlite.dbapi import transaction as client_side
 from tests.lifecycle import transactions
 from tests.lifecycle.machines import subjects
@@ -29,7 +29,7 @@ def test_open_transactions_continue_after_faults(monkeypatch: pytest.MonkeyPatch
         steps += [Step("begin_transaction", writes=True), Step(operation), Step("settle"), COMMIT]
     result = Lifecycle(DATABASE).replay(History(Setup(), steps))
     assert result.violation is None, f"{result.violation}\n{result.history}"
-    assert Outcome.ACKNOWLEDGED in outcomes
+    assert CallOutcome.ACKNOWLEDGED in outcomes
 
 
 def test_a_driver_that_does_not_verify_its_reads_is_found(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,9 +13,9 @@ from typing import Any
 from consensus import proxy
 from consensus.testing.lifecycle.calls import target_of
 from consensus.testing.lifecycle.history import Violation
-from consensus.testing.lifecycle.records import Outcome, Records
+from consensus.testing.lifecycle.records import CallOutcome, Records
 from consensus.testing.lifecycle.registry import Choices, Work, invariant, operation
-from consensus.testing.lifecycle.replay import Replay
+from consensus.testing.lifecycle.replay import ModelReplay
 from consensus.testing.lifecycle.run import Run, Skip
 from statemachines import Database
 from statemachines.sqlite import dbapi
@@ -35,7 +35,7 @@ class Transaction:
     row: tuple[Any, ...] | None = None
     is_busy: bool = False
     has_ended: bool = False
-    outcome: Outcome = Outcome.DROPPED
+    outcome: CallOutcome = CallOutcome.DROPPED
 
     def read(self) -> None:
         try:
@@ -53,9 +53,9 @@ class Transaction:
         try:
             self.connection.commit()
         except dbapi.CommitUnknown:
-            self.outcome = Outcome.UNKNOWN
+            self.outcome = CallOutcome.UNKNOWN
         else:
-            self.outcome = Outcome.ACKNOWLEDGED
+            self.outcome = CallOutcome.ACKNOWLEDGED
 
 
 _BEGUN: weakref.WeakKeyDictionary[Run, list[Transaction]] = weakref.WeakKeyDictionary()
@@ -111,7 +111,7 @@ def commit_transaction(run: Run, place: int = 0) -> Work:
 
 
 @invariant
-def transactions_are_serializable_and_applied_once(run: Run, replay: Replay) -> None:
+def transactions_are_serializable_and_applied_once(run: Run, replay: ModelReplay) -> None:
     if not (transactions := transactions_of(run)):
         return
     database = replay.models[MACHINE].machine
@@ -121,7 +121,7 @@ def transactions_are_serializable_and_applied_once(run: Run, replay: Replay) -> 
         raise Violation(1, "lost update", f"the transactions have inserted {rows}")
     for each in transactions:
         found = [row for row in rows if row[1] == each.name]
-        possible = {Outcome.DROPPED: [[]], Outcome.ACKNOWLEDGED: [[each.row]]}
+        possible = {CallOutcome.DROPPED: [[]], CallOutcome.ACKNOWLEDGED: [[each.row]]}
         if found not in possible.get(each.outcome, [[], [each.row]]):
             details = f"{each.row} was {each.outcome.value}, and the table has {found}"
             raise Violation(1, "wrong transaction", details)

@@ -11,7 +11,7 @@ from consensus.node import Node
 from consensus.testing.lifecycle.invariants import check_invariants
 from consensus.testing.lifecycle.records import Backup
 from consensus.testing.lifecycle.registry import Choices, Work, operation
-from consensus.testing.lifecycle.run import TIMEOUT_S, Member, Run, Skip
+from consensus.testing.lifecycle.run import TIMEOUT_S, MemberState, Run, Skip
 
 MEMBERS_MAX = 5
 
@@ -125,7 +125,7 @@ def _has_releases(run: Run, *, rolling: bool) -> bool:
     return bool(changed) and all(subject.rolling or not rolling for subject in changed)
 
 
-def _change_release(run: Run, members: list[Member], *, earlier: bool) -> None:
+def _change_release(run: Run, members: list[MemberState], *, earlier: bool) -> None:
     run.group.stop(*(member.name for member in members))
     if run.records.upgraded_after is None:
         run.records.upgraded_after = run.records.last_index
@@ -136,7 +136,7 @@ def _change_release(run: Run, members: list[Member], *, earlier: bool) -> None:
     run.earlier = not run.has_new_version and any(each.earlier for each in run.members.values())
 
 
-def _caught_up(run: Run, member: Member) -> Member:
+def _caught_up(run: Run, member: MemberState) -> MemberState:
     """A member that has not applied its log yet would apply it with the other release."""
     if member.name not in run.group.majority():
         raise Skip

@@ -1,4 +1,4 @@
-"""The kinds of callers. Each takes a ``Target``, and returns a function that makes one call."""
+"""The kinds of callers. Each takes a ``CallTarget``, and returns a function that makes one call."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ Caller = Callable[[str, Arguments], Answer]
 HTTP_MARGIN_S: Final = 5.0
 
 
-class Target(NamedTuple):
+class CallTarget(NamedTuple):
     """The member and the machine that a caller uses, and the options of its calls.
 
     Args:
@@ -61,7 +61,7 @@ class Target(NamedTuple):
         return self.with_options(proxy(caller, self.subject.machine))
 
 
-def _plain(target: Target, caller: Any, wrap: Callable[[Any], Any] = lambda it: it) -> Caller:
+def _plain(target: CallTarget, caller: Any, wrap: Callable[[Any], Any] = lambda it: it) -> Caller:
     def call(method: str, arguments: Arguments) -> Answer:
         if method == "apply":
             return Answer.of(wrap(caller.propose)(arguments["data"], target.timeout_s).result)
@@ -83,25 +83,25 @@ def _json_answer(value: Any) -> Answer:
     return Answer.of(value)._replace(exact=None, json=as_json(value))
 
 
-def replica(target: Target) -> Caller:
+def replica(target: CallTarget) -> Caller:
     """The blocking proxy of a ``Replica``."""
     own = target.own_proxy()
     return _plain(target, own) if target.subject.is_plain else _methods(own)
 
 
-def coroutine(target: Target) -> Caller:
+def coroutine(target: CallTarget) -> Caller:
     """The same proxy in an event loop."""
     own = target.own_proxy()
     return _plain(target, own, _awaited) if target.subject.is_plain else _methods(own, _awaited)
 
 
-def sync_client(target: Target) -> Caller:
+def sync_client(target: CallTarget) -> Caller:
     """A ``SyncClient`` that remains open."""
     client = target.group.client(*target.endpoints)
     return _plain(target, client) if target.subject.is_plain else _methods(target.proxy(client))
 
 
-def client(target: Target) -> Caller:
+def client(target: CallTarget) -> Caller:
     """A ``Client`` for one call."""
     addresses = list(map(target.group.client_address, target.endpoints))
 
@@ -112,7 +112,7 @@ def client(target: Target) -> Caller:
     return lambda method, arguments: asyncio.run(call(method, arguments))
 
 
-def handle(target: Target) -> Caller:
+def handle(target: CallTarget) -> Caller:
     """A ``Handle`` of a client."""
     calls = Handle(
         target.group.client(*target.endpoints),
@@ -127,7 +127,7 @@ def handle(target: Target) -> Caller:
     return lambda method, arguments: asyncio.run(call(method, arguments))
 
 
-def http_request(target: Target) -> Caller:
+def http_request(target: CallTarget) -> Caller:
     """One HTTP request, as curl sends it."""
     address, subject = target.group.client_address(target.member), target.subject
 
@@ -155,7 +155,7 @@ def http_request(target: Target) -> Caller:
     return call
 
 
-def _post(address: str, path: str, body: dict[str, Any], target: Target) -> tuple[int, Any]:
+def _post(address: str, path: str, body: dict[str, Any], target: CallTarget) -> tuple[int, Any]:
     def constant(text: str) -> float:
         if "method" in body:  # Python clients of earlier releases send "command", and need these
             raise Violation(1, "invalid JSON", f"the answer to {path} contains {text}")
@@ -175,7 +175,7 @@ def _post(address: str, path: str, body: dict[str, Any], target: Target) -> tupl
             raise OutcomeUnknown(str(error)) from None
 
 
-CALLERS: Final[dict[str, Callable[[Target], Caller]]] = {
+CALLERS: Final[dict[str, Callable[[CallTarget], Caller]]] = {
     "replica": replica,
     "coroutine": coroutine,
     "sync_client": sync_client,

@@ -10,11 +10,11 @@ from typing import Any, Final
 from consensus import errors
 from consensus.calls.subscriptions import events
 from consensus.testing.lifecycle.arguments import Arguments
-from consensus.testing.lifecycle.callers import CALLERS, IN_MEMBER, JSON_CALLERS, Caller, Target
+from consensus.testing.lifecycle.callers import CALLERS, IN_MEMBER, JSON_CALLERS, Caller, CallTarget
 from consensus.testing.lifecycle.history import Violation
-from consensus.testing.lifecycle.records import Answer, Call, Outcome, Subscription
+from consensus.testing.lifecycle.records import Answer, CallOutcome, RecordedCall, Subscription
 from consensus.testing.lifecycle.registry import Choices, Work, operation
-from consensus.testing.lifecycle.run import TIMEOUT_S, Member, Run, Skip
+from consensus.testing.lifecycle.run import TIMEOUT_S, MemberState, Run, Skip
 from consensus.testing.lifecycle.values import as_json, canonical
 from consensus.types import Consistency
 
@@ -31,11 +31,11 @@ def _query(choices: Choices) -> Arguments:
     return choices.call("query")
 
 
-def target_of(run: Run, machine: str, member: Member, **options: Any) -> Target:
+def target_of(run: Run, machine: str, member: MemberState, **options: Any) -> CallTarget:
     """Return the target of a call that is sent to ``member`` first."""
     others = [each.name for each in run.members.values() if not each.has_lost_disk]
     place = others.index(member.name)
-    return Target(
+    return CallTarget(
         run.group,
         member.name,
         run.subjects[machine],
@@ -45,7 +45,9 @@ def target_of(run: Run, machine: str, member: Member, **options: Any) -> Target:
     )
 
 
-def _check_possible(run: Run, target: Target, method: str, arguments: Arguments, via: str) -> None:
+def _check_possible(
+    run: Run, target: CallTarget, method: str, arguments: Arguments, via: str
+) -> None:
     subject = target.subject
     if method not in subject.examples:
         raise Skip
@@ -65,17 +67,19 @@ def _check_possible(run: Run, target: Target, method: str, arguments: Arguments,
 
 
 def prepare(
-    run: Run, target: Target, method: str, arguments: Arguments, via: str
-) -> tuple[Caller, Callable[[], Call]]:
+    run: Run, target: CallTarget, method: str, arguments: Arguments, via: str
+) -> tuple[Caller, Callable[[], RecordedCall]]:
     """Return the caller of a call, and a function that records the beginning of the call."""
     _check_possible(run, target, method, arguments, via)
     subject, records = target.subject, run.records
     run.counts.update([f"caller {via}"])
 
-    def begin() -> Call:
+    def begin() -> RecordedCall:
         is_command = subject.kinds[method] == "command"
         is_linearizable = target.consistency is Consistency.LINEARIZABLE
-        call = Call(subject.name, method, arguments, is_command, run.moment(), is_linearizable)
+        call = RecordedCall(
+            subject.name, method, arguments, is_command, run.moment(), is_linearizable
+        )
         call.key, call.via = target.key, f"{via} of {target.member}"
         records.calls.append(call)
         return call
@@ -83,7 +87,7 @@ def prepare(
     return CALLERS[via](target), begin
 
 
-def attempt(run: Run, caller: Caller, call: Call) -> Call:
+def attempt(run: Run, caller: Caller, call: RecordedCall) -> RecordedCall:
     """Make a call, and record its outcome."""
     try:
         answer = caller(call.method, copy.deepcopy(call.arguments))
@@ -97,8 +101,8 @@ def attempt(run: Run, caller: Caller, call: Call) -> Call:
         if "its result" in str(error):  # the method ran, but this caller cannot receive its result
             answer = answer._replace(exact=None)
     except errors.OutcomeUnknown:
-        if call.outcome is Outcome.DROPPED:
-            call.outcome = Outcome.UNKNOWN
+        if call.outcome is CallOutcome.DROPPED:
+            call.outcome = CallOutcome.UNKNOWN
         return call
     except Exception as error:
         is_refused = isinstance(error, errors.ConsensusError)
@@ -109,7 +113,7 @@ def attempt(run: Run, caller: Caller, call: Call) -> Call:
             return call
         answer = Answer.of_error(error)
     call.ended = call.ended or run.moment()
-    call.outcome = Outcome.ACKNOWLEDGED
+    call.outcome = CallOutcome.ACKNOWLEDGED
     call.answers.append(answer)
     return call
 
@@ -178,7 +182,7 @@ def keyed_command(
     return partial(attempt, run, caller, begin())
 
 
-def _keyed(run: Run, place: int) -> Call:
+def _keyed(run: Run, place: int) -> RecordedCall:
     if not (calls := [call for call in run.records.calls if call.key]):
         raise Skip
     return calls[-1 - place % len(calls)]
@@ -208,7 +212,7 @@ def misuse_key(run: Run, call: int = 0, example: int = 0, member: int = 0) -> Wo
         second = begin()
         second.key = None
         answers = attempt(run, caller, second).answers
-        second.outcome = Outcome.DROPPED
+        second.outcome = CallOutcome.DROPPED
         if answers and answers[0].exact != ("raised", "Refused"):
             details = f"{second} returned {answers[0].text} with the key of {first}"
             raise Violation(1, "result of another call", details)
@@ -237,7 +241,7 @@ def subscribe(run: Run, machine: str, via: str = "replica", member: int = 0) -> 
     _subscribe(run, target_of(run, machine, run.member(member)), via, "", {})
 
 
-def _subscribe(run: Run, target: Target, via: str, method: str, arguments: Arguments) -> None:
+def _subscribe(run: Run, target: CallTarget, via: str, method: str, arguments: Arguments) -> None:
     if target.subject.is_plain or len(run.records.subscriptions) >= 3:
         raise Skip
     members = [run.members[name] for name in target.endpoints]
@@ -255,7 +259,7 @@ def _subscribe(run: Run, target: Target, via: str, method: str, arguments: Argum
         stream = getattr(machine, method).watch(**arguments) if method else events(machine, after=0)
     except (TypeError, ValueError):  # the arguments were refused
         raise Skip from None
-    call = Call(target.subject.name, method, arguments, False, run.moment())
+    call = RecordedCall(target.subject.name, method, arguments, False, run.moment())
     call.via = f"{via} of {target.member}"
     subscription = Subscription(call, stream, may_end)
     run.records.subscriptions.append(subscription)

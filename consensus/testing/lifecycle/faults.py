@@ -6,7 +6,7 @@ from typing import Final
 
 from consensus.testing import disks
 from consensus.testing.lifecycle.registry import Choices, operation
-from consensus.testing.lifecycle.run import Member, Run, Skip
+from consensus.testing.lifecycle.run import MemberState, Run, Skip
 
 _DOWN: Final = [False, False, True]
 
@@ -15,14 +15,14 @@ def _members(choices: Choices) -> int | str:
     return "all" if choices.random.random() < 0.15 else choices.member_or_leader()
 
 
-def _chosen(run: Run, member: int | str) -> list[Member]:
+def _chosen(run: Run, member: int | str) -> list[MemberState]:
     if member == "all":
         return [each for each in run.members.values() if not each.has_lost_disk]
     run.replica(chosen := run.member(member))
     return [chosen]
 
 
-def _restart(run: Run, members: list[Member], fault: str, stay_down: bool) -> None:
+def _restart(run: Run, members: list[MemberState], fault: str, stay_down: bool) -> None:
     for member in members:
         if stay_down and len(members) == 1:
             run.faults[member.name] = fault

@@ -13,8 +13,8 @@ from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.model import Model, state_hashes
 from consensus.testing.lifecycle.records import Subscription
 from consensus.testing.lifecycle.registry import INVARIANTS, invariant
-from consensus.testing.lifecycle.replay import Replay, matches
-from consensus.testing.lifecycle.run import TIMEOUT_S, Member, Run, Skip
+from consensus.testing.lifecycle.replay import ModelReplay, matches
+from consensus.testing.lifecycle.run import TIMEOUT_S, MemberState, Run, Skip
 from consensus.testing.lifecycle.subject import Subject
 
 
@@ -34,13 +34,13 @@ def check_invariants(run: Run) -> None:
             for name, subject in run.subjects.items():
                 model = Model(subject, run.setup.earlier, run.directory)
                 models[name] = cleanup.enter_context(contextlib.closing(model))
-            replay = Replay(run.records, models, run.times)
+            replay = ModelReplay(run.records, models, run.times)
             for check in INVARIANTS:
                 check(run, replay)
             return run.check_members()
 
 
-def read_machine(run: Run, member: Member, subject: Subject) -> None:
+def read_machine(run: Run, member: MemberState, subject: Subject) -> None:
     """Call each query of a machine on a member."""
     target = target_of(run, subject.name, member)
     for method in subject.methods("query"):
@@ -50,7 +50,7 @@ def read_machine(run: Run, member: Member, subject: Subject) -> None:
             attempt(run, caller, begin())
 
 
-def member_hashes(run: Run, member: Member) -> dict[str, Mapping[str, bytes]]:
+def member_hashes(run: Run, member: MemberState) -> dict[str, Mapping[str, bytes]]:
     """Return the hashes of a member's machines."""
 
     async def hashes(node: object) -> dict[str, Mapping[str, bytes]]:
@@ -59,20 +59,20 @@ def member_hashes(run: Run, member: Member) -> dict[str, Mapping[str, bytes]]:
     return run.group.replicas[member.name]._run(hashes)
 
 
-def _check_log(run: Run, replay: Replay) -> None:
+def _check_log(run: Run, replay: ModelReplay) -> None:
     """Begin again after an expiry, or after a command whose caller has given up."""
     if max(run.records.log.copy(), default=0) > replay.last_index:
         raise _LogHasGrown
 
 
 @invariant
-def calls_agree_with_the_model(run: Run, replay: Replay) -> None:
+def calls_agree_with_the_model(run: Run, replay: ModelReplay) -> None:
     replay.check_commands()
     replay.check_queries()
 
 
 @invariant
-def backups_have_all_acknowledged_commands(run: Run, replay: Replay) -> None:
+def backups_have_all_acknowledged_commands(run: Run, replay: ModelReplay) -> None:
     for backup in run.records.backups:
         if backup.last_index < (seen := replay.lowest_index(backup.began.order)):
             details = f"it ends at index {backup.last_index}; callers had seen index {seen}"
@@ -80,8 +80,8 @@ def backups_have_all_acknowledged_commands(run: Run, replay: Replay) -> None:
 
 
 @invariant
-def states_agree_with_the_model(run: Run, replay: Replay) -> None:
-    def behind(member: Member) -> str:
+def states_agree_with_the_model(run: Run, replay: ModelReplay) -> None:
+    def behind(member: MemberState) -> str:
         replica = run.group.replicas[member.name]
         if replica.status().applied_index < replay.last_index:
             replica.wait_ready(TIMEOUT_S)
@@ -103,12 +103,12 @@ def states_agree_with_the_model(run: Run, replay: Replay) -> None:
 
 
 @invariant
-def streams_are_exact(run: Run, replay: Replay) -> None:
+def streams_are_exact(run: Run, replay: ModelReplay) -> None:
     for subscription in run.records.subscriptions:
         run.until(8, "stream is behind", partial(_missing, run, replay, subscription))
 
 
-def _missing(run: Run, replay: Replay, subscription: Subscription) -> str:
+def _missing(run: Run, replay: ModelReplay, subscription: Subscription) -> str:
     """Check what a stream has yielded so far; return what it still has to yield."""
     call, received, error = subscription.call, list(subscription.received), subscription.error
     _check_log(run, replay)
@@ -146,7 +146,7 @@ def _is_of_library(error: BaseException) -> bool:
 
 
 @invariant
-def equal_members_report_no_problem(run: Run, replay: Replay) -> None:
+def equal_members_report_no_problem(run: Run, replay: ModelReplay) -> None:
     if len({member.earlier for member in run.members.values()}) == 1:
         run.until(9, "false alarm", partial(problems, run))
 

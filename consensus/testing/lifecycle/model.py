@@ -21,7 +21,7 @@ from consensus.machines.results import ErrorResult, decode_result
 from consensus.machines.running import running_command
 from consensus.machines.timers import CHANGE
 from consensus.statemachine import NodeContext, StateMachine, read_chunks, run_steps
-from consensus.testing.lifecycle.records import Answer, Call
+from consensus.testing.lifecycle.records import Answer, RecordedCall
 from consensus.testing.lifecycle.subject import Subject, create, derive
 from consensus.testing.lifecycle.values import canonical
 from consensus.types import Entry, Position
@@ -92,7 +92,7 @@ class Model:
         except Exception as error:
             return Answer.of_error(error)
 
-    def query(self, call: Call, time: datetime) -> Answer:
+    def query(self, call: RecordedCall, time: datetime) -> Answer:
         """Return the answer to a query in the current state."""
         arguments = copy.deepcopy(call.arguments)
         try:

@@ -46,7 +46,7 @@ class Answer(NamedTuple):
         return self.json is None or expected.json is None or self.json == expected.json
 
 
-class Outcome(enum.Enum):
+class CallOutcome(enum.Enum):
     DROPPED = "dropped"
     UNKNOWN = "unknown"
     ACKNOWLEDGED = "acknowledged"
@@ -61,7 +61,7 @@ class Moment(NamedTuple):
 
 
 @attrs.define(eq=False)
-class Call:
+class RecordedCall:
     """A command or query. Attempts with one idempotency key are one call."""
 
     machine: str
@@ -74,7 +74,7 @@ class Call:
     via: str = ""
     ended: Moment | None = None
     """When the first answer arrived."""
-    outcome: Outcome = Outcome.DROPPED
+    outcome: CallOutcome = CallOutcome.DROPPED
     answers: list[Answer] = attrs.Factory(list)
     error: str = ""
 
@@ -87,7 +87,7 @@ class Call:
 class Subscription:
     """A watch of the query ``call``, or the machine's events if it has no method."""
 
-    call: Call
+    call: RecordedCall
     stream: Any
     may_end: Any
     """A function that tells whether all members which serve the stream have gone."""
@@ -116,7 +116,7 @@ class Records:
     """When the test first saw a member that was paused at an index."""
     skipped: set[int] = attrs.Factory(set)
     """The indexes of failed commands that the members could not decide about."""
-    calls: list[Call] = attrs.Factory(list)
+    calls: list[RecordedCall] = attrs.Factory(list)
     subscriptions: list[Subscription] = attrs.Factory(list)
     backups: list[Backup] = attrs.Factory(list)
     violations: list[Violation] = attrs.Factory(list)

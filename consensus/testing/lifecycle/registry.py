@@ -7,13 +7,13 @@ from random import Random
 from typing import Any, Final, NamedTuple, TypeVar
 
 from consensus.testing.lifecycle.arguments import Arguments
-from consensus.testing.lifecycle.replay import Replay
+from consensus.testing.lifecycle.replay import ModelReplay
 from consensus.testing.lifecycle.run import Run
 from consensus.testing.lifecycle.subject import Subject
 
 Work = Callable[[], object]
 Function = TypeVar("Function", bound=Callable[..., Work | None])
-Invariant = Callable[[Run, Replay], None]
+Invariant = Callable[[Run, ModelReplay], None]
 
 EXTREME_SHARE: Final = 0.12
 

@@ -11,7 +11,7 @@ from typing import NamedTuple, TypeVar
 from consensus.errors import Refused
 from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.model import Model
-from consensus.testing.lifecycle.records import Answer, Call, Outcome, Records
+from consensus.testing.lifecycle.records import Answer, CallOutcome, RecordedCall, Records
 from consensus.testing.lifecycle.values import short
 from consensus.types import Entry
 
@@ -19,7 +19,7 @@ A = TypeVar("A")
 B = TypeVar("B")
 
 
-class Applied(NamedTuple):
+class ModelResult(NamedTuple):
     """An entry that a caller must have proposed, with the model's answer."""
 
     at: int
@@ -35,7 +35,7 @@ class Span(NamedTuple):
     answers: list[Answer]
 
 
-class Replay:
+class ModelReplay:
     """Applies the log to the models. ``times`` are all values that the group's clock has had."""
 
     def __init__(
@@ -43,10 +43,10 @@ class Replay:
     ) -> None:
         self.records = records
         self.models = models
-        self.spans: defaultdict[Call, list[Span]] = defaultdict(list)
+        self.spans: defaultdict[RecordedCall, list[Span]] = defaultdict(list)
         self._times = times
-        self._applied: defaultdict[Hashable, list[Applied]] = defaultdict(list)
-        self._lowest: dict[Call, int] = {}
+        self._applied: defaultdict[Hashable, list[ModelResult]] = defaultdict(list)
+        self._lowest: dict[RecordedCall, int] = {}
         """The lowest index that an answered call can have seen."""
         self._queries = [call for call in records.calls if not call.is_command and call.answers]
         self._queries += [each.call for each in records.subscriptions if each.call.method]
@@ -74,7 +74,7 @@ class Replay:
             if first > self.records.first_index and method in model.subject.examples:
                 text = f"{model.subject.name}.{method}({short(arguments)}) at index {first}"
                 key = model.identify(method, arguments)
-                self._applied[key].append(Applied(first, text, answer))
+                self._applied[key].append(ModelResult(first, text, answer))
 
     def _answer_queries(self, model: Model, first: int, last: float) -> None:
         if last < self.records.first_index:
@@ -104,9 +104,9 @@ class Replay:
         for key in dict.fromkeys([*calls, *self._applied]):
             self._match(calls[key], self._applied[key])
 
-    def _match(self, calls: list[Call], entries: list[Applied]) -> None:
+    def _match(self, calls: list[RecordedCall], entries: list[ModelResult]) -> None:
         """Pair equal calls with equal entries. Two one-sided matchings imply a complete one."""
-        acknowledged = [call for call in calls if call.outcome is Outcome.ACKNOWLEDGED]
+        acknowledged = [call for call in calls if call.outcome is CallOutcome.ACKNOWLEDGED]
         if call := _unmatched(acknowledged, entries, _is_during):
             details = f"{call} returned {call.answers[0].text}, but was not applied during the call"
             raise Violation(1, "lost command", details)
@@ -142,13 +142,13 @@ def matches(answer: Answer, span: Span) -> bool:
     return any(map(answer.matches, span.answers))
 
 
-def _is_during(call: Call, entry: Applied) -> bool:
+def _is_during(call: RecordedCall, entry: ModelResult) -> bool:
     return call.began.last_index < entry.at <= (call.ended.last_index if call.ended else math.inf)
 
 
-def _fits(call: Call, entry: Applied) -> bool:
+def _fits(call: RecordedCall, entry: ModelResult) -> bool:
     return (
-        call.outcome is not Outcome.DROPPED
+        call.outcome is not CallOutcome.DROPPED
         and _is_during(call, entry)
         and all(answer.matches(entry.answer) for answer in call.answers)
     )

@@ -21,7 +21,7 @@ from consensus.hosting.replica import Replica
 from consensus.statemachine import StateMachine
 from consensus.testing import disks
 from consensus.testing.group import Machines, ReplicaGroup
-from consensus.testing.lifecycle.callers import CALLERS, Target
+from consensus.testing.lifecycle.callers import CALLERS, CallTarget
 from consensus.testing.lifecycle.history import Setup, Violation
 from consensus.testing.lifecycle.records import Moment, Records
 from consensus.testing.lifecycle.subject import OBSERVERS, Subject, create_observed
@@ -39,7 +39,7 @@ class Skip(Exception):
 
 
 @attrs.define
-class Member:
+class MemberState:
     """What the test has done with a member."""
 
     name: str
@@ -100,7 +100,7 @@ class Run:
         self.setup = setup
         self.patience_s = patience_s
         self.records = Records()
-        self.members: dict[str, Member] = {}
+        self.members: dict[str, MemberState] = {}
         self.earlier = setup.earlier
         """Whether new members get the earlier releases."""
         self.may_roll_back = setup.earlier
@@ -165,7 +165,7 @@ class Run:
 
     # -- members -------------------------------------------------------------------------------
 
-    def _machines(self, member: Member | None) -> Machines:
+    def _machines(self, member: MemberState | None) -> Machines:
         def new_machine(subject: Subject) -> StateMachine:
             earlier = member.earlier if member else self.earlier
             machine = create_observed(subject.release(earlier))
@@ -181,13 +181,13 @@ class Run:
 
     def _adopt_founders(self) -> None:
         """Create the members of a new group, which has started them in reverse order."""
-        self.members = {name: Member(name, self.earlier) for name in self.group.names}
+        self.members = {name: MemberState(name, self.earlier) for name in self.group.names}
         observers = reversed(self._observers)
         for member in self.members.values():
             for _, observer in zip(self.subjects, observers, strict=False):
                 member.machines[observer.name] = observer.machine
 
-    def member(self, place: int | str) -> Member:
+    def member(self, place: int | str) -> MemberState:
         """Return the member at a place among those that have their disks, or the "leader"."""
         members = [each for each in self.members.values() if not each.has_lost_disk]
         if isinstance(place, int):
@@ -199,13 +199,13 @@ class Run:
                     return member
         raise Skip
 
-    def replica(self, member: Member) -> Replica:
+    def replica(self, member: MemberState) -> Replica:
         """Return the replica of a member; skip the operation if the member does not run."""
         if not self.group.is_live(member.name):
             raise Skip
         return self.group.replicas[member.name]
 
-    def start(self, member: Member) -> None:
+    def start(self, member: MemberState) -> None:
         """Start a member, without waiting for its group."""
         self.faults.pop(member.name, None)
         try:
@@ -214,11 +214,11 @@ class Run:
             if not member.is_leaving:
                 raise Violation(6, "failed start", f"{member.name}: {error}") from None
 
-    def join(self, through: str) -> Member:
+    def join(self, through: str) -> MemberState:
         """Start a new member, which knows the address of another."""
         name = f"m{self._used_names + 1}"
         self._used_names += 1
-        member = Member(name, self.earlier, bool(self.records.last_index), is_voter=False)
+        member = MemberState(name, self.earlier, bool(self.records.last_index), is_voter=False)
         self.members[name], self.is_changing = member, True
         try:
             self.group.join(name, through=through, machines=self._machines(member), wait=False)
@@ -361,7 +361,7 @@ class Run:
         self.is_changing = False
         self.overlapping = self.in_progress()
 
-    def _wait_ready(self, member: Member) -> str:
+    def _wait_ready(self, member: MemberState) -> str:
         try:
             self.group.replicas[member.name].wait_ready(TIMEOUT_S)
         except ConsensusError as error:
@@ -374,23 +374,23 @@ class Run:
             return "\n".join([f"{member.name}: {error}", *views])
         return ""
 
-    def _remove(self, member: Member) -> None:
+    def _remove(self, member: MemberState) -> None:
         staying = [each for each in self.members.values() if each.is_voter and not each.is_leaving]
         with contextlib.suppress(MemberWasRemoved):
             self.group.replicas[staying[0].name].remove_member(member.name)
         member.is_removed = True
 
-    def _ready(self, member: Member) -> str:
+    def _ready(self, member: MemberState) -> str:
         replica = self.group.replicas.get(member.name)
         is_ready = replica is not None and replica.health(0.05).ready
         return f"{member.name} has lost its disk and is ready" if is_ready else ""
 
-    def _answering(self, member: Member) -> str:
+    def _answering(self, member: MemberState) -> str:
         if not self.group.is_live(member.name):
             return ""
         subject = next(iter(self.subjects.values()))
         for method in subject.methods("query")[:1]:
-            target = Target(self.group, member.name, subject, 0, 0.05, Consistency.SERIALIZABLE)
+            target = CallTarget(self.group, member.name, subject, 0, 0.05, Consistency.SERIALIZABLE)
             with contextlib.suppress(Exception):
                 CALLERS["replica"](target)(method, subject.examples[method].drawn()[0])
                 return f"{member.name} has lost its disk and answers a serializable query"

@@ -15,6 +15,7 @@ import pytest
 
 from consensus import ConsensusError, Entry, InvalidCommand, MethodMachine, command
 from consensus.backup.untagged import loads_untagged
+from consensus.checks.shapes import changed_meaning, shapes_of
 from consensus.machines.calls import Call
 from consensus.machines.codec import (
     ClassTable,
@@ -27,7 +28,6 @@ from consensus.machines.codec import (
     read_steps,
 )
 from consensus.machines.lookups import default_sizes, undo_defaults
-from consensus.machines.shapes import changed_meaning, shapes_of
 from tests.consensus.machines import ordinary
 from tests.consensus.machines.ordinary import CODEC, Holder, Node, Order, chain_of
 from tests.consensus.machines.states import finish, written
