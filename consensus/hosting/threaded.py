@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import abc
 import atexit
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Self, TypeVar
 
 from consensus.calls.callers import blocking
 from consensus.calls.dispatcher import Dispatcher
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
     from prometheus_client import Metric
 
     from consensus.hosting.metrics import MemberCollector
+
+T = TypeVar("T")
 
 
 class RunnerThread:
@@ -47,6 +50,14 @@ class RunnerThread:
         self.thread.close(self._stop())
         if self.thread.closed:
             atexit.unregister(self.stop)
+
+    def read(self, function: Callable[[Runner], T]) -> T:
+        """Call a function in the member's thread."""
+
+        async def call() -> T:
+            return function(self.runner)
+
+        return self.thread.run(call())
 
     async def _stop(self) -> None:
         try:
@@ -103,12 +114,9 @@ class ThreadedMember(BlockingOperations, abc.ABC):
         with needs_extra("server"):
             from consensus.hosting.metrics import MemberCollector, read_metrics
 
-        async def read_in_member() -> list[Metric]:
-            return read_metrics(self._started().runner)
-
         def read() -> list[Metric]:
             try:
-                return self._started().thread.run(read_in_member())
+                return self._started().read(read_metrics)
             except ConsensusError:
                 return read_metrics(None)
 
