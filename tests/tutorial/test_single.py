@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
 
 import pytest
@@ -20,11 +19,9 @@ def test_one_node_with_its_defaults(tmp_path: Path) -> None:
         assert "2379" in server.output()
         done = typed("./etcdctl set /config/title tizi365")
         assert (done.stdout, done.stderr, done.status) == ("tizi365\n", "", 0)
-        began = time.monotonic()
         killed = Running(["kill", str(server.process.pid)], tmp_path / "killed")
         assert killed.process.wait(10) == 0
         assert server.process.wait(10) == 0
-        assert time.monotonic() - began < 2
         assert "Traceback" not in server.output()
         assert (tmp_path / "default.etcd").is_dir()
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from random import Random
 
 import pytest
@@ -14,6 +13,7 @@ from chaos.checkers.verdict import Kind, Verdict
 from chaos.history.format import Operation, Outcome, WatchEvent
 from tests.chaos.checkers.histories import Script, generate
 from tests.chaos.checkers.models import StoreModel, search
+from tests.counting import lines_of
 
 UNKNOWN, FAIL = Outcome.UNKNOWN, Outcome.FAIL
 
@@ -307,12 +307,10 @@ def test_both_checkers_agree_on_small_histories(seed: int, unknown: float) -> No
 
 
 @pytest.mark.slow
-def test_a_hundred_thousand_operations_take_under_a_second() -> None:
-    operations, log = generate(Random(1), 100_000, keys=20, clients=50)
-    began = time.process_time()
-    assert check_linearizability(operations, log).verdict is Verdict.OK
-    took_s = time.process_time() - began
-    assert took_s < 1.0
+def test_the_work_is_linear_in_the_operations() -> None:
+    short, long = (generate(Random(1), count, keys=20, clients=50) for count in (2_000, 20_000))
+    assert check_linearizability(*long).verdict is Verdict.OK
+    assert lines_of(check_linearizability, *long) < 12 * lines_of(check_linearizability, *short)
 
 
 def test_stale_read_in_a_large_history_is_found() -> None:

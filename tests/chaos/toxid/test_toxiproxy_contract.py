@@ -17,8 +17,8 @@ from tests.chaos.toxid.conftest import EchoServer
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.interop
-
 PATIENCE_S = 5.0
+FOREVER_MS = 3_600_000
 
 
 @contextlib.contextmanager
@@ -40,11 +40,6 @@ def round_trip_s(sock: socket.socket, payload: bytes = b"ping") -> float:
     sock.sendall(payload)
     assert receive(sock, len(payload)) == payload
     return time.monotonic() - began
-
-
-def fastest_s(sock: socket.socket) -> float:
-    """Return the shortest of several round trips: single ones are slow on a busy machine."""
-    return min(round_trip_s(sock) for _ in range(5))
 
 
 @pytest.fixture
@@ -125,14 +120,14 @@ def test_upstream_down_closes_the_client(proxies: Proxies) -> None:
 
 def test_latency_delays_and_can_be_changed_and_removed(proxies: Proxies, listen: str) -> None:
     with dial(listen) as sock:
-        assert fastest_s(sock) < 0.08
         name = proxies.add_toxic("echo", "latency", {"latency": 100})
         assert 0.095 <= round_trip_s(sock) < PATIENCE_S
         changed = proxies.update_toxic("echo", name, {"latency": 200})
         assert changed["attributes"] == {"latency": 200, "jitter": 0}
         assert 0.195 <= round_trip_s(sock) < PATIENCE_S
+        proxies.update_toxic("echo", name, {"latency": FOREVER_MS})
         proxies.remove_toxic("echo", name)
-        assert fastest_s(sock) < 0.08
+        assert round_trip_s(sock) < PATIENCE_S
 
 
 def test_latency_of_one_direction_adds_to_the_other(proxies: Proxies, listen: str) -> None:
@@ -209,18 +204,18 @@ def test_limit_data_closes_after_so_many_bytes(proxies: Proxies, listen: str) ->
 
 
 def test_toxicity_zero_has_no_effect(proxies: Proxies, listen: str) -> None:
-    proxies.add_toxic("echo", "latency", {"latency": 1000}, toxicity=0.0)
+    proxies.add_toxic("echo", "latency", {"latency": FOREVER_MS}, toxicity=0.0)
     with dial(listen) as sock:
-        assert fastest_s(sock) < 0.5
+        assert round_trip_s(sock) < PATIENCE_S
 
 
 def test_reset_enables_proxies_and_removes_toxics(proxies: Proxies, listen: str) -> None:
-    proxies.add_toxic("echo", "latency", {"latency": 1000})
+    proxies.add_toxic("echo", "latency", {"latency": FOREVER_MS})
     proxies.set_enabled("echo", False)
     proxies.reset()
     assert proxies.proxies()["echo"].toxics() == {}
     with dial(listen) as sock:
-        assert fastest_s(sock) < 0.5
+        assert round_trip_s(sock) < PATIENCE_S
 
 
 def test_toxics_of_the_library_objects(proxies: Proxies, listen: str) -> None:

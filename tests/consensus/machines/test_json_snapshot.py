@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import collections
 import enum
+import gc
 import json
 import time
 from collections.abc import Iterator
@@ -31,10 +32,10 @@ from consensus.group.snapshots import machine_states
 from consensus.machines.codec import JsonSnapshot, read_steps
 from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX
 from consensus.types import Entry
+from tests.counting import lines_of
 from tests.interop import free_ports
 from tests.waiting import wait_until
 
-STEP_S = 0.1
 """Far above what a step takes, so that a busy machine changes nothing; one that did it all at once
 would take several times as long."""
 
@@ -70,24 +71,28 @@ def plain(state: Any) -> bytes:
 
 
 def timed(steps: Iterator[Any]) -> Iterator[Any]:
-    """Pass on what ``steps`` yields; each step must be short."""
-    while True:
-        began = time.process_time()
-        step = next(steps, timed)
-        took = time.process_time() - began
-        assert took < STEP_S, f"a step took {took:.2f} s of CPU time"
-        if step is timed:
-            return
-        yield step
+    """Pass on what ``steps`` yields; no step may do most of the work."""
+    times = []
+    gc.disable()
+    try:
+        while True:
+            began = time.thread_time()
+            step = next(steps, timed)
+            times.append(time.thread_time() - began)
+            if step is timed:
+                break
+            yield step
+    finally:
+        gc.enable()
+    assert max(times) < sum(times) / 2
 
 
 @pytest.mark.slow
 def test_a_large_state_is_frozen_and_encoded_in_short_steps() -> None:
     machine = Store(rows=60_000)
     expected = plain(vars(machine))
-    began = time.process_time()
+    assert lines_of(lambda: machine.snapshot().release()) < 60_000
     frozen = machine.snapshot()
-    assert time.process_time() - began < STEP_S
     for _ in timed(frozen.freeze_steps()):
         pass
     chunks = list(timed(frozen.chunks()))

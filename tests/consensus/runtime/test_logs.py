@@ -6,13 +6,13 @@ import asyncio
 import logging
 import subprocess
 import sys
-import timeit
 
 import pytest
 import structlog
 from structlog.testing import capture_logs
 
 from consensus.runtime.logs import get_logger, log_loop_error, without_message
+from tests.counting import lines_of
 from tests.waiting import wait_until
 
 log = get_logger("consensus.example")
@@ -87,9 +87,7 @@ def test_a_failing_output_does_not_reach_the_caller() -> None:
 
 
 def test_a_filtered_call_is_cheap() -> None:
-    rounds = 10_000
-    took_s = min(timeit.repeat(lambda: log.debug("x", index=1), number=rounds, repeat=5))
-    assert took_s / rounds < 20e-6
+    assert min(lines_of(lambda: log.debug("x", index=1)) for _ in range(2)) < 30
 
 
 def test_messages_that_quote_requests_are_withheld(caplog: pytest.LogCaptureFixture) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import threading
-import time
 
 import bcrypt
 import pytest
@@ -14,18 +13,17 @@ from kvstore.auth.passwords import PASSWORD_TOO_LONG, Passwords
 from kvstore.errors import TOO_MANY_REQUESTS, EtcdError
 
 
-async def test_hashing_does_not_block_the_event_loop() -> None:
-    found = Passwords(11)
-    hashing = asyncio.create_task(found.hash("secret", "a"))
-    turns, longest_s, before = 0, 0.0, time.thread_time()
-    while not hashing.done():
-        await asyncio.sleep(0)
-        now = time.thread_time()
-        turns, longest_s, before = turns + 1, max(longest_s, now - before), now
-    hashed = await hashing
-    assert hashed.startswith(b"$2a$11$") and bcrypt.checkpw(b"secret", hashed)
-    assert turns > 100
-    assert longest_s < 0.01, "CPU time of this thread in one iteration"
+async def test_hashing_does_not_block_the_event_loop(monkeypatch) -> None:
+    found, threads, hashpw = Passwords(5), [], bcrypt.hashpw
+
+    def recorded(*arguments):
+        threads.append(threading.current_thread())
+        return hashpw(*arguments)
+
+    monkeypatch.setattr(bcrypt, "hashpw", recorded)
+    hashed = await found.hash("secret", "a")
+    assert hashed.startswith(b"$2a$05$") and bcrypt.checkpw(b"secret", hashed)
+    assert threads and threading.current_thread() not in threads
     found.close()
 
 
@@ -45,16 +43,14 @@ async def test_no_password_matches_an_empty_hash() -> None:
 
 
 @pytest.mark.slow
-async def test_unknown_user_takes_as_long_as_a_known_one() -> None:
+async def test_unknown_user_needs_the_same_work_as_a_known_one(monkeypatch) -> None:
     found = Passwords(4)
-    dear = await Passwords(11).hash("secret", "a")
-    await found.match("", b"", "a", reference_hash=dear)  # creates the dummy hash
-    times_s = []
+    dear = await Passwords(6).hash("secret", "a")
+    compared = []
+    monkeypatch.setattr(bcrypt, "checkpw", lambda _, hashed: compared.append(hashed[:7]))
     for hashed in (dear, b""):
-        began = time.process_time()
         assert not await found.match("wrong", hashed, "a", reference_hash=dear)
-        times_s.append(time.process_time() - began)
-    assert max(times_s) < 8 * min(times_s), "a hash with the cost 4 takes a hundredth of the time"
+    assert compared == [b"$2a$06$"] * 2
     found.close()
 
 

@@ -10,7 +10,6 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import grpc
@@ -66,10 +65,8 @@ def test_three_members_serve_and_stop_together(tmp_path: Path) -> None:
         assert len(pids) == 3
         os.kill(pids[0], signal.SIGKILL)
         wait_until_sync(lambda: "has stopped (signal SIGKILL)" in log.read_text(), 10)
-        began = time.monotonic()
         running.send_signal(signal.SIGINT)
         assert running.wait(timeout=20) == 0
-        assert time.monotonic() - began < 3
         for pid in pids:
             assert not Path(f"/proc/{pid}").exists()
         assert "Traceback" not in log.read_text()

@@ -79,9 +79,10 @@ async def test_a_lease_that_cannot_be_renewed_is_lost_in_time(kind: str, tmp_pat
             client.lease(2) as lease,
         ):
             server.kill(signal.SIGKILL)
-            began = asyncio.get_running_loop().time()
-            await asyncio.wait_for(lease.wait_lost(), lease.ttl_s + 1)
-            assert asyncio.get_running_loop().time() - began <= lease.ttl_s + 0.5
+            # Timers of one loop run in order, however late.
+            expired = asyncio.create_task(asyncio.sleep(lease.ttl_s + 1))
+            await asyncio.wait_for(lease.wait_lost(), 60)
+            assert expired.cancel()
 
 
 async def test_a_lock_admits_one_at_a_time_with_growing_tokens(client: AsyncClient) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import codecs
-import time
 from pathlib import Path
 
 import pytest
@@ -304,10 +303,8 @@ def test_a_value_in_another_encoding(path: Path) -> None:
     ],
 )
 def test_limits(path: Path, text: str, limit: str) -> None:
-    began = time.process_time()
     with pytest.raises(ConfigError, match=limit):
         read(path, text)
-    assert time.process_time() - began < 5, "a limit is found while the file is read"
 
 
 def test_a_file_without_end() -> None:

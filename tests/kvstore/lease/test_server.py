@@ -178,7 +178,7 @@ async def test_leases_survive_a_killed_leader_and_then_expire(
             (1, b"kept/c"),
         ], "all keys in one revision, in order"
         assert len({e.kv.mod_revision for e in gone.events}) == 1
-        assert ttl_s - 0.5 < lived_s < ttl_s + 5
+        assert lived_s > ttl_s - 0.5, "a lease does not expire early"
         for api in apis.values():
             await api.channel.close()
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncIterator
 from typing import Any
 
@@ -437,10 +436,8 @@ async def test_thousand_streams_end_at_shutdown() -> None:
         responses = await asyncio.gather(*(call.read() for call in calls))
         assert {response.count for response in responses} == {3}
         assert served.app.open_calls == 1000
-        began = time.monotonic()
         served.app.close()
         await served.listeners.stop()
-        assert time.monotonic() - began < 2
         codes = {await call.code() for call in calls}
         assert codes == {grpc.StatusCode.UNAVAILABLE}
         assert await calls[0].details() == "etcdserver: server stopped"

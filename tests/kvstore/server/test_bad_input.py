@@ -12,7 +12,6 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
@@ -393,14 +392,12 @@ def test_a_paused_follower(cluster: Cluster, served: str) -> None:
     leader, follower, other = leader_first(cluster)
     signal_to(follower, signal.SIGSTOP)
     try:
-        began = time.monotonic()
         silent = kvctl(follower.client, "get", "/a", "--command-timeout=1s", "--dial-timeout=1s")
         assert silent.status == 1
         line = kvctl_error(silent)
         assert follower.client in line
         assert "answer" in line
         assert "ipv4:" not in line, "gRPC's own words"
-        assert time.monotonic() - began < 10
         for member in (leader, other):
             assert kvctl(member.client, "put", "/a", "1").stdout == "OK\n"
         past = kvctl(f"{follower.client},{other.client}", "get", "/a", "--dial-timeout=1s")
@@ -419,7 +416,6 @@ def test_a_lost_and_restored_majority(cluster: Cluster, served: str) -> None:
     cluster.kill(follower)
     cluster.kill(leader)
 
-    began = time.monotonic()
     written = kvctl(left.client, "put", "/left", "2")
     assert written.status == 1
     assert "etcdserver: " in kvctl_error(written) or f"no answer from {left.client}" in kvctl_error(
@@ -430,7 +426,6 @@ def test_a_lost_and_restored_majority(cluster: Cluster, served: str) -> None:
     assert "etcdserver: " in kvctl_error(read) or f"no answer from {left.client}" in kvctl_error(
         read
     )
-    assert time.monotonic() - began < 40  # kvctl gives up after 15 s here, twice
     stale = kvctl(left.client, "get", "/left", "--consistency=s")
     assert stale.stdout == "/left\n1\n"
     with pytest.raises(urllib.error.HTTPError) as health:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,6 +12,7 @@ from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command
 from kvstore.watch import WatchHub, WatchStream
 from kvstore.watch.watcher import Watcher
+from tests.counting import lines_of
 from tests.kvstore.watch.fakes import header
 from tests.kvstore.watch.real_store import RealStore
 
@@ -46,18 +46,7 @@ async def test_watchers_of_other_keys_hardly_slow_a_put(real: RealStore, kind: s
 
     def lines_of_put(index: int) -> int:
         command = Command(put=pb.PutRequest(key=b"bench", value=b"x"))
-        lines, previous = [], sys.gettrace()
-
-        def trace(frame, event, _):
-            lines.append(event)
-            return trace
-
-        sys.settrace(trace)
-        try:
-            real.machine.apply(Entry(1, index, 0, command.SerializeToString()))
-        finally:
-            sys.settrace(previous)
-        return lines.count("line")
+        return lines_of(real.machine.apply, Entry(1, index, 0, command.SerializeToString()))
 
     costs = []
     for number, (key, range_end) in enumerate(ranges(kind), 1):

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import time
-
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from kvstore.watch.index import WatchIndex, range_is_empty
+from tests.counting import lines_of
 from tests.kvstore.watch.fakes import in_range
 
 KEYS = st.binary(max_size=3).map(lambda raw: bytes(byte % 4 for byte in raw))
@@ -56,10 +55,6 @@ def test_search_does_not_visit_ranges_that_cannot_match(nested: bool) -> None:
     for number in range(10_000):
         first = b"k/%05d/" % number
         index.add(number, first, b"k/99999" if nested and number % 100 == 0 else first[:-1] + b"0")
-    rounds = 2_000
-    started = time.perf_counter()
-    for _ in range(rounds):
-        assert match(index, b"other") == []
-        assert match(index, b"a") == []
-    per_match_us = (time.perf_counter() - started) / rounds / 2 * 1e6
-    assert per_match_us < 50, f"{per_match_us:.1f} us for a key without watchers"
+    for key in b"other", b"a":
+        assert match(index, key) == []
+        assert lines_of(match, index, key) < 300

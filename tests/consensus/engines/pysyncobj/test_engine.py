@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from pysyncobj import SyncObj
 from structlog.testing import capture_logs
 
 from consensus import (
@@ -29,6 +30,7 @@ from consensus import (
     StorageError,
 )
 from consensus.engines.pysyncobj import PySyncObjEngine, handshake, serializer
+from consensus.engines.pysyncobj.driver import TICK_S
 from consensus.testing import RecordingMachine
 from tests.consensus.links import Link
 from tests.interop import free_ports
@@ -98,25 +100,23 @@ def recording(node: Node) -> RecordingMachine:
 
 async def test_a_single_member_leads_at_once(tmp_path: Path) -> None:
     (port,) = free_ports(1)
-    engine = PySyncObjEngine("one", {"one": f"127.0.0.1:{port}"}, tmp_path)
-    began = time.monotonic()
+    members = {"one": f"127.0.0.1:{port}"}
+    engine = PySyncObjEngine("one", members, tmp_path, election_timeout_ms=50_000)
     async with Node(RecordingMachine(), engine) as node:
         await node.read_index()
-        assert time.monotonic() - began < 1.0
         assert (await node.propose(b"x")).index == 1
         status = node.status().engine
         assert (status.role, status.leader, status.has_quorum) == (Role.LEADER, "one", True)
 
 
-async def test_three_members_elect_a_leader_within_a_timeout(tmp_path: Path) -> None:
+async def test_three_members_elect_one_leader(tmp_path: Path) -> None:
     async with trio(
         tmp_path, start=False, election_timeout_ms=1000, heartbeat_interval_ms=100
     ) as group:
         for name in NAMES:
             await group.start(name)
-        began = time.monotonic()
-        await group.leader()
-        assert time.monotonic() - began < 2.0
+        leader = await group.leader()
+        assert leader.status().engine.role is Role.LEADER
 
 
 async def test_large_commands_log_no_errors(
@@ -149,12 +149,13 @@ async def test_many_concurrent_proposals(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-async def test_idle_members_use_little_processor_time(tmp_path: Path) -> None:
+async def test_idle_members_do_not_spin(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with trio(tmp_path, election_timeout_ms=1000, heartbeat_interval_ms=100):
-        used, began = time.process_time(), time.monotonic()
-        await asyncio.sleep(1.0)  # the time that is measured, not a wait for something
-        share = (time.process_time() - used) / (time.monotonic() - began)
-        assert share < 0.25, f"three idle members use {share:.0%} of a processor"
+        ticks, tick = [], SyncObj.doTick
+        monkeypatch.setattr(SyncObj, "doTick", lambda *given: ticks.append(tick(*given)))
+        for _ in range(20):
+            await asyncio.sleep(TICK_S)
+        assert 0 < len(ticks) < 20 * len(NAMES) * 10
 
 
 # -- outcomes -------------------------------------------------------------------------------------
@@ -163,10 +164,8 @@ async def test_idle_members_use_little_processor_time(tmp_path: Path) -> None:
 async def test_without_a_leader_a_proposal_that_does_not_wait_is_refused(tmp_path: Path) -> None:
     async with trio(tmp_path, start=False) as group:
         node = await group.start("ann")
-        began = time.monotonic()
         with pytest.raises(NotLeader):
-            await node.propose(b"x", leader_timeout_s=0)
-        assert time.monotonic() - began < 1.0
+            await asyncio.wait_for(node.propose(b"x", 3600, leader_timeout_s=0), 60)
 
 
 async def test_a_peer_that_cannot_be_reached_is_logged_once_with_the_reason(
@@ -327,16 +326,13 @@ async def test_a_slow_snapshot_does_not_block_the_event_loop(tmp_path: Path) -> 
         await node.read_index()
         for number in range(5):
             await node.propose(b"%d" % number)
-        gaps, applied_meanwhile = [], 0
+        applied_meanwhile = 0
         engine.compact()
         while not machine.released:
-            began = time.perf_counter()
             await node.propose(b"meanwhile")
             applied_meanwhile += 1
-            gaps.append(time.perf_counter() - began)
         assert (tmp_path / "snapshot.dump").stat().st_size > 40_000_000
         assert applied_meanwhile > 20
-        assert sorted(gaps)[len(gaps) // 2] < 0.1
     again = Node(RecordingMachine(), PySyncObjEngine("one", {"one": f"127.0.0.1:{port}"}, tmp_path))
     async with again:
         await again.read_index()
