@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import statistics
 from collections.abc import Iterable
 from itertools import chain
@@ -27,6 +28,7 @@ END: Final = "<!-- end benchmarks.report -->\n"
 PAGE: Final = "PERFORMANCE.md"
 CHART: Final = "images/performance.svg"
 HEADINGS: Final = ("load", "requests/s", "rate ratio", "p99 ms", "CPU µs", "CPU ratio")
+PACED_HEADINGS: Final = ("requests at a fixed rate", "p50 ms", "p50 ratio", *HEADINGS[3:])
 
 
 @attrs.define
@@ -61,18 +63,24 @@ def group_samples(samples: Iterable[Sample]) -> Groups:
     return groups
 
 
-def table_of(groups: Groups) -> str:
-    """Return the Markdown table, followed by the row with the lowest rate ratio."""
+def table_of(groups: Groups, *, paced: bool = False) -> str:
+    """Return a Markdown table of rates or of median times, followed by its worst row."""
+    headings, field = (PACED_HEADINGS, "p50_ms") if paced else (HEADINGS, "rate")
     lines: list[tuple[str, ...]] = []
     ratios = []
     for group, rows in groups.items():
-        lines.append((f"**{group}**", *[""] * (len(HEADINGS) - 1)))
+        lines.append((f"**{group}**", *[""] * (len(headings) - 1)))
         for label, row in rows.items():
-            rate, p99, cpu = map(row.medians, ("rate", "p99_ms", "cpu_us"))
+            first, p99, cpu = map(row.medians, (field, "p99_ms", "cpu_us"))
             cpu_ratio = NOTHING if cpu == NOTHING else str(row.ratio("cpu_us"))
-            lines.append((label, rate, str(row.ratio("rate")), p99, cpu, cpu_ratio))
-            ratios.append((row.ratio("rate"), f"{label} ({group})"))
-    return Sheet(HEADINGS, tuple(lines), 1, (f"Lowest rate ratio: {min(ratios)[1]}.",)).markdown()
+            lines.append((label, first, str(row.ratio(field)), p99, cpu, cpu_ratio))
+            ratios.append((row.ratio(field), f"{label} ({group})"))
+    worst = (
+        f"Highest p50 ratio: {max(ratios)[1]}."
+        if paced
+        else f"Lowest rate ratio: {min(ratios)[1]}."
+    )
+    return Sheet(headings, tuple(lines), 1, (worst,)).markdown()
 
 
 def write_report(directory: Path, text: str, title: str, groups: Groups) -> None:
@@ -100,7 +108,11 @@ def write_report(directory: Path, text: str, title: str, groups: Groups) -> None
     default=(0, 2, 8),
     help="Delay before each sync.",
 )
-@click.option("--only", default="", help="Measure only the rows that contain this text.")
+@click.option(
+    "--only",
+    default="",
+    help='Measure only rows in whose "GROUP: LOAD" this regular expression is found.',
+)
 @click.option(
     "--large-store",
     type=click.IntRange(min=STORE_KEYS + 1),
@@ -121,6 +133,10 @@ def main(
 ) -> None:
     """Compare kvstore with etcd 3.7 under many loads and sync times."""
     end_on_signals()
+    try:
+        re.compile(only)
+    except re.error as error:
+        raise click.BadParameter(str(error), param_hint="--only") from None
     client, peers = Client.go(), etcd_programs(["3.7"], Console(stderr=True))
     if client is None or not peers:
         raise click.ClickException("etcd 3.7 or the Go load generator is missing: run `make setup`")
@@ -129,22 +145,26 @@ def main(
     large = run.large_store(large_store) if large_store else ()
     samples = []
     try:
-        for one in chain(*map(run.three_members, delays_ms), run.one_member(), large):
-            click.echo(f"{one.system:8} {one.rate:9,.1f}/s  {one.group}: {one.label}", err=True)
+        first, *slower = map(run.three_members, delays_ms)
+        for one in chain(first, run.secure_members(), *slower, run.one_member(), large):
+            figure = f"{one.rate:9,.1f}/s" if one.p50_ms is None else f"{one.p50_ms:8.2f} ms"
+            click.echo(f"{one.system:8} {figure}  {one.group}: {one.label}", err=True)
             samples.append(one)
     except BenchmarkFailed as error:
         raise click.ClickException(str(error)) from None
     if not samples:
-        raise click.UsageError(f"no row contains {only!r}")
+        raise click.UsageError(f"no row matches {only!r}")
     etcd = first_line(*peers[0].command, "--version").replace(" Version:", "")
-    groups = group_samples(samples)
+    groups = group_samples(one for one in samples if one.p50_ms is None)
+    paced = group_samples(one for one in samples if one.p50_ms is not None)
+    tables = [table_of(each, paced=each is paced) for each in (groups, paced) if each]
     option = f" --large-store {large_store}" if large_store else ""
     text = (
         f"`python -m benchmarks.report --rounds {rounds} --seconds {seconds:g}{option}` on "
         f"{machine['CPU']}; load average {machine['load average']}.\n"
         f"Pairs are the medians of kvstore / {etcd}. Ratios are kvstore ÷ etcd within a round: "
-        f"median (lowest–highest).\n\n{table_of(groups)}"
-    )
+        f"median (lowest–highest).\n\n"
+    ) + "\n".join(tables)
     click.echo(text)
     if output is not None:
         title = f"Rate of kvstore ÷ rate of {etcd}: median and range of {rounds} rounds"

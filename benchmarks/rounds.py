@@ -12,6 +12,7 @@ from __future__ import annotations
 import base64
 import contextlib
 import json
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -41,6 +42,10 @@ FILL_TXN_PUTS: Final = 100
 HTTP_TIMEOUT_S: Final = 10.0
 GAP_METRIC: Final = "raftyard_event_loop_gap_max_seconds"
 ERROR_BYTES_MAX: Final = 2000
+
+TLS_FLAGS: Final = ("--auto-tls", "--peer-auto-tls")
+USER: Final = "load"
+PASSWORD: Final = "secret"
 
 
 class BenchmarkFailed(Exception):
@@ -158,15 +163,22 @@ def measure(
 
 @contextlib.contextmanager
 def fresh_cluster(
-    program: Program, size: int, directory: Path, flags: Sequence[str] = ()
+    program: Program, size: int, directory: Path, flags: Sequence[str] = (), *, tls: bool = False
 ) -> Iterator[Cluster]:
     """A cluster for one measurement, healthy, with data of its own below ``directory``.
+
+    Args:
+        tls: for clients and between members, with certificates that the members sign themselves.
 
     Raises:
         BenchmarkFailed: a member did not start.
     """
     with tempfile.TemporaryDirectory(dir=directory, prefix="round-") as data:
         cluster = Cluster(program, Path(data), size=size, flags=flags)
+        if tls:
+            cluster.flags += TLS_FLAGS
+            cluster.peer_scheme, cluster.tls = "https", ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            cluster.tls.check_hostname, cluster.tls.verify_mode = False, ssl.CERT_NONE
         try:
             start(cluster)
             yield cluster
@@ -191,7 +203,7 @@ def start(cluster: Cluster) -> None:
         raise BenchmarkFailed(str(error)) from None
 
 
-def fill(endpoint: str, settings: Settings) -> None:
+def fill(endpoint: str, settings: Settings, tls: ssl.SSLContext | None = None) -> None:
     """Put every key once, in transactions through the JSON gateway that both systems have."""
     value = encoded(b"v" * settings.value_bytes)
     for first in range(0, settings.keys, FILL_TXN_PUTS):
@@ -200,16 +212,33 @@ def fill(endpoint: str, settings: Settings) -> None:
             {"requestPut": {"key": encoded(key_of(number).encode()), "value": value}}
             for number in numbers
         ]
-        request = urllib.request.Request(
-            f"http://{endpoint}/v3/kv/txn",
-            json.dumps({"success": puts}).encode(),
-            {"Content-Type": "application/json"},
-        )
-        try:
-            with urllib.request.urlopen(request, timeout=HTTP_TIMEOUT_S) as answer:
-                answer.read()
-        except (urllib.error.URLError, OSError) as error:
-            raise BenchmarkFailed(f"filling {endpoint} failed: {error}") from None
+        post(endpoint, "kv/txn", {"success": puts}, tls)
+
+
+def enable_users(endpoint: str, tls: ssl.SSLContext | None) -> None:
+    """Enable authentication. ``USER`` has a role that may read and write the keys of the loads."""
+    prefix = key_of(0).rstrip("0").encode()
+    keys = {"key": encoded(prefix), "range_end": encoded(prefix + b"\xff")}
+    for name in ("root", USER):
+        post(endpoint, "auth/role/add", {"name": name}, tls)
+        post(endpoint, "auth/user/add", {"name": name, "password": PASSWORD}, tls)
+        post(endpoint, "auth/user/grant", {"user": name, "role": name}, tls)
+    post(endpoint, "auth/role/grant", {"name": USER, "perm": {"permType": 2, **keys}}, tls)
+    post(endpoint, "auth/enable", {}, tls)
+
+
+def post(endpoint: str, path: str, body: object, tls: ssl.SSLContext | None) -> None:
+    """Send a request to the JSON gateway."""
+    request = urllib.request.Request(
+        f"{'http' if tls is None else 'https'}://{endpoint}/v3/{path}",
+        json.dumps(body).encode(),
+        {"Content-Type": "application/json"},
+    )
+    try:
+        with urllib.request.urlopen(request, timeout=HTTP_TIMEOUT_S, context=tls) as answer:
+            answer.read()
+    except (urllib.error.URLError, OSError) as error:
+        raise BenchmarkFailed(f"{path} at {endpoint} failed: {error}") from None
 
 
 def encoded(data: bytes) -> str:

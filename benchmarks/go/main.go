@@ -8,11 +8,13 @@
 //	-keys K -value B
 //
 // With -operation watch the callers put while -watchers N watch, on -streams N: see watch.go.
+// For -operation update, -operation lock and -rate, see everyday.go.
 // With -task NAME -size N it does a fixed amount of work: see bulk.go.
 package main
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -41,7 +43,9 @@ type result struct {
 
 func main() {
 	endpoints := flag.String("endpoints", "127.0.0.1:2379", "client addresses")
-	operation := flag.String("operation", "put", "put, get, serializable, mixed, txn, keepalive or watch")
+	operation := flag.String("operation", "put", "put, get, serializable, mixed, txn, update, lock, keepalive or watch")
+	rate := flag.Float64("rate", 0, "requests per second, instead of callers")
+	user := flag.String("user", "", "NAME:PASSWORD; also selects TLS, without verification")
 	writers := flag.Int("writers", 0, "further callers, which put and are not measured")
 	callers := flag.Int("callers", 1, "requests in flight")
 	warmup := flag.Float64("warmup", 0.5, "how long before measuring, in seconds")
@@ -54,10 +58,15 @@ func main() {
 	size := flag.Int("size", 1, "keys, watches or leases in the task")
 	flag.Parse()
 
-	cli, err := clientv3.New(clientv3.Config{
+	config := clientv3.Config{
 		Endpoints:   strings.Split(*endpoints, ","),
 		DialTimeout: 10 * time.Minute, // It also limits the wait for a first lease renewal.
-	})
+	}
+	if *user != "" {
+		config.Username, config.Password, _ = strings.Cut(*user, ":")
+		config.TLS = &tls.Config{InsecureSkipVerify: true}
+	}
+	cli, err := clientv3.New(config)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -76,19 +85,32 @@ func main() {
 		report(out)
 		return
 	}
-	call, err := caller(cli, *operation, *keys, strings.Repeat("v", *value))
-	if err != nil {
-		log.Fatal(err)
+	var call request
+	finish := func() {}
+	switch *operation {
+	case "update":
+		call, finish = updates(cli, config, *callers, strings.Repeat("v", *value))
+	case "lock":
+		call = locks(cli, *callers)
+	default:
+		call = must(caller(cli, *operation, *keys, strings.Repeat("v", *value)))
+	}
+	run := func(seconds float64) ([]time.Duration, result) {
+		defer finish()
+		if *rate > 0 {
+			return pace(call, *rate, seconds)
+		}
+		return drive(call, *callers, seconds)
 	}
 
 	for number := range *writers {
 		go write(cli.Endpoints(), number, *keys, strings.Repeat("v", *value))
 	}
-	drive(call, *callers, *warmup)
+	run(*warmup)
 	told()
 	before := cpuSeconds()
 	start := time.Now()
-	all, out := drive(call, *callers, *seconds)
+	all, out := run(*seconds)
 	out.Seconds = time.Since(start).Seconds()
 	out.ClientCPUs = cpuSeconds() - before
 	out.measured(all)
@@ -118,7 +140,7 @@ func report(out any) {
 
 // drive runs all callers for a while; it returns the time that each good request took, and what
 // went wrong.
-func drive(call func(*rand.Rand) error, callers int, seconds float64) ([]time.Duration, result) {
+func drive(call request, callers int, seconds float64) ([]time.Duration, result) {
 	var mutex sync.Mutex
 	var group sync.WaitGroup
 	var all []time.Duration
@@ -133,7 +155,7 @@ func drive(call func(*rand.Rand) error, callers int, seconds float64) ([]time.Du
 			failed, first := 0, ""
 			for time.Now().Before(deadline) {
 				sent := time.Now()
-				if err := call(random); err != nil {
+				if err := call(number, random); err != nil {
 					failed++
 					if first == "" {
 						first = err.Error()
@@ -164,12 +186,10 @@ func cpuSeconds() float64 {
 	return float64(usage.Utime.Nano()+usage.Stime.Nano()) / 1e9
 }
 
-func caller(
-	cli *clientv3.Client, operation string, keys int, value string,
-) (func(*rand.Rand) error, error) {
-	run := func(op func(*rand.Rand) clientv3.Op) func(*rand.Rand) error {
-		return func(random *rand.Rand) error {
-			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+func caller(cli *clientv3.Client, operation string, keys int, value string) (request, error) {
+	run := func(op func(*rand.Rand) clientv3.Op) request {
+		return func(_ int, random *rand.Rand) error {
+			ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
 			defer cancel()
 			_, err := cli.Do(ctx, op(random))
 			return err
@@ -201,7 +221,7 @@ func caller(
 	case "keepalive": // KeepAliveOnce opens a stream for each call.
 		leases := make([]clientv3.LeaseID, 64)
 		parallel(len(leases), len(leases), func(n int) { leases[n] = must(cli.Grant(background, 3600)).ID })
-		return func(r *rand.Rand) error {
+		return func(_ int, r *rand.Rand) error {
 			_, err := cli.KeepAliveOnce(background, leases[r.Intn(len(leases))])
 			return err
 		}, nil

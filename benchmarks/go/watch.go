@@ -179,8 +179,8 @@ func runWatch(
 }
 
 // stampedPut is a put of a random key whose value begins with the moment.
-func stampedPut(cli *clientv3.Client, keys int, rest string) func(*rand.Rand) error {
-	return func(random *rand.Rand) error {
+func stampedPut(cli *clientv3.Client, keys int, rest string) request {
+	return func(_ int, random *rand.Rand) error {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
 		stamp := fmt.Sprintf("%0*d", stampBytes, time.Now().UnixNano())
