@@ -66,10 +66,11 @@ class RequestApplier:
         """Handlers that also need the log entry of the command."""
 
     def apply_puts(self, entries: Iterable[Entry]) -> list[Any]:
-        """Do ``apply`` for the first entries, if they are single puts that need no check."""
-        if self.auth.enabled or self.alarms.corrupt or self.alarms.no_space:
+        """Do ``apply`` for the first entries, if they are single puts that succeed."""
+        if self.alarms.corrupt or self.alarms.no_space:
             return []
-        return apply_single_puts(self.store, self.lessor, entries)
+        authorizer = self.authorizer if self.auth.enabled else None
+        return apply_single_puts(self.store, self.lessor, authorizer, entries)
 
     def apply(self, entry: Entry) -> Any:
         """Apply one entry; return its response message, or a ``Status`` if it is refused.

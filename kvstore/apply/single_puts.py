@@ -2,6 +2,9 @@
 
 Most writes are a Put, or a Txn that compares a key and puts it, as Kubernetes does. The effects and
 the responses are those of ``kvstore.apply.commands``, which applies everything else.
+
+While authentication is enabled, the encoded caller follows the request. A put that its caller may
+not write ends the run, so that all refusals come from ``RequestApplier.apply``.
 """
 
 from __future__ import annotations
@@ -13,13 +16,15 @@ from typing import Any, Final, TypeAlias
 from google.protobuf.message import DecodeError
 
 from consensus.types import Entry
+from kvstore.auth.authorizer import Authorizer
+from kvstore.auth.permissions import Access
 from kvstore.lease.lessor import Lessor
 from kvstore.mvcc.records import FLAGS, HEAD_SUMMARY, REVISION, TOMBSTONE, encode_change
 from kvstore.mvcc.speedups import accelerated
 from kvstore.mvcc.store import Store
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command
-from kvstore.pb.fields import BytesField
+from kvstore.pb.fields import BytesField, first_field_end
 
 RUN_BYTES_MAX: Final = 256 * 1024
 """Bytes of commands after which a run ends, so that the caller can begin a commit."""
@@ -84,17 +89,42 @@ def single_put(data: bytes, /) -> SinglePut | None:
     return (*fields, condition) if put.key and plain.SerializeToString() == data else None
 
 
+def _permitted_puts(authorizer: Authorizer) -> Callable[[bytes], SinglePut | None]:
+    """Return ``single_put`` for commands with a caller, valid until users or roles change."""
+    accesses: dict[bytes, Access | None] = {}
+
+    def permitted_put(data: bytes) -> SinglePut | None:
+        end = first_field_end(data)
+        if (put := single_put(data[:end])) is None:
+            return None
+        if (access := accesses.get(rest := data[end:])) is None:
+            command = Command.FromString(rest)
+            if command.WhichOneof("request") is not None:
+                return None
+            access = accesses[rest] = authorizer.access(command.caller)
+        if access is None or (put[3] is not None and not access.read.covers(put[0])):
+            return None
+        return put if authorizer.may_write(access, put[0], put[2]) else None
+
+    return permitted_put
+
+
 def apply_single_puts(
-    store: Store, lessor: Lessor, entries: Iterable[Entry]
+    store: Store, lessor: Lessor, authorizer: Authorizer | None, entries: Iterable[Entry]
 ) -> list[pb.PutResponse | pb.TxnResponse]:
-    """Apply the first entries, as long as they are single puts that succeed; return responses."""
+    """Apply the first entries, as long as they are single puts that succeed; return responses.
+
+    Args:
+        authorizer: None if authentication is disabled.
+    """
+    put_of = single_put if authorizer is None else _permitted_puts(authorizer)
     revision, size = store.current_revision, 0
     responses: list[pb.PutResponse | pb.TxnResponse] = []
     records: dict[bytes, bytes] = {}
     heads: dict[bytes, bytes] = {}
     created: dict[bytes, bool] = {}
     for entry in entries:
-        if size > RUN_BYTES_MAX or (put := single_put(entry.command)) is None:
+        if size > RUN_BYTES_MAX or (put := put_of(entry.command)) is None:
             break
         key, value, lease, condition = put
         head = heads.get(key) or store.encoded_head(key)

@@ -71,6 +71,24 @@ class Authorizer:
         """Check that a caller may read all these keys."""
         return self._check(caller, _may_read_all, keys)
 
+    def access(self, caller: Caller) -> Access | None:
+        """Return the keys that a caller may use; None if all its requests for keys are refused."""
+        access = self._auth.access(caller)
+        return None if isinstance(access, Status) else access
+
+    def may_write(self, access: Access, key: bytes, lease: int) -> bool:
+        """Return whether a key may be put.
+
+        A lease deletes all its keys, so attaching a key requires write access to all others.
+        """
+        if not access.write.covers(key):
+            return False
+        if lease:
+            if not self._lease_access.may_write_all(access, lease):
+                return False
+            self._lease_access.key_attached(lease, key)
+        return True
+
     def _check(self, caller: Caller, allows: KeyCheck, request: Any) -> Status | None:
         access = self._auth.access(caller)
         if isinstance(access, Status):
@@ -93,15 +111,9 @@ class Authorizer:
         return self._may_txn(access, operation.request_txn)
 
     def _may_put(self, access: Access, request: pb.PutRequest) -> bool:
-        """A lease deletes all its keys, so attaching a key requires write access to all others."""
-        allowed = (
-            access.write.covers(request.key)
-            and (not request.prev_kv or access.read.covers(request.key))
-            and (not request.lease or self._lease_access.may_write_all(access, request.lease))
-        )
-        if allowed and request.lease:
-            self._lease_access.key_attached(request.lease, request.key)
-        return allowed
+        if request.prev_kv and not access.read.covers(request.key):
+            return False
+        return self.may_write(access, request.key, request.lease)
 
     def _may_use_lease(
         self, access: Access, request: pb.LeaseRevokeRequest | pb.LeaseKeepAliveRequest

@@ -59,12 +59,13 @@ class Ranges:
 
     def covers(self, key: bytes, range_end: bytes = b"") -> bool:
         """Return whether the union contains every key of a request's range."""
-        start, end = span(key, range_end)
-        index = bisect_right(self._starts, start) - 1
+        index = bisect_right(self._starts, key) - 1
         if index < 0:
             return False
         limit = self._ends[index]
-        return limit is None or (end is not None and end <= limit)
+        if limit is None:
+            return True
+        return key < limit and range_end != OPEN_END and range_end <= limit
 
 
 @attrs.frozen(slots=True)

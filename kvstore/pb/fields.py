@@ -1,4 +1,4 @@
-"""Encodes fields of Protocol Buffers whose content is marshalled already."""
+"""Encodes and finds fields of Protocol Buffers whose content is marshalled already."""
 
 from __future__ import annotations
 
@@ -22,6 +22,17 @@ def varint(number: int) -> bytes:
         number >>= 7
     out.append(number)
     return bytes(out)
+
+
+def first_field_end(data: bytes) -> int:
+    """Return where the first field ends, if it has a tag of one byte and a length."""
+    length = shift = 0
+    for end, byte in enumerate(data[1:6], 2):
+        length |= (byte & 127) << shift
+        if byte < 128:
+            return end + length
+        shift += 7
+    return len(data)
 
 
 class BytesField(dict[int, bytes]):

@@ -11,6 +11,8 @@ from collections.abc import Awaitable, Callable, Iterable
 from functools import cached_property
 from typing import Generic, Protocol, TypeVar
 
+from kvstore.auth.authenticator import Call
+
 Item = TypeVar("Item")
 Result = TypeVar("Result")
 
@@ -21,13 +23,17 @@ Outcome = bytes | Exception | None
 class PendingCall(Protocol):
     """A call that a ``Shortcut`` has taken."""
 
+    @property
+    def info(self) -> Call:
+        """Identifies the client. Calls of one connection with the same headers share the object."""
+
     def finish(self, outcome_of: Callable[[Result], Outcome], result: Result) -> None:
         """Continue with ``outcome_of(result)``, unless the call has ended meanwhile."""
 
 
 Shortcut = Callable[[bytes, PendingCall], bool]
-"""Returns whether it takes an encoded request. It gets only calls without a token, and
-``kvstore.rpc.interceptor`` does not check them: see ``ServerContext.allows_shortcuts``."""
+"""Returns whether it takes an encoded request. ``kvstore.rpc.interceptor`` does not check the
+call: see ``ServerContext.allows_shortcuts``."""
 
 
 class CallBatches(Generic[Item, Result]):

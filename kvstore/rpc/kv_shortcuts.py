@@ -1,6 +1,7 @@
 """Serves single puts and linearizable reads of one key in batches; see ``kvstore.rpc.batches``.
 
-The responses are those of ``KVService``, which gets all other requests.
+The responses are those of ``KVService``, which gets all other requests. It also gets each call
+whose token this member does not accept now, and each read that is not permitted.
 """
 
 from __future__ import annotations
@@ -14,10 +15,13 @@ from consensus.errors import ConsensusError, ProposalDropped
 from consensus.types import Applied
 from kvstore.apply.quota import PUT_OVERHEAD_BYTES
 from kvstore.apply.single_puts import PUT, TXN, single_put
+from kvstore.auth.authenticator import Call
+from kvstore.auth.permissions import Access
 from kvstore.errors import EtcdError, Status
 from kvstore.mvcc.backend import storage_error
 from kvstore.mvcc.ranges import encoded_get
 from kvstore.pb import etcdserverpb_pb2 as pb
+from kvstore.pb.command_pb2 import Command
 from kvstore.pb.fields import BytesField
 from kvstore.rpc.batches import CallBatches, Outcome, PendingCall
 from kvstore.rpc.context import OUTDATED_CALLER, RAFT_ENVELOPE_BYTES, ServerContext
@@ -26,6 +30,10 @@ KEY_BYTES_MAX: Final = 127
 """The length of such a key takes one byte of a request."""
 
 _KEY: Final = BytesField(pb.RangeRequest.KEY_FIELD_NUMBER)
+_CALLER: Final = BytesField(Command.CALLER_FIELD_NUMBER)
+
+Confirmed = tuple[bytes, bytes] | None
+"""A key with the encoded response that has only a header; None if it may not be read."""
 
 
 class KVShortcuts:
@@ -43,7 +51,7 @@ class KVShortcuts:
             return False
         if not self._context.allows_shortcuts():
             return False
-        self._reads.add(request[2:], call)
+        self._reads.add((request[2:], call.info), call)
         return True
 
     def put(self, request: bytes, call: PendingCall) -> bool:
@@ -56,28 +64,51 @@ class KVShortcuts:
 
     def _write(self, command: bytes, call: PendingCall) -> bool:
         context, machine = self._context, self._context.machine
+        if not context.allows_shortcuts() or single_put(command) is None:
+            return False
+        if machine.auth.enabled:
+            try:
+                caller = context.authenticator.identify(call.info)
+            except EtcdError:
+                return False
+            if not caller.user:
+                return False
+            encoded = caller.SerializeToString()
+            command += _CALLER[len(encoded)] + encoded
         if (
-            not context.allows_shortcuts()
-            or len(command) + RAFT_ENVELOPE_BYTES > context.max_request_bytes
+            len(command) + RAFT_ENVELOPE_BYTES > context.max_request_bytes
             or not machine.has_space(PUT_OVERHEAD_BYTES + len(command))
             or machine.alarms.no_space
-            or single_put(command) is None
         ):
             return False
         self._writes.add(command, call)
         return True
 
-    async def _confirm_reads(self, keys: list[bytes]) -> list[tuple[bytes, bytes]]:
-        """Return each key with the encoded response that has only a header."""
+    async def _confirm_reads(self, reads: list[tuple[bytes, Call]]) -> list[Confirmed]:
         context = self._context
         await context.node.read_index(context.request_timeout_s)
         header = pb.RangeResponse(header=context.header()).SerializeToString()
-        return [(key, header) for key in keys]
+        if not context.machine.auth.enabled:
+            return [(key, header) for key, _ in reads]
+        clients = {id(call): call for _, call in reads}
+        accesses = {number: self._access(call) for number, call in clients.items()}
+        return [
+            (key, header) if (access := accesses[id(call)]) and access.read.covers(key) else None
+            for key, call in reads
+        ]
 
-    def _read(self, confirmed: tuple[bytes, bytes]) -> Outcome:
+    def _access(self, call: Call) -> Access | None:
+        context = self._context
+        try:
+            return context.machine.authorizer.access(context.authenticator.identify(call))
+        except EtcdError:
+            return None
+
+    def _read(self, confirmed: Confirmed) -> Outcome:
+        """Read a key, in the same step of the event loop as the check of its permission."""
         machine = self._context.machine
         try:
-            return None if machine.auth.enabled else encoded_get(machine.store, *confirmed)
+            return None if confirmed is None else encoded_get(machine.store, *confirmed)
         except lmdb.Error as error:
             raise storage_error(machine.store.path, error) from error
 

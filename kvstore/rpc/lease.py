@@ -15,6 +15,7 @@ from google.protobuf.message import DecodeError
 
 from consensus.types import Consistency
 from kvstore.apply.quota import LEASE_BYTES
+from kvstore.auth.authenticator import token_of
 from kvstore.errors import RPC_NOT_SUPPORTED_FOR_LEARNER, TIMEOUT, EtcdError
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.pb.command_pb2 import Command, LeaderRequest, LeaderResponse, LeaseRemaining
@@ -93,7 +94,10 @@ class LeaseService(Service):
 
     def lease_keep_alive_shortcut(self, request: bytes, call: PendingCall) -> bool:
         """Do ``lease_keep_alive_first_message`` in a batch."""
-        if not self._context.allows_shortcuts():
+        context = self._context
+        if not context.allows_shortcuts() or context.machine.auth.enabled:
+            return False
+        if token_of(call.info.metadata) is not None:  # This member may not know the users yet.
             return False
         try:
             self._batches.add(pb.LeaseKeepAliveRequest.FromString(request).ID, call)

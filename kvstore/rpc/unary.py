@@ -18,7 +18,6 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 
-from kvstore.auth.authenticator import token_of
 from kvstore.errors import SERVER_STOPPED, Code, Status
 from kvstore.http2.headers import encode_fields, encode_response
 from kvstore.http2.unary import FirstMessageHandler, Responder, UnaryHandler
@@ -97,13 +96,12 @@ class UnaryCalls:
         """Return the handler for the calls of a method with one scope."""
         name = scope["extensions"].get("certificate_name", "")
         info = CallInfo(dict(scope["headers"]), name, client_host(scope))
-        shortcut = method.shortcut if token_of(info.metadata) is None else None
         if method.first_message is None:
-            route = _Route(method, method.handler, shortcut, method.stats, info)
+            route = _Route(method, method.handler, method.shortcut, method.stats, info)
             return partial(self._start, route)
         stats = _AttemptStats()
         stats.of_stream = method.stats
-        route = _Route(method, method.first_message, shortcut, stats, info)
+        route = _Route(method, method.first_message, method.shortcut, stats, info)
         return FirstMessageHandler(self._start, route)
 
     def close(self) -> None:
@@ -170,6 +168,11 @@ class UnaryCall:
         """None once the handler has started, or the call has ended."""
         self._coroutine: Any = None
         self._awaited: asyncio.Future[Any] | None = None
+
+    @property
+    def info(self) -> CallInfo:
+        """Identifies the client."""
+        return self._route.info
 
     def finish(self, outcome_of: Callable[[Result], Outcome], result: Result) -> None:
         """Continue with the outcome of the shortcut, unless the call has ended meanwhile."""
