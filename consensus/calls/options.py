@@ -13,7 +13,7 @@ KEY_BYTES_MAX: Final = 255
 
 def _consistency(value: Consistency | str) -> Consistency:
     try:
-        return Consistency(value)
+        return value if type(value) is Consistency else Consistency(value)
     except ValueError:
         names = " or ".join(repr(each.value) for each in Consistency)
         raise ValueError(f"consistency must be {names}, not {value!r}") from None

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import functools
+import inspect
 from collections.abc import Callable
 from typing import Any, NoReturn, TypeVar, cast
-
-import attrs
 
 from consensus.calls.callers import AnyCaller, dispatcher_getter
 from consensus.calls.channels import Channel, MachineChannel
@@ -30,11 +29,14 @@ class ProxyMethod:
         self.__name__ = method.name
         self.__qualname__ = f"{machine}.{method.name}"
         self.__doc__ = method.function.__doc__
-        parameters = list(method.signature.parameters.values())[1:]
-        self.__signature__ = method.signature.replace(parameters=parameters)
         self._method = method
         self._channel = channel
         self._options = options
+
+    @property
+    def __signature__(self) -> inspect.Signature:
+        signature = self._method.signature
+        return signature.replace(parameters=list(signature.parameters.values())[1:])
 
     def __call__(self, /, *args: Any, **named: Any) -> Any:
         return self._channel.invoke(self._method, args, named, self._options)
@@ -161,13 +163,12 @@ def with_options(
             returns the first result and changes nothing.
     """
     machine, channel, options = _parts_of(proxy, "with_options")
-    given: dict[str, Any] = {
-        "consistency": consistency,
-        "timeout_s": timeout_s,
-        "idempotency_key": idempotency_key,
-    }
-    changes = {name: value for name, value in given.items() if value is not None}
-    return cast(Machine, create_proxy(machine, channel, attrs.evolve(options, **changes)))
+    options = CallOptions(
+        options.consistency if consistency is None else consistency,
+        options.timeout_s if timeout_s is None else timeout_s,
+        options.idempotency_key if idempotency_key is None else idempotency_key,
+    )
+    return cast(Machine, create_proxy(machine, channel, options))
 
 
 def target_of(machine: type[MethodMachine], name: str | None = None) -> Target:
