@@ -22,7 +22,7 @@ from consensus.errors import InvalidCommand
 from consensus.group import headers
 from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
 from consensus.machines.calls import decode_call
-from consensus.machines.codec import ValueCodec
+from consensus.machines.codec import SCALARS, ValueCodec, dumps_scalar
 from consensus.machines.results import ErrorResult, dump_result, refusal_result, unknown_result
 from consensus.statemachine import StateSnapshot, Steps
 
@@ -36,6 +36,7 @@ RESULT_BYTES_MAX: Final = 64 * 1024 * 1024
 
 _NEVER: Final = -(2**62)
 _FIRST_ATTEMPT: Final = 2**62
+_quote: Final = json.encoder.encode_basestring_ascii
 
 
 @attrs.define
@@ -230,6 +231,14 @@ def _forgotten() -> ErrorResult:
     return unknown_result("the call was not repeated, because its record may have been dropped")
 
 
+def _sorted_json(machine: str, method: str, arguments: dict[str, Any]) -> str:
+    """Return the JSON of a list of the three values, with sorted keys."""
+    if not SCALARS.issuperset(map(type, arguments.values())):
+        return json.dumps([machine, method, arguments], sort_keys=True)
+    items = [f"{_quote(name)}: {dumps_scalar(arguments[name])}" for name in sorted(arguments)]
+    return f"[{_quote(machine)}, {_quote(method)}, {{{', '.join(items)}}}]"
+
+
 def _checksums(machine: str, command: bytes) -> tuple[int, int]:
     """Return a checksum of a call without its type tags, and one with them; 0 if it has no tags.
 
@@ -239,7 +248,7 @@ def _checksums(machine: str, command: bytes) -> tuple[int, int]:
         call = decode_call(command)
     except InvalidCommand:
         return zlib.crc32(machine.encode() + command), 0
-    plain = zlib.crc32(json.dumps([machine, call.method, call.arguments], sort_keys=True).encode())
+    plain = zlib.crc32(_sorted_json(machine, call.method, call.arguments).encode())
     if not call.tagged_text:
         return plain, 0
     # A tagged value has the key "$" twice, so a dictionary would lose the tag.

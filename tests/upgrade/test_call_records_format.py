@@ -1,5 +1,8 @@
 """The records of keyed calls in snapshots: 0.2.0 wrote them without a checksum of the types."""
 
+import json
+import zlib
+
 import pytest
 
 from consensus.group import headers
@@ -30,3 +33,15 @@ def test_a_stored_key_is_never_applied_again(stored, other_type):
     run_steps(records.load_steps([stored]))
     assert (repeat(b"set"), repeat(b"frozenset")) == (7, other_type)
     assert b"".join(records.snapshot().chunks()) == stored
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [{}, {"z": 1, "é": '"', "a": None}, {"a": True, "b": 1e22, "c": float("nan")}, {"a": [1, {}]}],
+    ids=str,
+)
+def test_the_checksum_of_a_call_is_that_of_its_sorted_json(arguments):
+    call, records = json.dumps({"args": arguments, "method": "put"}).encode(), CallRecords()
+    records.admit(headers.keyed("k", b""), 8, 2000, "shelf", call)
+    checksum = zlib.crc32(json.dumps(["shelf", "put", arguments], sort_keys=True).encode())
+    assert b"[8,2000,%d]" % checksum in b"".join(records.snapshot().chunks())

@@ -17,6 +17,7 @@ import enum
 import functools
 import json
 import marshal
+import math
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable
 from datetime import timezone
@@ -60,13 +61,17 @@ dumps_json: Final = ENCODER.encode
 _CLASS_FAMILIES: Final = ("class", "record", "type", "object", "copy", "error")
 _FILLED: Final = (list, deque, set, dict, OrderedDict, Counter, defaultdict)
 _NOT_FILLED: Final = "a {} contains itself; refer to the outer object by a key instead"
+_WORDS: Final = {None: "null", True: "true", False: "false"}
 _set_attribute: Final = object.__setattr__
 _quote: Final = json.encoder.encode_basestring_ascii
 
 
 def dumps_scalar(value: Any) -> str:
     """Return the same as ``dumps_json``, which creates an encoder for each number."""
-    return repr(value) if type(value) is int else dumps_json(value)
+    kind = type(value)
+    if kind is int or (kind is float and math.isfinite(value)):
+        return repr(value)
+    return _WORDS[value] if kind is bool or value is None else dumps_json(value)
 
 
 def _is_small_json(value: Any, depth: int) -> bool:
@@ -162,6 +167,8 @@ class ValueCodec:
 
     def loads(self, text: str) -> Any:
         """Return the value of a text or snapshot, or raise ``ValueError`` or ``InvalidValue``."""
+        if text == "null":
+            return None
         try:
             if text.endswith(TRAILERS[1:]):
                 decode = json.JSONDecoder(object_pairs_hook=self.snapshot_hook()).decode
