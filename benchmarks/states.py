@@ -1,7 +1,7 @@
 """Measures how the cost of calls depends on the size of the state, in CPU time of one member.
 
-Usage: ``python -m benchmarks.states [--scale 0.1] [--only dict]``. Each row is measured with a
-tenth of its size, too. The member has the native engine and all default checks.
+Usage: ``python -m benchmarks.states [--scale 0.1] [--only dict] [--rounds 3]``. Each row is
+measured with a tenth of its size, too. The member has the native engine and all default checks.
 """
 
 from __future__ import annotations
@@ -9,21 +9,26 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
+import itertools
 import pickle
 import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from statistics import median
 from typing import Any, Final
 
-from consensus import MethodMachine, Replica, command, query, with_options
+from consensus import MethodMachine, Node, Replica, command, query, with_options
+from consensus.checks.hashing import StateHasher
 from consensus.launcher.ports import free_addresses
 from consensus.machines.codec import Table
 
 TIMEOUT_S: Final = 600.0
 LOADED_ROWS: Final = 2000
 CALLERS: Final = 50
+TURNS: Final = 5
+"""Plain calls and calls with a key take turns, because the speed of a host varies."""
 
 Figures = dict[str, float]
 
@@ -103,9 +108,24 @@ def _longest_wait_s(replica: Replica, bank: Any) -> float:
     return max(waits)
 
 
+def _hash_wait_s(replica: Replica, bank: Any) -> float:
+    """Make a hash due, and return the cost of the command that has to wait for it."""
+
+    async def hasher_of(node: Node) -> StateHasher:
+        return node.group.monitor.hasher
+
+    hasher, waits = replica._run(hasher_of), []
+    bank.deposit(0)
+    hashed_ms = hasher.hashed_clock_ms
+    while hasher.hashed_clock_ms == hashed_ms:
+        hasher.due_ms = 0
+        waits.append(_cpu_s(bank.deposit, 0))
+    return max(waits)
+
+
 def measure_dict(rows: int) -> Figures:
     """Compare dataclasses in a ``dict`` with ``pickle``, and with a state of one row."""
-    pickle_s, commands = _cpu_s(pickle.dumps, accounts(0, rows)), max(CALLERS, rows // 2)
+    pickle_s, commands = _cpu_s(pickle.dumps, accounts(0, rows)), max(CALLERS, rows)
     with _bank(1, False) as (_, bank):
         empty_us = _call_us(lambda _: bank.deposit.aio(0), commands)
     with _bank(rows, False) as (replica, bank):
@@ -113,7 +133,8 @@ def measure_dict(rows: int) -> Figures:
         snapshot_s = _cpu_s(replica.save_snapshot, TIMEOUT_S)
         return {
             "pickle.dumps, s": pickle_s,
-            "longest wait / pickle.dumps": _longest_wait_s(replica, bank) / pickle_s,
+            "longest wait, snapshot / pickle.dumps": _longest_wait_s(replica, bank) / pickle_s,
+            "longest wait, hash / pickle.dumps": _hash_wait_s(replica, bank) / pickle_s,
             "snapshot / pickle.dumps": snapshot_s / pickle_s,
             "command / command with an empty state": command_us / empty_us,
         }
@@ -127,10 +148,18 @@ def measure_table(rows: int) -> Figures:
     with _bank(rows, True) as (replica, bank):
         large_us = _call_us(lambda number: bank.transfer.aio(number * 7919 % rows), 2 * few)
         return {
-            "longest wait, s": _longest_wait_s(replica, bank),
+            "longest wait, s": max(_longest_wait_s(replica, bank), _hash_wait_s(replica, bank)),
             "atomic command, us": large_us,
             "atomic command / that with 1,000 rows": large_us / small_us,
         }
+
+
+async def _until_idle() -> None:
+    while True:
+        began_s = time.process_time()
+        await asyncio.sleep(0.3)
+        if time.process_time() - began_s < 0.015:
+            return
 
 
 async def _watched_change_s(bank: Any, watches: int, changes: int) -> float:
@@ -143,29 +172,34 @@ async def _watched_change_s(bank: Any, watches: int, changes: int) -> float:
         for stream in streams[1:]:
             stack.callback(asyncio.create_task(follow(stream)).cancel)
         await anext(streams[0])
-        for warms_up in (True, False):
-            began_s = time.process_time()
-            for _ in range(changes):
-                await bank.deposit.aio(0)
-                await anext(streams[0])
-            await asyncio.sleep(watches / 500 if warms_up else 0)
+        await bank.deposit.aio(0)  # each watch runs once more, and records what it reads
+        await anext(streams[0])
+        await _until_idle()
+        began_s = time.process_time()
+        for _ in range(changes):
+            await bank.deposit.aio(0)
+            await anext(streams[0])
         return (time.process_time() - began_s) / changes
 
 
 def measure_watches(watches: int) -> Figures:
     """Change one row while each row of a table has a watch."""
     with _bank(watches, True) as (_, bank):
-        one_s, all_s = (asyncio.run(_watched_change_s(bank, n, 100)) for n in (1, watches))
+        one_s, all_s = (asyncio.run(_watched_change_s(bank, n, 300)) for n in (1, watches))
     return {"change with one watch, us": one_s * 1e6, "all watches / one watch": all_s / one_s}
 
 
 def measure_keys(calls: int) -> Figures:
     """Compare calls that each have an idempotency key with plain calls."""
+
+    def keyed(_: int) -> Any:
+        return with_options(bank, idempotency_key=str(next(keys))).deposit.aio(0)
+
+    keys, plain_us, keyed_us = itertools.count(), 0.0, 0.0
     with _bank(1, False) as (_, bank):
-        plain_us = _call_us(lambda _: bank.deposit.aio(0), calls)
-        keyed_us = _call_us(
-            lambda number: with_options(bank, idempotency_key=str(number)).deposit.aio(0), calls
-        )
+        for _turn in range(TURNS):
+            plain_us += _call_us(lambda _: bank.deposit.aio(0), max(1, calls // TURNS)) / TURNS
+            keyed_us += _call_us(keyed, max(1, calls // TURNS)) / TURNS
     return {"plain call, us": plain_us, "call with a key / plain call": keyed_us / plain_us}
 
 
@@ -182,14 +216,16 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--scale", type=float, default=1.0, help="factor for all sizes")
     parser.add_argument("--only", choices=MEASUREMENTS, action="append")
+    parser.add_argument("--rounds", type=int, default=1, help="print the medians of so many")
     options = parser.parse_args()
     for name in options.only or MEASUREMENTS:
         measure, size = MEASUREMENTS[name]
         sizes = [max(1, round(size * options.scale * share)) for share in (0.1, 1)]
-        tenth, whole = map(measure, sizes)
+        rounds = [list(map(measure, sizes)) for _ in range(options.rounds)]
         print(f"{name:<44}{sizes[0]:>10,}{sizes[1]:>10,}")
-        for figure in whole:
-            print(f"  {figure:<42}{tenth[figure]:>10.3f}{whole[figure]:>10.3f}", flush=True)
+        for figure in rounds[0][0]:
+            tenth, whole = (median(each[size][figure] for each in rounds) for size in (0, 1))
+            print(f"  {figure:<42}{tenth:>10.3f}{whole:>10.3f}", flush=True)
 
 
 if __name__ == "__main__":
