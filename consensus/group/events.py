@@ -94,10 +94,11 @@ class _History:
 
 
 class EventHistory:
-    """Encoded events by machine; those up to the position ``start`` are unknown."""
+    """Encoded events by machine."""
 
-    def __init__(self, start: int = 0) -> None:
-        self._start = start
+    def __init__(self) -> None:
+        self._start = 0
+        """The events up to this position are unknown; snapshots of release 0.2.0 can set it."""
         self._machines: defaultdict[str, _History] = defaultdict(_History)
 
     def __bool__(self) -> bool:

@@ -458,11 +458,11 @@ class MethodAdapter(Adapter):
         finally:
             self._is_trial = False
 
-    def json_snapshot(self, *, share: bool = True, state: Any = None) -> StateSnapshot:
-        """Do the work of ``MethodMachine.snapshot``; ``state`` replaces ``dump_state``."""
+    def json_snapshot(self, *, share: bool = True) -> StateSnapshot:
+        """Do the work of ``MethodMachine.snapshot``."""
         snapshot = JsonSnapshot(
             type(self.machine).__name__,
-            self.dump_state() if state is None else state,
+            self.dump_state(),
             self._state_codec().at_level(self.level()),
             attributes=not self.own.dump_state,
             share=share and not self.own.restore,

@@ -24,11 +24,6 @@ from weakref import WeakSet, finalize
 
 RETRY_S: Final = 5.0  # seconds between the retries of `retry_outputs_forever`
 
-PRINT_TIMEOUT_S: Final = 1  # time in seconds that `print_error` waits for a slow reader
-
-TEMPORARY_ERRORS: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EIO})
-"""Disk errors after which a log file may be opened later."""
-
 Writer = Callable[[bytes], int]
 """Writes without blocking and returns the number of accepted bytes; raises ``OSError``."""
 
@@ -138,30 +133,6 @@ def stream_output(
     return LogOutput(partial(_descriptor_writer, descriptor), notice)
 
 
-def file_output(
-    path: str,
-    notice: Callable[[int], str] = loss_notice,
-    open_file: Callable[[], Writer] | None = None,
-) -> LogOutput:
-    """Return an output that appends to a file; raises ``OSError`` if it can never be opened.
-
-    ``open_file`` replaces the way in which the file is opened and written.
-    """
-
-    def connect() -> Writer:
-        flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC | os.O_NOCTTY | os.O_NONBLOCK
-        return _owning_writer(os.open(path, flags, 0o666))
-
-    output = LogOutput(open_file or connect, notice)
-    try:
-        output.connect()
-    except OSError as error:
-        waits_for_reader = error.errno == errno.ENXIO and stat.S_ISFIFO(os.stat(path).st_mode)
-        if not waits_for_reader and error.errno not in TEMPORARY_ERRORS:
-            raise
-    return output
-
-
 def _descriptor_writer(descriptor: int) -> Writer:
     """Return a writer for an inherited descriptor.
 
@@ -173,13 +144,13 @@ def _descriptor_writer(descriptor: int) -> Writer:
     if stat.S_ISFIFO(mode) or os.isatty(descriptor):
         flags = os.O_WRONLY | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC
         try:
-            return _owning_writer(os.open(f"/proc/self/fd/{descriptor}", flags))
+            return owning_writer(os.open(f"/proc/self/fd/{descriptor}", flags))
         except OSError:  # it belongs to another user, or there is no /proc
             return partial(_write_if_ready, descriptor)
     return partial(os.write, descriptor)
 
 
-def _owning_writer(descriptor: int) -> Writer:
+def owning_writer(descriptor: int) -> Writer:
     """Return a writer that closes the descriptor when it is released."""
     writer = partial(os.write, descriptor)
     finalize(writer, os.close, descriptor).atexit = False
@@ -219,14 +190,3 @@ def open_standard_streams() -> None:
         sys.stdout = open(1, "w", closefd=False)  # noqa: SIM115
     if sys.stderr is None:
         sys.stderr = open(2, "w", closefd=False)  # noqa: SIM115
-
-
-def print_error(text: str) -> None:
-    """Print a line on standard error; drop it if that is not possible in time."""
-    if sys.stderr is None:
-        return
-    with contextlib.suppress(OSError, ValueError):
-        poll = select.poll()
-        poll.register(sys.stderr.fileno(), select.POLLOUT)
-        poll.poll(PRINT_TIMEOUT_S * 1000)
-    stream_output(sys.stderr).write(f"{text}\n")

@@ -105,14 +105,6 @@ def log_loop_error(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> Non
         log.error("a callback of the event loop failed", exc_info=error)
 
 
-def log_unraisable(unraisable: Any) -> None:
-    """Log an exception that cannot be raised, as in ``__del__``; for ``sys.unraisablehook``.
-
-    Python would print it, and block if nobody reads standard error.
-    """
-    log.error("an exception was ignored", exc_info=unraisable.exc_value)
-
-
 def log_to_stdout() -> None:
     """Configure structlog for a server that logs to standard output.
 

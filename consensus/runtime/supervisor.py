@@ -19,9 +19,6 @@ RESTART_MAX_S: Final = 60.0
 
 RECOVERED_S: Final = 10.0  # after running for so long, a task is not considered failing any more
 
-ESSENTIAL_FAILURES_MAX: Final = 5
-"""Failures in a row of an essential task after which the member stops."""
-
 Work = Callable[[], Awaitable[None]]
 
 

@@ -8,8 +8,7 @@ from collections.abc import Sequence
 
 from consensus.errors import ConfigError, StorageError
 from consensus.runtime.logoutput import open_standard_streams
-from consensus.runtime.logs import log_unraisable
-from kvstore.cli.server_exit import EXIT_FAILED, EXIT_USAGE, print_failure
+from kvstore.cli.server_exit import EXIT_FAILED, EXIT_USAGE, log_unraisable, print_failure
 from kvstore.cli.server_help import help_text
 from kvstore.flags.golang import UsageError
 from kvstore.flags.sources import read_settings

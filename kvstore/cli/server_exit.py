@@ -2,14 +2,35 @@
 
 from __future__ import annotations
 
-from typing import Final
+import contextlib
+import select
+import sys
+from typing import Any, Final
 
-from consensus.runtime.logoutput import print_error
+from consensus.runtime.logoutput import stream_output
+from consensus.runtime.logs import get_logger
+
+log = get_logger(__name__)
 
 EXIT_FAILED: Final = 1
 EXIT_USAGE: Final = 2
+PRINT_TIMEOUT_S: Final = 1
 
 
 def print_failure(text: str) -> None:
-    """Print an error message."""
-    print_error(f"kvstore: {text}")
+    """Print an error message; drop it if the reader of standard error is too slow."""
+    if sys.stderr is None:
+        return
+    with contextlib.suppress(OSError, ValueError):
+        poll = select.poll()
+        poll.register(sys.stderr.fileno(), select.POLLOUT)
+        poll.poll(PRINT_TIMEOUT_S * 1000)
+    stream_output(sys.stderr).write(f"kvstore: {text}\n")
+
+
+def log_unraisable(unraisable: Any) -> None:
+    """Log an exception that cannot be raised, as in ``__del__``; for ``sys.unraisablehook``.
+
+    Python would print it, and block if nobody reads standard error.
+    """
+    log.error("an exception was ignored", exc_info=unraisable.exc_value)

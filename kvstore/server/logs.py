@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
+import stat
 import sys
 from collections.abc import Callable, MutableMapping, Sequence
 from pathlib import Path
@@ -12,7 +14,7 @@ from typing import Any, Final, TextIO
 import structlog
 
 from consensus.errors import ConfigError
-from consensus.runtime.logoutput import LogOutput, file_output, stream_output
+from consensus.runtime.logoutput import LogOutput, Writer, loss_notice, owning_writer, stream_output
 from kvstore.server.logrotation import RotatingFile, Rotation
 
 LEVELS: Final = {
@@ -28,6 +30,8 @@ LEVEL_NAMES: Final = {"warning": "warn", "critical": "fatal"}
 """etcd's names of levels, where they differ from Python's."""
 STDERR: Final = frozenset({"default", "stderr", "/dev/stderr", "systemd/journal"})
 STDOUT: Final = frozenset({"stdout", "/dev/stdout"})
+TEMPORARY_ERRORS: Final = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EIO})
+"""Disk errors after which a log file may be opened later."""
 LOGGING_MODULES: Final = ("structlog", "consensus.runtime.logs")
 
 
@@ -65,6 +69,30 @@ class Outputs:
         """Flush all outputs."""
         for stream in self._streams:
             stream.flush()
+
+
+def file_output(
+    path: str,
+    notice: Callable[[int], str] = loss_notice,
+    open_file: Callable[[], Writer] | None = None,
+) -> LogOutput:
+    """Return an output that appends to a file; raises ``OSError`` if it can never be opened.
+
+    ``open_file`` replaces the way in which the file is opened and written.
+    """
+
+    def connect() -> Writer:
+        flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC | os.O_NOCTTY | os.O_NONBLOCK
+        return owning_writer(os.open(path, flags, 0o666))
+
+    output = LogOutput(open_file or connect, notice)
+    try:
+        output.connect()
+    except OSError as error:
+        waits_for_reader = error.errno == errno.ENXIO and stat.S_ISFIFO(os.stat(path).st_mode)
+        if not waits_for_reader and error.errno not in TEMPORARY_ERRORS:
+            raise
+    return output
 
 
 def _open_file(name: str, notice: Callable[[int], str], rotation: Rotation | None) -> LogOutput:

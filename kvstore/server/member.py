@@ -14,7 +14,7 @@ from consensus.node.node import Node
 from consensus.runtime.certificates import Certificates
 from consensus.runtime.logoutput import retry_outputs_forever
 from consensus.runtime.logs import get_logger
-from consensus.runtime.supervisor import ESSENTIAL_FAILURES_MAX, TaskSupervisor
+from consensus.runtime.supervisor import TaskSupervisor
 from consensus.types import EngineStatus, Role
 from kvstore.apply.machine import KVStateMachine
 from kvstore.auth.authenticator import Authenticator
@@ -44,6 +44,9 @@ IDLE_TICK_S: Final = 0.05
 
 STALL_ELECTION_TIMEOUTS: Final = 2
 """A leader transfers its leadership if entries wait for a commit that has run for this long."""
+
+ESSENTIAL_FAILURES_MAX: Final = 5
+"""Failures in a row of an essential task after which the member stops."""
 
 PUBLISH_TIMEOUT_S: Final = 5.0
 RETRY_S: Final = 0.2

@@ -18,7 +18,6 @@ from tests.waiting import wait_until
 @pytest.mark.slow
 async def test_a_failing_task_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(supervisor, "RESTART_MIN_S", 0.01)
-    monkeypatch.setattr(supervisor, "ESSENTIAL_FAILURES_MAX", 3)
     with capture_logs() as logged:
         async with (
             running_member(tmp_path) as (server, address),
