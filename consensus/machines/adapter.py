@@ -8,6 +8,7 @@ one, and otherwise does the work itself.
 from __future__ import annotations
 
 import contextlib
+import functools
 import inspect
 import operator
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -66,14 +67,8 @@ def resolve_overrides(kind: Any) -> Mapping[str, type]:
     The table is built when a method machine's class is defined. It is built again for a new
     instance if a class decorator or a test has added or replaced such a method since then.
     """
-    interface = {
-        name
-        for base in kind.__mro__
-        if base.__module__ in _INTERFACE_MODULES
-        for name, member in vars(base).items()
-        if inspect.isfunction(member) and not name.startswith("_")
-    }
-    members = [vars(base).get(name) for name in interface for base in kind.__mro__]
+    interface = _interface_methods(next(filter(_is_interface, kind.__mro__)))
+    members = [each for base in kind.__mro__ for each in map(vars(base).get, interface)]
     known, owners = vars(kind).get("_raftyard_overrides", ((), {}))
     if len(known) != len(members) or not all(map(operator.is_, known, members)):
         owners = {name: owner for name in interface if (owner := _find_owner(kind, name))}
@@ -81,10 +76,20 @@ def resolve_overrides(kind: Any) -> Mapping[str, type]:
     return cast(Mapping[str, type], owners)
 
 
+def _is_interface(kind: type) -> bool:
+    return kind.__module__ in _INTERFACE_MODULES
+
+
+@functools.cache
+def _interface_methods(interface: type) -> list[str]:
+    functions = inspect.getmembers(interface, inspect.isfunction)
+    return [name for name, _ in functions if not name.startswith("_")]
+
+
 def _find_owner(kind: type, name: str) -> type | None:
     """Commands, queries, attributes and methods with other parameters only share the name."""
     owners = [base for base in kind.__mro__ if name in vars(base)]
-    interface = next(base for base in owners if base.__module__ in _INTERFACE_MODULES)
+    interface = next(filter(_is_interface, owners))
     for owner in owners[: owners.index(interface)]:
         function = getattr(owner, name, None)
         if inspect.isroutine(function) and not hasattr(function, MARK):

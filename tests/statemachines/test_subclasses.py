@@ -6,9 +6,10 @@ import threading
 import attrs
 import pytest
 
-from consensus import Replica, command, migration, query
+from consensus import Entry, Replica, command, migration, query
 from consensus.backup.show import state_json
 from consensus.machines.adapter import adapter_of
+from consensus.machines.calls import encode_call
 from consensus.machines.codec import NeedsUpgrade
 from consensus.statemachine import NodeContext, digest_steps, run_steps
 from statemachines import Map, Queue
@@ -149,3 +150,13 @@ def test_the_former_class_reads_the_snapshot_of_a_renamed_one():
     driver.do("put", key="a", value=1)
     former.restore(snapshot_bytes(driver.machine))
     assert snapshot_bytes(former) == snapshot_bytes(driver.machine)
+
+
+@pytest.mark.parametrize("checked", [False, True])
+def test_a_logged_call_that_release_0_1_0_has_refused_is_refused_again(checked):
+    adapter = adapter_of(Queue())
+    adapter.attach(NodeContext())
+    command = encode_call("push", {"item": "a", "delay_ms": 5}, checked=checked)
+    result = adapter.apply(Entry(1, 1, 1000, command))
+    assert ("0.1.0 has refused" in str(result)) != checked
+    assert adapter.takes_only_calls
