@@ -115,7 +115,7 @@ def _run_atomically(machine: Any, name: str) -> None:
         try:
             if not adapter.is_durable:
                 run_steps(digest_steps(adapter.trial_snapshot()))
-        except SnapshotFailed as error:
+        except (SnapshotFailed, TypeError) as error:  # the latter at the beginning of a state
             raise _Unstorable(f"a state that cannot be stored ({error})") from None
 
     if adapter.always_atomic:
