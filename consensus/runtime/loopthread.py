@@ -13,6 +13,7 @@ from concurrent.futures import Executor
 from typing import Any, Final, TypeVar
 
 from consensus.runtime import forksafety
+from consensus.runtime.gil import wake_with_gil
 from consensus.runtime.portal import Portal
 from consensus.runtime.threads import Flag, in_thread, start_thread, under_gevent
 from consensus.runtime.turns import Turns
@@ -73,6 +74,7 @@ class LoopThread(Portal):
             loop = asyncio.SelectorEventLoop() if under_gevent() else asyncio.new_event_loop()
             super().__init__(loop)
             self.turns = Turns(loop)
+            close_wakeups = wake_with_gil(loop)
             forksafety.detach_children(loop)
             self._run_in_pool = loop.run_in_executor
             vars(loop)["run_in_executor"] = self._run_in_executor
@@ -85,6 +87,7 @@ class LoopThread(Portal):
                 loop.run_until_complete(self._cancel_tasks())
                 self.turns.close()
                 loop.close()
+                close_wakeups()
         except BaseException as error:
             self._errors.append(error)
         finally:

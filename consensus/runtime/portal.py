@@ -195,6 +195,8 @@ class Portal:
 
     def _start_jobs(self) -> None:
         self._woken_by = None
+        if self.turns:
+            self.turns.keeps_gil = len(self._jobs) == 1
         while self._jobs and not self.closed:
             self._jobs.popleft().start()
         if self.closed:

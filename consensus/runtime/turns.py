@@ -13,12 +13,16 @@ import selectors
 import sys
 import threading
 from collections.abc import Callable
-from time import perf_counter
+from time import perf_counter, thread_time
 from typing import Any, Final, TypeVar
 
 from consensus.runtime.threads import thread_id, under_gevent, unpatched
 
 T = TypeVar("T")
+
+POLL_CPU_S: Final = 0.001
+POLL_S: Final = 0.03
+"""With ``keeps_gil``, the CPU time and the time after which a busy loop looks for events."""
 
 _OTHER_SIGNALS: Final = tuple(sorted(_signal.valid_signals() - {_signal.SIGINT}))
 
@@ -34,7 +38,10 @@ class Turns:
         self._lock.acquire()
         self.is_own: Callable[[], bool] = self._lock._is_owned
         """Whether the calling thread has the turn."""
-        self._lent_s = 0.0
+        self.keeps_gil = False
+        """Whether the loop runs its next callbacks without looking for events. That would give up
+        the GIL, which helps only if further callers then join a batch."""
+        self._lent_s = self._poll_s = self._poll_cpu_s = 0.0
         selector = getattr(loop, "_selector", None)
         if isinstance(selector, selectors.BaseSelector) and not under_gevent():
             self._select = selector.select
@@ -68,12 +75,16 @@ class Turns:
         self._lock.release()
 
     def _wait_for_events(self, timeout: float | None = None) -> Any:
+        cpu_s, now_s = thread_time(), perf_counter()
+        if timeout == 0 and self.keeps_gil and cpu_s < self._poll_cpu_s and now_s < self._poll_s:
+            return ()
         self._lock.release()
         try:
             return self._select(timeout)
         finally:
             self._lock.acquire()
             self._lent_s = 0.0
+            self._poll_cpu_s, self._poll_s = cpu_s + POLL_CPU_S, perf_counter() + POLL_S
 
 
 def _may_be_suspended() -> bool:
