@@ -21,6 +21,7 @@ import time
 from collections.abc import Callable
 from typing import Final
 
+from consensus.runtime.gil import write_with_gil
 from consensus.runtime.stats import PeerTraffic
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import PREFIX_BYTES, BadFrame, pack, unpack, unpack_prefix
@@ -146,7 +147,11 @@ class SocketWriter:
         self.written_bytes += len(data)
         if self._descriptor >= 0 and not transport.get_write_buffer_size():
             try:
-                written = os.write(self._descriptor, data)
+                written = (
+                    write_with_gil(self._descriptor, data, len(data)) if write_with_gil else -1
+                )
+                if written < 0:  # this call raises the error
+                    written = os.write(self._descriptor, data)
             except BlockingIOError:
                 written = 0
             except OSError:
