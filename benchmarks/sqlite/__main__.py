@@ -58,18 +58,20 @@ def prepare(members: Sequence[MemberProcess]) -> None:
 
 
 def measure(
-    program: Sequence[str], callers: Sequence[int], seconds: float
+    program: Sequence[str], loads: Sequence[str], callers: Sequence[int], seconds: float
 ) -> Iterator[tuple[str, float, float]]:
     """Yield the name of each load, its rate, and the CPU time of all members per call."""
     with three_members(program) as members:
         prepare(members)
         pids = [member.pid for member in members]
-        for load, title in LOADS.items():
+        members[0].ask("inserts", 1, seconds / 10)  # the other loads need rows
+        for load in loads:
             for count in callers:
                 members[0].ask(load, count, seconds / 10)
                 before_s = cpu_seconds(pids)
                 calls, took_s = members[0].ask(load, count, seconds)
-                yield f"{title}, {count}", calls / took_s, (cpu_seconds(pids) - before_s) / calls
+                cpu_s = cpu_seconds(pids) - before_s
+                yield f"{LOADS[load]}, {count}", calls / took_s, cpu_s / calls
 
 
 def show_long_transactions(rounds: int, *, markdown: bool) -> None:
@@ -92,18 +94,25 @@ def show_long_transactions(rounds: int, *, markdown: bool) -> None:
 @click.command(
     help=__doc__, context_settings={"help_option_names": ["-h", "--help"], "show_default": True}
 )
+@click.option(
+    "--load", "loads", type=click.Choice([*LOADS]), multiple=True, help="Measure only this load."
+)
 @click.option("--callers", callback=counts, default="1,64", help="Concurrent callers.")
 @click.option("--seconds", type=click.FloatRange(min=0.1), default=2.0, help="Of a measurement.")
 @click.option("--rounds", type=click.IntRange(min=1), default=5)
 @click.option("--markdown", is_flag=True, help="Print Markdown.")
-def main(callers: Sequence[int], seconds: float, rounds: int, markdown: bool) -> None:
+def main(
+    loads: Sequence[str], callers: Sequence[int], seconds: float, rounds: int, markdown: bool
+) -> None:
     end_on_signals()
     figures: dict[str, list[list[list[float]]]] = defaultdict(lambda: [[], []])
     with tempfile.TemporaryDirectory() as directory:
         programs: list[Sequence[str]] = [RAFTYARD, [build_dqlite(directory)]]
         for round_ in range(rounds):
             for system in (1, 0) if round_ % 2 else (0, 1):
-                for load, *measured in measure(programs[system], callers, seconds):
+                for load, *measured in measure(
+                    programs[system], loads or [*LOADS], callers, seconds
+                ):
                     figures[load][system].append(measured)
     rows = []
     for load, by_system in figures.items():
@@ -117,7 +126,8 @@ def main(callers: Sequence[int], seconds: float, rounds: int, markdown: bool) ->
     Sheet(headings, tuple(rows), 1, ()).show(
         f"Median (lowest to highest) of {rounds} rounds of {seconds:g} s", markdown=markdown
     )
-    show_long_transactions(rounds, markdown=markdown)
+    if not loads:
+        show_long_transactions(rounds, markdown=markdown)
 
 
 if __name__ == "__main__":

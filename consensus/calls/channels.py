@@ -41,6 +41,17 @@ _WRITERS: Final[dict[type, Callable[[Any], str]]] = {
     bool: lambda value: "true" if value else "false",
     type(None): lambda _: "null",
 }
+_SHORT_LIST_ITEMS: Final = 16
+
+
+def _write_list(items: list[Any]) -> str:
+    """Return a short list of scalars as JSON, such as the parameters of an SQL statement."""
+    if len(items) > _SHORT_LIST_ITEMS or not SCALARS.issuperset(map(type, items)):
+        raise ValueError("the list needs the codec")
+    return f"[{','.join([_WRITERS[type(item)](item) for item in items])}]"
+
+
+_WRITERS[list] = _write_list
 
 
 class Channel(abc.ABC):
@@ -173,9 +184,9 @@ class MachineChannel(Channel):
         values = (*args, *named.values()) if named else args
         shape = (method.name, as_text, *named, *map(type, values))
         known = self._templates.get(shape)
-        if known is None and SCALARS.issuperset(map(type, values)):
+        if known is None and _WRITERS.keys() >= (kinds := {*map(type, values)}):
             # For other values than scalars the member also checks that they can be decoded.
-            checked = self._checks and method.mark.kind == "command"
+            checked = self._checks and method.mark.kind == "command" and list not in kinds
             arguments = self.bind(method, args, named)
             call = method.logged_call(arguments) if checked else method.oldest_names(arguments)
             call.encode_result = as_text
@@ -184,7 +195,7 @@ class MachineChannel(Channel):
         if known is not None:
             try:
                 return known[0](values), known[1]
-            except ValueError:  # an integer with too many digits for JSON
+            except ValueError:  # an integer with too many digits for JSON, or a list with objects
                 pass
         call = method.oldest_names(self.bind(method, args, named))
         call.encode_result = as_text
@@ -198,7 +209,7 @@ class MachineChannel(Channel):
 
 
 def template_of(call: Call) -> Template | None:
-    """Return the template of calls with the same names and types, if all arguments are scalars."""
+    """Return the template of calls with the same names and types, if they are scalars or lists."""
     kinds = [*map(type, call.arguments.values())]
     if not _WRITERS.keys() >= {*kinds}:
         return None

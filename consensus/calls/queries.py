@@ -27,7 +27,7 @@ from consensus.types import Consistency
 BATCH_QUERIES_MAX: Final = 1000
 PATIENCE_S: Final = 2 * CHECK_S
 """The queries of a batch get their own tasks if none of them is answered for this time."""
-LENT_S_MAX: Final = 0.0004
+LENT_S_MAX: Final = 0.0008
 """The time for which callers run queries between two iterations of the member's event loop. While
 commands are on their way, they run only one."""
 WASTED_SHARE: Final = 0.05
@@ -81,7 +81,11 @@ class MemberQueries:
         lent_s_max = 0 if self._link.node.has_proposals or self._portal.has_jobs else LENT_S_MAX
         if (begun := turns.borrow(lent_s_max, self._begin_here, request)) is None:
             return ()
-        answer = begun() if callable(begun) else begun
+        answer: Answer = ()
+        if not callable(begun):
+            answer = begun
+        elif (result := begun()) is not None:
+            answer = (result,)
         took_s = monotonic() - began_s
         if answer:
             self._link.stats.queries.observe(took_s)
@@ -91,7 +95,7 @@ class MemberQueries:
             raise ReadFailed(f"the query did not end within {timeout_s:g} s")
         return answer
 
-    def _begin_here(self, request: bytes) -> Answer | Callable[[], Answer] | None:
+    def _begin_here(self, request: bytes) -> Answer | Callable[[], Any] | None:
         node = self._link.node
         try:
             if self._link.restarting or not node.group.deduplicates:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import wait
 from typing import Any, ClassVar, NamedTuple
 
-from consensus.errors import UncertainError
+from consensus.errors import InvalidCommand, UncertainError
 from consensus.machines.adapter import Adapter
 from consensus.machines.calls import decode_call
 from consensus.machines.codec import dumps_json
@@ -17,13 +17,11 @@ from consensus.machines.exceptions import UncertainFailure
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.method_machine import MethodMachine
 from consensus.machines.query_threads import QueryThreads
-from consensus.machines.results import dump_result, load_result
+from consensus.machines.results import dump_result, encoded_result, load_result
 from consensus.machines.versions import is_activation
 from consensus.runtime.threadpool import ThreadPool
 from consensus.statemachine import NodeContext, Step, Steps, note_failed_entry
 from consensus.types import Entry, Position
-
-QuickScope = Callable[[Callable[[], Any]], Any]
 
 
 class RolledBack(Exception):
@@ -56,7 +54,7 @@ class StoreMethods(NamedTuple):
     problems: Callable[[], list[str]] = list
     own_capabilities: Callable[[], list[str]] = list
     needs_capability: Callable[[str, Mapping[str, Any], str], bool] = lambda *_: False
-    quick_query: Callable[[Callable[..., Any]], QuickScope | None] = lambda _: None
+    quick_query: Callable[[Any, Mapping[str, Any]], Callable[[], Any] | None] = lambda *_: None
 
 
 class DurableAdapter(MethodAdapter):
@@ -74,6 +72,9 @@ class DurableAdapter(MethodAdapter):
         self.ordinary_errors = type(machine).ordinary_errors
         self._last_begun: Entry | None = None
         self.store = StoreMethods(**self.bind_overrides(StoreMethods._fields))
+        self._has_shortcuts = (
+            self.store.quick_query is not StoreMethods._field_defaults["quick_query"]
+        )
 
     @property
     def is_durable(self) -> bool:
@@ -200,8 +201,28 @@ class DurableAdapter(MethodAdapter):
         if self.context is None:
             return super().query(request)
         if self._readers is None:
-            self._readers = QueryThreads(super().query, type(self.machine).query_threads)
+            self._readers = QueryThreads(self._answer, type(self.machine).query_threads)
         return self._readers.submit(request)
+
+    def _answer(self, request: Any) -> Any:
+        if (shortcut := self.shortcut(request)) and (answer := shortcut()) is not None:
+            return answer
+        return super().query(request)
+
+    def shortcut(self, request: Any) -> Callable[[], Any] | None:
+        """Return what ``quick_query`` returns for a request, with the result as it is sent."""
+        if self.own.query or self.observer.run_query or not self._has_shortcuts:
+            return None
+        try:
+            method, call, arguments = self.resolve_query(request)
+        except InvalidCommand:
+            return None
+        run = self.store.quick_query(method.function, arguments)
+        if run is None or not call.encode_result:
+            return run
+        return lambda: (
+            None if (result := run()) is None else encoded_result(result, self.table.codec)
+        )
 
     def run_query(self, run: Callable[[], Any]) -> Any:
         def scoped() -> Any:
@@ -286,12 +307,14 @@ class DurableMethodMachine(MethodMachine, adapter=DurableAdapter):
     def query_scope(self) -> contextlib.AbstractContextManager[Any]:
         """Return the context of one query, which sees all committed batches and cannot write."""
 
-    def quick_query(self, function: Callable[..., Any]) -> QuickScope | None:
-        """Return what runs a query with this function in its caller's thread, if that is possible.
+    def quick_query(
+        self, function: Callable[..., Any], arguments: Mapping[str, Any]
+    ) -> Callable[[], Any] | None:
+        """Return a shortcut for the query with this function, or None.
 
-        The result takes the place of ``query_scope``: it calls its argument and returns the result.
-        It must end within milliseconds, and use the store that is open now. If it raises or returns
-        None, the query runs again as usual.
+        The shortcut may run in any thread, also in that of the caller, and has no ``query_scope``.
+        It reads the store that is open now, and ends within milliseconds. It returns the query's
+        result as new objects, or None to let the query run as usual. It raises no errors.
         """
         return None
 

@@ -15,7 +15,7 @@ from statemachines.sqlite.syntax import first_word, statements_of
 
 Parameters = Sequence[Any] | Mapping[str, Any]
 
-_VALUE_BYTES: Final = 48
+VALUE_BYTES: Final = 48
 """What each value counts towards ``result_bytes_max``, in addition to its length."""
 
 
@@ -171,7 +171,7 @@ def _read_rows(raw: sqlite3.Cursor, connection: Connection, factory: Any) -> Ite
     try:
         for row in raw:
             for value in row:
-                remaining -= _VALUE_BYTES + (len(value) if type(value) in (str, bytes) else 0)
+                remaining -= VALUE_BYTES + (len(value) if type(value) in (str, bytes) else 0)
             if remaining < 0:
                 raise sqlite3.DataError(
                     f"the result is larger than {session.settings.result_bytes_max} bytes "

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, ClassVar, Final, TypedDict, cast
 
 from consensus import command
@@ -11,7 +12,7 @@ from statemachines.sqlite import leases, transactions
 from statemachines.sqlite.connection import Cursor, Parameters, bound, in_order
 from statemachines.sqlite.definitions import uses
 from statemachines.sqlite.json_values import JsonResult, decode_parameters, encode_result
-from statemachines.sqlite.machine import SqliteMachine, quick_scope, scope_of
+from statemachines.sqlite.machine import SqliteMachine, scope_of, store_without_functions
 from statemachines.sqlite.scopes import CommandScope
 
 _TRANSACTION_TIMEOUT_S: Final = 600.0
@@ -57,9 +58,18 @@ class Database(SqliteMachine):
     def needs_capability(self, method: str, arguments: Mapping[str, Any], capability: str) -> bool:
         return hasattr(Database, method) and any(uses(it, capability) for it in _sql_in(arguments))
 
-    def quick_query(self, function: Callable[..., Any]) -> Callable[..., Any] | None:
-        is_one_statement = function is Database.query or function is Database.query_json
-        return quick_scope(self) if is_one_statement else None
+    def quick_query(
+        self, function: Callable[..., Any], arguments: Mapping[str, Any]
+    ) -> Callable[[], Any] | None:
+        if function is not Database.query or (store := store_without_functions(self)) is None:
+            return None
+        parameters, named = arguments.get("parameters"), arguments.get("named", False)
+        if parameters is not None and type(parameters) not in (list, tuple, dict):
+            return None
+        changes, sql = store.writer.schema_changes, arguments["sql"]
+        return partial(
+            store.quick_reads.rows, changes, sql, () if parameters is None else parameters, named
+        )
 
     @command
     def execute(self, sql: str, parameters: Parameters | None = None) -> Result:

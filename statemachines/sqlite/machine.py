@@ -6,10 +6,9 @@ import shutil
 import sqlite3
 import tempfile
 import weakref
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from contextvars import Context
-from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar, Final, Self, cast
 
@@ -22,7 +21,7 @@ from statemachines.sqlite.directory import Directory
 from statemachines.sqlite.errors import is_statement_error
 from statemachines.sqlite.hashing import combined
 from statemachines.sqlite.migrations import Migrations, command_name
-from statemachines.sqlite.scopes import CURRENT, CommandScope, QueryScope, Scope, StatementScope
+from statemachines.sqlite.scopes import CURRENT, CommandScope, QueryScope, Scope
 from statemachines.sqlite.session import SessionSettings
 from statemachines.sqlite.store import Store
 
@@ -252,16 +251,11 @@ def scope_of(machine: SqliteMachine) -> Scope:
     return scope
 
 
-def quick_scope(machine: SqliteMachine) -> Callable[[Callable[[], Any]], Any] | None:
-    """Return the result of ``quick_query`` for a query that consists of one statement."""
-    store = _opened_store(machine)
-    # SQLite cannot interrupt a function of the user.
-    if store is None or getattr(machine.define_functions, "__func__", None) is not _NO_FUNCTIONS:
-        return None
-    scope = StatementScope(machine, store, machine._raftyard_sqlite.migrations)
-    return lambda query: store.quick_reads.run(
-        partial(scope.run, query), store.writer.schema_changes
-    )
+def store_without_functions(machine: SqliteMachine) -> Store | None:
+    """Return the open store, unless the machine has SQL functions, which cannot be interrupted."""
+    directory = machine._raftyard_sqlite.directory
+    has_none = getattr(machine.define_functions, "__func__", None) is _NO_FUNCTIONS
+    return directory.store if directory and has_none else None
 
 
 def _migration_command(number: int) -> Any:

@@ -1,84 +1,111 @@
-"""The connection on which callers run short statements in their own threads."""
+"""Runs short queries that consist of one statement, with little overhead and in any thread."""
 
 from __future__ import annotations
 
-import sqlite3
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
 from consensus.plugins import unpatched
+from statemachines.sqlite.connection import VALUE_BYTES, Parameters
 from statemachines.sqlite.session import Reader, SessionSettings
 
 STEPS_MAX: Final = 100_000
 """Instructions of SQLite's virtual machine, which take about a millisecond. SQLite adds up those of
 all runs of a statement, so it also interrupts a short one occasionally."""
+RESULT_BYTES_MAX: Final = 256 * 1024
+SKIPPED_RUNS: Final = 100
+"""A statement that has failed or was too long is not tried for so many runs."""
+_CONNECTIONS: Final = 4
 _STATEMENTS_MAX: Final = 200
+
+Rows = list[Any]
 
 
 class _ShortReader(Reader):
-    """Raises an error for whatever takes long.
-
-    SQLite calls as little Python as possible, because ``sqlite3`` would discard a
-    ``KeyboardInterrupt`` there: the authorizer only for a statement that has been repeated.
-    """
+    """``sqlite3`` discards a ``KeyboardInterrupt`` in a callback, so its limit is not in Python."""
 
     def __init__(self, path: Path, settings: SessionSettings) -> None:
         super().__init__(path, settings, context_time=False)
         self._raw.set_progress_handler(True.__bool__, STEPS_MAX)
-        self._seen: set[int] = set()
+        self._bytes_max = min(RESULT_BYTES_MAX, settings.result_bytes_max)
         self.run("PRAGMA busy_timeout = 0")
 
-    def execute(self, sql: str, parameters: Any, many: bool) -> sqlite3.Cursor:
-        if hash(sql) not in self._seen:
-            if len(self._seen) >= _STATEMENTS_MAX:
-                self._seen.clear()
-            self._seen.add(hash(sql))
-            raise sqlite3.OperationalError("the statement is new")
-        return super().execute(sql, parameters, many)
-
-    def _fault(self, error: Exception) -> Exception:
-        return error
+    def rows(self, sql: str, parameters: Parameters, named: bool) -> Rows | None:
+        """Return the rows of a statement that has some columns; None if they are too large."""
+        cursor, rows, remaining = self._raw.execute(sql, parameters), [], self._bytes_max
+        for row in cursor:
+            for value in row:
+                remaining -= VALUE_BYTES + (len(value) if type(value) in (str, bytes) else 0)
+            if remaining < 0:
+                cursor.close()
+                return None
+            rows.append(row)
+        if (columns := cursor.description) is None:  # such as SAVEPOINT
+            return None
+        if not named:
+            return rows
+        names = [column[0] for column in columns]
+        is_unique = len(set(names)) == len(names)
+        return [dict(zip(names, row, strict=True)) for row in rows] if is_unique else None
 
 
 class QuickReads:
-    """One connection to a file, for one thread at a time."""
+    """A few connections to a file. A ``KeyboardInterrupt`` leaves none of them in use."""
 
     def __init__(self, path: Path, settings: SessionSettings) -> None:
         self._path = path
         self._settings = settings
-        self._lock = unpatched("_thread", "RLock")()
-        self._reader: _ShortReader | None = None
+        self._locks = [unpatched("_thread", "RLock")() for _ in range(_CONNECTIONS)]
+        self._readers: dict[Any, _ShortReader] = {}
+        """By the lock that protects each."""
+        self._skips: dict[int, int] = {}
+        """The runs until a statement is tried, by its hash."""
         self._is_closed = False
 
-    def run(self, query: Callable[[Reader], Any], schema_changes: int) -> Any:
-        """Return the result of a query with one statement; None if the connection is not free."""
-        try:  # a KeyboardInterrupt can follow any call, also that of ``acquire``
-            if not self._lock.acquire(False) or self._is_closed:
-                return None
-            return self._run(query, schema_changes)
-        finally:
-            try:  # noqa: SIM105
-                self._lock.release()
-            except RuntimeError:
-                pass
-
-    def _run(self, query: Callable[[Reader], Any], schema_changes: int) -> Any:
-        reader = self._reader = self._reader or _ShortReader(self._path, self._settings)
-        try:
-            try:
-                reader.prepare(schema_changes)
-                return query(reader)
+    def rows(
+        self, schema_changes: int, sql: str, parameters: Parameters, named: bool
+    ) -> Rows | None:
+        """Return the rows of a statement, or None if it must run as an ordinary query."""
+        # A statement that runs only once would be compiled here, which calls the authorizer.
+        if skips := self._skips.get(key := hash(sql), 1):
+            if len(self._skips) >= _STATEMENTS_MAX:
+                self._skips.clear()
+            self._skips[key] = skips - 1
+            return None
+        for lock in self._locks:
+            try:  # a KeyboardInterrupt can follow any call, also that of ``acquire``
+                if lock.acquire(False) and not self._is_closed:
+                    rows = self._read(lock, schema_changes, sql, parameters, named)
+                    if rows is None:
+                        self._skips[key] = SKIPPED_RUNS
+                    return rows
             finally:
-                reader.end()
-        except KeyboardInterrupt:  # the connection may still have a snapshot
-            self._reader = None
-            reader.close()
-            raise
+                try:  # noqa: SIM105
+                    lock.release()
+                except RuntimeError:
+                    pass
+        return None
+
+    def _read(
+        self, lock: Any, schema_changes: int, sql: str, parameters: Parameters, named: bool
+    ) -> Rows | None:
+        reader = self._readers.pop(lock, None)
+        try:
+            reader = reader or _ShortReader(self._path, self._settings)
+            reader.prepare(schema_changes)
+            if (rows := reader.rows(sql, parameters, named)) is not None:
+                self._readers[lock], reader = reader, None
+            return rows
+        except Exception:  # the ordinary query raises it
+            return None
+        finally:
+            if reader is not None:  # it may still have a snapshot
+                reader.close()
 
     def close(self) -> None:
-        """Wait for the running query, and close the connection for good."""
-        with self._lock:
-            self._is_closed = True
-            if self._reader is not None:
-                self._reader.close()
+        """Wait for the running statements, and close the connections for good."""
+        self._is_closed = True
+        for lock in self._locks:
+            with lock:
+                if reader := self._readers.pop(lock, None):
+                    reader.close()

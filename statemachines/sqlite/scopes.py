@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, Final
+from typing import Final
 
 from consensus.errors import StorageError, UncertainError
 from statemachines.sqlite import leases
@@ -135,16 +135,3 @@ class QueryScope(Scope):
     def _end(self, *, succeeded: bool) -> None:
         if self._reader is not None:
             self.store.end_read(self._reader)
-
-
-class StatementScope(Scope):
-    """A query that consists of one statement, and therefore needs no transaction."""
-
-    def run(self, query: Callable[[], Any], reader: Reader) -> Any:
-        """Return the result of a query that uses ``reader``, in a context of its own."""
-        self._used = reader, Connection(reader)
-        CURRENT.set(self)
-        try:
-            return query()
-        finally:
-            self._used[1].close()

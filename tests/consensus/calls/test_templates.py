@@ -11,7 +11,7 @@ SCALARS = st.none() | st.booleans() | st.integers() | st.floats() | st.text()
 
 
 @settings(deadline=None)
-@given(st.dictionaries(st.text('a%s"é'), SCALARS, max_size=4))
+@given(st.dictionaries(st.text('a%s"é'), SCALARS | st.lists(SCALARS, max_size=16), max_size=4))
 def test_a_template_encodes_other_values_of_its_types(arguments):
     template = template_of(Call("m%d", {name: type(each)() for name, each in arguments.items()}))
     assert template((*arguments.values(),)) == Call("m%d", arguments).encode(None)
@@ -25,3 +25,5 @@ def test_each_way_to_pass_arguments_is_checked_and_encoded(member):
         with pytest.raises(TypeError, match="must be int"):
             book(name, True)
     assert [member.ledger.echo(each) == each for each in (1, 10**5000)] == [True, True]
+    for items in [1, "a"], [(1, 2)], [b"a"], [10**5000], [*range(17)], []:
+        assert member.ledger.echo(items) == items
