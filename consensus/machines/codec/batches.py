@@ -21,7 +21,7 @@ from consensus.machines.codec.table import Table
 from consensus.machines.codec.values import SCALARS, ValueCodec
 
 # These numbers are part of the definition of hashes.
-_WEIGHT_MAX: Final = 6_000
+WEIGHT_MAX: Final = 6_000
 """Each object weighs 1, and text additionally 1 for every 32 characters."""
 _LAYERS_MAX: Final = 12
 
@@ -110,7 +110,7 @@ def _grouped_type(kind: type, codec: ValueCodec) -> type:
 
 
 def _batch_of(
-    objects: list[Any], codec: ValueCodec, skipped: Mapping[int, Any]
+    objects: list[Any], codec: ValueCodec, skipped: Mapping[int, Any], weight_max: int
 ) -> ValueBatch | None:
     """Return the batch of some values, or None if they are too large for one."""
     batch = ValueBatch()
@@ -127,15 +127,15 @@ def _batch_of(
             if group.kind in (str, bytes, bytearray):
                 batch.weight += sum(map(len, group.objects)) // 32
             elif (group.kind is Table and not codec.canonical) or (
-                group.kind in CONTAINERS and sum(map(len, group.objects)) > _WEIGHT_MAX
+                group.kind in CONTAINERS and sum(map(len, group.objects)) > weight_max
             ):
                 return None
             elif group.kind not in SCALARS:
                 if group.kind not in CONTAINERS:
                     batch.weight += 5 * len(group.objects)  # converted in Python
-                if batch.weight <= _WEIGHT_MAX:
+                if batch.weight <= weight_max:
                     objects += children_of(group, codec)
-        if batch.weight + len(objects) > _WEIGHT_MAX:
+        if batch.weight + len(objects) > weight_max:
             return None
         if not objects:
             return batch
@@ -143,7 +143,10 @@ def _batch_of(
 
 
 def batches_of(
-    values: Iterable[Any], codec: ValueCodec, skipped: Mapping[int, Any]
+    values: Iterable[Any],
+    codec: ValueCodec,
+    skipped: Mapping[int, Any],
+    weight_max: int = WEIGHT_MAX,
 ) -> Iterator[tuple[list[Any], ValueBatch | None]]:
     """Yield consecutive values with their batch, or a single value with None.
 
@@ -157,7 +160,7 @@ def batches_of(
         if not (items := waiting[:count]):
             return
         try:
-            batch = _batch_of(items, codec, skipped)
+            batch = _batch_of(items, codec, skipped, weight_max)
         except TypeError:
             batch = None
         if batch is None and len(items) > 1:
@@ -166,4 +169,4 @@ def batches_of(
         del waiting[: len(items)]
         yield items, batch
         if batch is not None:
-            count = max(1, min(4 * count, count * _WEIGHT_MAX * 2 // (3 * batch.weight)))
+            count = max(1, min(4 * count, count * weight_max * 2 // (3 * batch.weight)))

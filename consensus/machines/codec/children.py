@@ -8,8 +8,9 @@ from __future__ import annotations
 import contextlib
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Iterable
+from functools import reduce
 from itertools import chain, compress, cycle, islice
-from operator import attrgetter, itemgetter, methodcaller
+from operator import attrgetter, iadd, itemgetter, methodcaller
 from typing import Any, Final, NamedTuple
 
 from consensus.machines.codec.errors import ITEM
@@ -101,9 +102,9 @@ def _attributes_of(group: Siblings, codec: ValueCodec) -> Iterable[Any]:
     fields = sorted(layout.fields)
     if len(fields) > 1 and not (layout.other_slots or layout.is_model or layout.stored_names):
         has_dict = hasattr(objects[0], "__dict__")
-        if not has_dict or set(fields).issuperset(_flatten(map(vars, objects))):
+        if not has_dict or set(fields) >= set().union(*map(vars, objects)):
             with contextlib.suppress(AttributeError):  # a field is not set
-                children = list(_flatten(map(attrgetter(*fields), objects)))
+                children: list[Any] = reduce(iadd, map(attrgetter(*fields), objects), [])
                 names += [",".join(fields)] * len(objects)
                 return children
     contents = list(map(codec.attributes_of, objects))

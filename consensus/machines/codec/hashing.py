@@ -126,10 +126,9 @@ def _now(data: bytes) -> _Text:
     return lambda: data
 
 
-def _layer_bytes(types: list[type], kinds: list[type]) -> bytes:
+def _order_bytes(types: list[type], kinds: list[type]) -> bytes:
     numbers = {kind: chr(number) for number, kind in enumerate(kinds)}
-    order = "".join(map(numbers.__getitem__, types)) if len(kinds) > 1 else ""
-    return f"/{len(types)}:{order}".encode()
+    return "".join(map(numbers.__getitem__, types)).encode()
 
 
 class _StateHasher:
@@ -225,7 +224,9 @@ class _StateHasher:
 
     def _layer_texts(self, layers: list[Layer]) -> Iterator[_Text]:
         for _, types, groups in layers:
-            yield partial(_layer_bytes, types, [group.kind for group in groups])
+            yield _now(b"/%d:" % len(types))
+            if len(groups) > 1:
+                yield partial(_order_bytes, types, [group.kind for group in groups])
             yield from map(self._group_text, groups)
 
     def _group_text(self, group: Siblings) -> _Text:

@@ -25,7 +25,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.errors import SnapshotFailed
-from consensus.machines.codec.batches import ValueBatch, batches_of
+from consensus.machines.codec.batches import WEIGHT_MAX, ValueBatch, batches_of
 from consensus.machines.codec.children import CONTAINERS
 from consensus.machines.codec.copying import frozen_copy, is_constant
 from consensus.machines.codec.errors import (
@@ -67,6 +67,8 @@ DEFERRED_DEPTH: Final = 100
 """A record below this depth is written after the state, where that is possible."""
 JOINED_ITEMS_MIN: Final = 256
 """A list or dictionary of so many records is written as columns."""
+JOINED_WEIGHT_MAX: Final = 2 * WEIGHT_MAX
+"""Columns take less time than other batches of the same weight."""
 SLOW_FREEZE_S: Final = 0.1
 TABLE_ROWS_MIN: Final = 10_000
 """A table is suggested for a dictionary of this size, if commands have waited for that long."""
@@ -187,9 +189,11 @@ class _Encoder:
             yield _Part("\n")
             yield from self._freeze_object(self._references.deferred.popleft(), (), ITEM)
 
-    def _batches(self, values: Collection[Any]) -> Iterator[tuple[list[Any], ValueBatch | None]]:
+    def _batches(
+        self, values: Collection[Any], weight_max: int = WEIGHT_MAX
+    ) -> Iterator[tuple[list[Any], ValueBatch | None]]:
         """Do the work of ``batches_of``, and note the objects and types in each batch."""
-        for items, batch in batches_of(values, self._codec, self._references.numbers):
+        for items, batch in batches_of(values, self._codec, self._references.numbers, weight_max):
             if batch is not None:
                 self._types.update(map(self._codec.stored_type, batch.types))
                 if self._visited:
@@ -273,7 +277,7 @@ class _Encoder:
         """Freeze a list in parts, each as columns if its items are records of one class."""
         comma, path = "", (*path, "", "", ITEM)
         yield _Part(f"{tag_start('joined')}[")
-        for items, batch in self._batches(values):
+        for items, batch in self._batches(values, JOINED_WEIGHT_MAX):
             yield _Part(comma)
             if batch is None or not (yield from self._freeze_columns(items[0], batch, path)):
                 yield _Part("[")
@@ -400,6 +404,7 @@ class JsonSnapshot(StateSnapshot):
         self._parts: list[_Part] = []
         self._error: Exception | None = None
         self._work_bytes = 0
+        self._collection_pause = contextlib.ExitStack()
         self._freeze_s = 0.0
         named = state.items() if attributes and isinstance(state, dict) else ()
         self._dictionaries = [
@@ -417,9 +422,14 @@ class JsonSnapshot(StateSnapshot):
         return self._work_bytes <= BATCH_BYTES
 
     def freeze_steps(self) -> Iterator[None]:
-        """Freeze the rest of the state, one batch in each step."""
-        while self._freeze_next():
-            yield
+        """Freeze the rest of the state, one batch in each step.
+
+        Garbage collection, for which commands would wait too, is suspended between the steps.
+        """
+        with self._collection_pause:
+            self._collection_pause.enter_context(no_garbage_collection())
+            while self._freeze_next():
+                yield
 
     def freeze(self) -> None:
         """Freeze the rest of the state now."""
@@ -486,6 +496,7 @@ class JsonSnapshot(StateSnapshot):
         """Free the copy of the state."""
         self._unfrozen = None
         self._parts = []
+        self._collection_pause.close()
 
     def _suggest_tables(self) -> None:
         for name in set(self._dictionaries) - self._codec.classes.large_attributes:
@@ -516,6 +527,7 @@ class JsonSnapshot(StateSnapshot):
             self._freeze_s += time.thread_time() - began_s
         if part is None:
             self._unfrozen = None
+            self._collection_pause.close()
             if self._freeze_s >= SLOW_FREEZE_S:
                 self._suggest_tables()
         return part is not None

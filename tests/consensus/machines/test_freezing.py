@@ -129,6 +129,15 @@ def test_objects_are_grouped_by_type_whether_or_not_the_types_repeat(pattern, ta
     assert [(group.kind, group.objects) for group in grouped(objects, types)] == expected
 
 
+@pytest.mark.parametrize("end", ["close", "freeze", "release"])
+def test_garbage_collection_resumes_after_an_abandoned_snapshot(end):
+    snapshot = JsonSnapshot("M", {"rows": list(range(50_000))}, CODEC)
+    next(steps := snapshot.freeze_steps())
+    assert not gc.isenabled()
+    getattr(steps if end == "close" else snapshot, end)()
+    assert gc.isenabled()
+
+
 def test_garbage_collection_resumes_after_an_abandoned_hash():
     steps = hash_steps({"rows": list(range(50_000))}, CODEC, defer=True)
     next(steps)
