@@ -8,19 +8,15 @@ caches, so a change is only a warning.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import enum
 import itertools
 import random
 import sys
 import zlib
 from array import array
-from collections import deque
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Mapping
 from types import BuiltinMethodType, FunctionType, MethodWrapperType, ModuleType, SimpleNamespace
 from typing import Any, Final, Literal, NamedTuple
-
-import attrs
 
 from consensus.machines.code import (
     functions_of,
@@ -30,14 +26,14 @@ from consensus.machines.code import (
     own_functions,
     usage_of,
 )
-from consensus.machines.codec import SCALARS, models
+from consensus.machines.codec import SCALARS
+from consensus.machines.codec.children import BASE_CONTAINERS, ends_of
 from consensus.machines.codec.classes import own_bases
-from consensus.machines.codec.records import caches_of, read_slots, slots_of
+from consensus.machines.codec.records import caches_of, declared_defaults, stored_attributes
 from consensus.machines.state import attributes_in_class
 from consensus.statemachine import StateMachine
 
 _OBJECTS_MAX: Final = 200
-_END_ITEMS: Final = 16
 _END_BYTES: Final = 4096
 _ALL_ATTRIBUTES: Final = frozenset({"vars", "__dict__", "super", "getattr", "asdict", "fields"})
 """A function with one of these names may use attributes that it does not name."""
@@ -114,14 +110,8 @@ def _look_into(value: Any, machine: type) -> tuple[Any, list[Any]]:
     kind = type(value)
     if kind in SCALARS or kind is bytes:
         return value, []
-    if issubclass(kind, dict):
-        keys, values = dict.keys(value), dict.values(value)
-        return len(keys), [*_ends(keys), *_ends(values)]
-    if kind in (list, tuple, deque):
-        return len(value), _ends(value)
-    for base in (list, set, deque):
-        if issubclass(kind, base):
-            return base.__len__(value), list(itertools.islice(base.__iter__(value), _END_ITEMS))
+    if issubclass(kind, BASE_CONTAINERS):
+        return ends_of(value)
     if kind in (bytearray, array):
         return (len(value), zlib.crc32(value[:_END_BYTES])), []
     if kind is itertools.count:
@@ -132,26 +122,10 @@ def _look_into(value: Any, machine: type) -> tuple[Any, list[Any]]:
         return id(value), [value.__self__]
     is_collection = issubclass(kind, Collection) and not issubclass(kind, type | enum.Enum)
     if kind is SimpleNamespace or is_collection or _is_own_class(kind, machine):
-        attributes = read_slots(value, slots_of(kind))
-        if kind.__dictoffset__:
-            attributes.update(object.__getattribute__(value, "__dict__"))
+        attributes = stored_attributes(value)
         names = sorted(attributes.keys() - caches_of(kind))
         return (id(value), names), [attributes[name] for name in names]
     return id(value), []
-
-
-def _ends(items: Any) -> list[Any]:
-    return [*itertools.islice(items, _END_ITEMS), *itertools.islice(reversed(items), _END_ITEMS)]
-
-
-def _factories(kind: Any) -> Iterator[tuple[str, Any]]:
-    """Yield the fields of a record class with the factories of their defaults."""
-    if dataclasses.is_dataclass(kind):
-        yield from ((field.name, field.default_factory) for field in dataclasses.fields(kind))
-    elif attrs.has(kind):
-        yield from ((each.name, getattr(each.default, "factory", 0)) for each in attrs.fields(kind))
-    elif models.is_model(kind):
-        yield from ((name, field.default_factory) for name, field in kind.model_fields.items())
 
 
 def _omitted_attributes(machine: Any, hooks: Collection[str]) -> list[Variable]:
@@ -195,7 +169,7 @@ def _variables(machine: type, commands: Collection[str]) -> list[Variable]:
             owners.append(value)
             pending += value.__bases__
             pending += (each for member in vars(value).values() for each in functions_of(member))
-            for name, factory in _factories(value):
+            for name, (_, factory) in declared_defaults(value).items():
                 pending.append(factory)
                 if type(factory) in (BuiltinMethodType, MethodWrapperType):
                     label = f"the default of {value.__name__}.{name}"

@@ -6,29 +6,25 @@ A query runs on one member only, so such a key would make the members differ.
 from __future__ import annotations
 
 import contextlib
-import functools
 from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from itertools import islice
 from typing import Any, Final
 
 from consensus.machines.codec import SCALARS, ValueCodec
-from consensus.machines.codec.children import CONTAINERS, MAPPINGS, Siblings, children_of
-from consensus.machines.codec.records import read_slots, slots_of
+from consensus.machines.codec.children import CONTAINERS, MAPPINGS, Siblings, known_children
+from consensus.machines.codec.records import stored_attributes
 
 OBJECTS_MAX: Final = 200
 ITEMS_MAX: Final = 16
 """Of a larger container only the values under the query's arguments are searched."""
-
-_slots_of: Final[Callable[[type], dict[str, Any]]] = functools.cache(slots_of)
 
 Sizes = list[tuple[defaultdict[Any, Any], int]]
 
 
 def default_sizes(machine: Any, codec: ValueCodec, arguments: Mapping[str, Any]) -> Sizes:
     """Return the defaultdicts that a query is likely to reach, each with its length."""
-    attributes = {**vars(machine), **read_slots(machine, _slots_of(type(machine)))}
-    pending = [value for value in attributes.values() if type(value) not in SCALARS]
+    pending = [value for value in stored_attributes(machine).values() if type(value) not in SCALARS]
     seen = set(map(id, pending))
     for value in islice(pending, OBJECTS_MAX):  # grows with the objects inside
         for child in _reachable(value, codec, arguments):
@@ -52,6 +48,5 @@ def _reachable(value: Any, codec: ValueCodec, arguments: Mapping[str, Any]) -> l
             with contextlib.suppress(TypeError, IndexError):
                 found.append(value[key] if kind is list else value.get(key))
     elif kind in CONTAINERS or codec.is_record(kind):
-        with contextlib.suppress(TypeError):
-            found += children_of(Siblings(kind, [value], []), codec)
+        found += known_children(Siblings(kind, [value], []), codec)
     return found

@@ -7,21 +7,20 @@ have no result: they halt the member.
 from __future__ import annotations
 
 import contextlib
-import copy
 import json
 import re
 from collections.abc import ItemsView, Iterator, KeysView, ValuesView
 from typing import Any, Final
 
 from consensus.errors import CommandFailed, OutcomeUnknown, Refused
-from consensus.machines.codec import InvalidValue, ValueCodec
+from consensus.machines.codec import SCALARS, InvalidValue, ValueCodec
+from consensus.machines.codec.copying import Copier, deep_copy
 from consensus.machines.exceptions import create_exception, describe_exception
 from consensus.machines.signatures import MethodTable
 from consensus.machines.tracebacks import traceback_text
 
 MESSAGE_CHARACTERS_MAX: Final = 1000
 
-_IMMUTABLE: Final = frozenset({bool, int, float, str, bytes, type(None)})
 _ADDRESS: Final = re.compile(r" at 0x[0-9a-fA-F]+")
 _FAILED: Final = "failed"
 _ENCODED: Final = "$encoded"
@@ -45,48 +44,29 @@ class EncodedResult(dict[str, Any]):
 
 
 def copy_result(value: Any) -> Any:
-    """Return a copy of ``value`` that shares no mutable object with the machine's state.
-
-    Lists and dictionaries of immutable values are copied by ``list.copy`` and ``dict.copy``.
-    """
-    if type(value) in _IMMUTABLE:
+    """Return a copy of ``value`` that shares no mutable object with the machine's state."""
+    if type(value) in SCALARS:
         return value
     try:
-        return _copy_containers(value)
-    except RecursionError:  # a list that contains itself, or that nests very deep
-        return _copy_object(value)
+        return Copier(_copy_other, obeys_hooks=True).copy(value)
+    except MemoryError:
+        raise
+    except Exception:  # a record cannot be created, or the value nests very deep
+        return _copy_other(value, {})
 
 
-def _copy_containers(value: Any) -> Any:
-    kind = type(value)
-    if kind in _IMMUTABLE:
-        return value
-    if kind is dict:
-        if _IMMUTABLE.issuperset(map(type, value.values())):
-            return value.copy()
-        return {key: _copy_containers(item) for key, item in value.items()}
-    if kind is list:
-        if _IMMUTABLE.issuperset(map(type, value)):
-            return value.copy()
-        return [_copy_containers(item) for item in value]
-    if kind is tuple and _IMMUTABLE.issuperset(map(type, value)):
-        return value
-    return _copy_object(value)
-
-
-def _copy_object(value: Any) -> Any:
-    try:
-        return copy.deepcopy(value)
-    except Exception:
-        if isinstance(value, KeysView):
-            return dict.fromkeys(value).keys()
-        if isinstance(value, ItemsView):
-            return {key: _copy_containers(item) for key, item in value}.items()
-        if isinstance(value, ValuesView):
-            return dict(enumerate(map(_copy_containers, value))).values()
-        if isinstance(value, Iterator):
-            return iter([_copy_containers(item) for item in value])
-        return value  # it cannot be copied, like a lock or a file, so it is not part of the state
+def _copy_other(value: Any, copies: dict[int, Any]) -> Any:
+    with contextlib.suppress(Exception):
+        return deep_copy(value, copies)
+    if isinstance(value, KeysView):
+        return dict.fromkeys(value).keys()
+    if isinstance(value, ItemsView):
+        return copy_result(dict(value)).items()
+    if isinstance(value, ValuesView):
+        return copy_result(dict(enumerate(value))).values()
+    if isinstance(value, Iterator):
+        return iter(copy_result(list(value)))
+    return value  # it cannot be copied, like a lock or a file, so it is not part of the state
 
 
 def refusal_result(reason: str) -> ErrorResult:

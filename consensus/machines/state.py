@@ -21,15 +21,15 @@ from typing import Any, Final, NamedTuple
 
 from consensus.machines.code import usage_of
 from consensus.machines.codec.classes import own_bases
-from consensus.machines.codec.copying import CLASSLESS_CODEC, Copier, is_same
+from consensus.machines.codec.copying import CLASSLESS_CODEC, Copier, deep_copy, is_same
 from consensus.machines.codec.levels import Level
 from consensus.machines.codec.records import (
     UNCHANGED,
     UNSET,
     caches_of,
     fields_of,
-    read_slots,
     slots_of,
+    stored_attributes,
 )
 from consensus.machines.codec.sharing import is_mutable, may_be_shared
 
@@ -151,10 +151,8 @@ def set_state(machine: Any, state: Mapping[str, Any], fresh_machine: Any) -> Non
 
 def attributes_of(machine: Any) -> dict[str, Any]:
     """Return the attributes of an instance, including those in slots."""
-    found = {name: each for name, each in vars(machine).items() if not name.startswith(_NOT_STATE)}
-    if slots := _places_of(type(machine)).slots:
-        found.update(read_slots(machine, slots))
-    return found
+    attributes = stored_attributes(machine).items()
+    return {name: each for name, each in attributes if not name.startswith(_NOT_STATE)}
 
 
 def changed_class_attributes(machine: Any) -> list[str]:
@@ -221,8 +219,7 @@ def put_back(machine: Any, saved: StateCopy) -> None:
 
 def take_attributes(machine: Any, source: Any) -> None:
     """Give a machine the attributes and slots of another instance of its class."""
-    slots = read_slots(source, _places_of(type(source)).slots)
-    _replace_attributes(machine, {**vars(source), **slots})
+    _replace_attributes(machine, stored_attributes(source))
 
 
 def _own_attributes(machine: Any) -> dict[str, Any]:
@@ -231,10 +228,9 @@ def _own_attributes(machine: Any) -> dict[str, Any]:
     places = _places_of(kind)
     found = {
         name: value
-        for name, value in vars(machine).items()
+        for name, value in stored_attributes(machine).items()
         if not name.startswith(("_raftyard", "__orig_class__"))
     }
-    found.update(read_slots(machine, places.slots))
     for name in places.copied:
         is_initial = name in places.declared or name in _initial_names.get(id(machine), ())
         if name in found and not is_initial and is_same(found[name], getattr(kind, name)):
@@ -279,10 +275,6 @@ def _copy_supported(value: Any) -> Any:
 
 
 def _copy_if_possible(value: Any, copies: dict[int, Any]) -> Any:
-    count = len(copies)
-    try:
-        return value if type(value) is object else copy.deepcopy(value, copies)
-    except (TypeError, copy.Error):
-        while len(copies) > count:  # these copies are incomplete
-            copies.popitem()
-        return value
+    with contextlib.suppress(TypeError, copy.Error):
+        return value if type(value) is object else deep_copy(value, copies)
+    return value

@@ -18,7 +18,8 @@ from consensus.machines.codec.records import layout_of
 from consensus.machines.codec.values import SETS, ValueCodec
 
 MAPPINGS: Final = frozenset({dict, OrderedDict, Counter, defaultdict})
-CONTAINERS: Final = MAPPINGS | {list, tuple, deque, *SETS}
+BASE_CONTAINERS: Final = (dict, list, tuple, deque, *SETS)
+CONTAINERS: Final = MAPPINGS.union(BASE_CONTAINERS)
 
 _END_ITEMS: Final = 16
 _PERIOD_MAX: Final = 32
@@ -88,6 +89,14 @@ def children_of(group: Siblings, codec: ValueCodec) -> Iterable[Any]:
     return _attributes_of(group, codec) if form.is_record else list(map(form.content_of, objects))
 
 
+def known_children(group: Siblings, codec: ValueCodec) -> Iterable[Any]:
+    """Return the children, or none if the objects cannot be stored. The encoder reports that."""
+    try:
+        return children_of(group, codec)
+    except TypeError:
+        return ()
+
+
 def _in_order(items: Any, codec: ValueCodec) -> list[Any]:
     """Return the items of a set in the same order on every member, or else only their keys."""
     by_key = [(codec.order_key(item), item) for item in items]
@@ -115,11 +124,21 @@ def _attributes_of(group: Siblings, codec: ValueCodec) -> Iterable[Any]:
 def sample_of(value: Any, codec: ValueCodec) -> list[tuple[str, Any]]:
     """Return an object's children, of a container the last and first ones, with their steps."""
     kind = codec.stored_type(type(value))
-    if kind not in CONTAINERS:
-        children = children_of(group := Siblings(kind, [value], []), codec)
-        steps = [f".{name}" for names in group.names for name in names.split(",")]
-        return list(zip(steps or [""], children, strict=False))
-    items = value.items() if kind in MAPPINGS else value
-    ends = [] if kind in SETS else list(islice(reversed(items), _END_ITEMS))
-    ends += islice(items, min(_END_ITEMS, len(items) - len(ends)))
-    return [(ITEM, item) for item in (_flatten(ends) if kind in MAPPINGS else ends)]
+    if kind in CONTAINERS:
+        return [(ITEM, item) for item in ends_of(value)[1]]
+    children = children_of(group := Siblings(kind, [value], []), codec)
+    steps = [f".{name}" for names in group.names for name in names.split(",")]
+    return list(zip(steps or [""], children, strict=False))
+
+
+def ends_of(container: Any) -> tuple[int, list[Any]]:
+    """Return a container's length, and its last and first children, without a subclass's code."""
+    base: Any = next(each for each in type(container).__mro__ if each in BASE_CONTAINERS)
+    if base is tuple:  # it has no ``__reversed__``, and ``reversed`` would call the subclass
+        container = tuple.__getitem__(container, slice(None))
+    items: Any = dict.items(container) if base is dict else container
+    kind: Any = type(items) if base is dict else base
+    last = () if base in SETS else getattr(kind, "__reversed__", reversed)(items)
+    ends, length = list(islice(last, _END_ITEMS)), kind.__len__(items)
+    ends += islice(kind.__iter__(items), min(_END_ITEMS, length - len(ends)))
+    return length, list(_flatten(ends)) if base is dict else ends

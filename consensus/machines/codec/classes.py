@@ -13,7 +13,7 @@ import inspect
 import sys
 import typing
 from collections import Counter, OrderedDict, UserDict, UserList, deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from typing import Any, Final
 
 from consensus.machines.codec.forms import Form, object_form
@@ -137,15 +137,23 @@ class ClassTable:
             for base in kind.__mro__
         )
 
-    def _collect_ordinary(self) -> dict[str, type]:
+    def _declared(
+        self, is_wanted: Callable[[Any], bool], taken: Container[str]
+    ) -> tuple[dict[str, type], list[Any]]:
+        """Return the classes in the machine's namespaces, and all that may name further ones."""
         classes: dict[str, type] = {}
-        pending: list[Any] = list(self._classes.values())
+        annotated: list[Any] = []
         for base in own_bases(self.machine):
             module = getattr(sys.modules.get(base.__module__), "__dict__", {})
             for name, value in {**module, **vars(base)}.items():
-                if name not in self._classes and self._is_declarable(value):
-                    pending.append(classes.setdefault(name, value))
-            pending += [base, *filter(inspect.isfunction, vars(base).values())]
+                if name not in taken and is_wanted(value):
+                    annotated.append(classes.setdefault(name, value))
+            annotated += [base, *filter(inspect.isfunction, vars(base).values())]
+        return classes, annotated
+
+    def _collect_ordinary(self) -> dict[str, type]:
+        classes, found = self._declared(self._is_declarable, self._classes)
+        pending = [*self._classes.values(), *found]
         for outer in pending:  # grows with the classes that are found
             members = vars(outer).values() if inspect.isclass(outer) else ()
             inner = [each for each in members if issubclass(type(each), type)]
@@ -156,14 +164,7 @@ class ClassTable:
         return classes
 
     def _collect(self) -> dict[str, type]:
-        classes: dict[str, type] = {}
-        pending: list[Any] = []
-        for base in own_bases(self.machine):
-            module = getattr(sys.modules.get(base.__module__), "__dict__", {})
-            for name, value in {**module, **vars(base)}.items():
-                if is_value_class(value):
-                    pending.append(classes.setdefault(name, value))
-            pending += [base, *filter(inspect.isfunction, vars(base).values())]
+        classes, pending = self._declared(is_value_class, ())
         for annotated in pending:  # grows with the classes that are found
             for kind in _classes_in([annotated, *_annotations(annotated)], is_value_class):
                 if kind.__name__ not in classes:

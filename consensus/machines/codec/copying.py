@@ -10,8 +10,9 @@ import copy
 import enum
 import marshal
 import pickle
+from collections import deque
 from collections.abc import Callable, Set
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, Final
 
 from consensus.machines.codec import records
@@ -32,6 +33,7 @@ CLASSLESS_CODEC: Final = ValueCodec(level=Level.TAGGED_2)
 _COMPARING_CODEC: Final = ValueCodec(level=Level.TAGGED_2, canonical=True)
 
 _CONSTANTS: Final = SCALARS | CONVERSIONS.keys() - CONTAINERS - {bytearray}
+_are_constants: Final = _CONSTANTS.issuperset
 _MARSHALLED: Final = SCALARS | {bytes, tuple, list, dict, *SETS}
 _MARSHAL_VERSION: Final = 2
 """Later versions spend most of their time on finding repeated objects."""
@@ -86,47 +88,76 @@ def survives_pickle(kind: Any, codec: ValueCodec) -> bool:
     return names in generated and "__getstate__" in vars(kind) and not kind.__dictoffset__
 
 
+@lru_cache(maxsize=1024)
+def has_copy_hooks(kind: type) -> bool:
+    """Return whether ``copy.deepcopy`` may copy instances otherwise than by their attributes."""
+    with contextlib.suppress(TypeError):
+        if survives_pickle(kind, CLASSLESS_CODEC) and CLASSLESS_CODEC.is_record(kind):
+            return hasattr(kind, "__deepcopy__") or bool(records.layout_of(kind).managed)
+    return True
+
+
+def deep_copy(value: Any, copies: dict[int, Any]) -> Any:
+    """Call ``copy.deepcopy``, and remove its incomplete ``copies`` if it raises."""
+    count = len(copies)
+    try:
+        return copy.deepcopy(value, copies)
+    except Exception:
+        while len(copies) > count:
+            copies.popitem()
+        raise
+
+
 class Copier:
     """Copies values. An object that is in several places is copied once.
 
     Args:
         copy_other: returns the copy of an object of another type than containers and records. It
             receives the object and the copies so far, like ``copy.deepcopy``.
+        obeys_hooks: leaves records with hooks such as ``__deepcopy__`` to ``copy_other``, too.
     """
 
-    def __init__(self, copy_other: Callable[[Any, dict[int, Any]], Any]) -> None:
+    def __init__(
+        self, copy_other: Callable[[Any, dict[int, Any]], Any], *, obeys_hooks: bool = False
+    ) -> None:
         self._copy_other = copy_other
+        self._obeys_hooks = obeys_hooks
         self._originals: list[Any] = []  # kept, so that no other object gets their id
         self.copies: dict[int, Any] = {}
 
     def copy(self, value: Any) -> Any:
         """Return the copy of a value."""
-        if type(value) in SCALARS:
+        kind = type(value)
+        if kind in _CONSTANTS or (kind is tuple and _are_constants(map(type, value))):
             return value
-        if id(value) not in self.copies:
-            self._originals.append(value)
-            self.copies[id(value)] = self._new_copy(value, type(value))
-        return self.copies[id(value)]
+        if (key := id(value)) in self.copies:
+            return self.copies[key]
+        self._originals.append(value)
+        if kind in MAPPINGS:
+            new = self.copies[key] = value.copy()
+            if not _are_constants(map(type, value)):
+                new.clear()
+                for name, item in value.items():
+                    new[self.copy(name)] = self.copy(item)
+            elif not _are_constants(map(type, value.values())):
+                for name, item in value.items():
+                    if type(item) not in _CONSTANTS:
+                        new[name] = self.copy(item)
+        elif kind is bytearray or (kind in CONTAINERS and _are_constants(map(type, value))):
+            new = self.copies[key] = value.copy()
+        elif kind is list or kind is deque:
+            new = self.copies[key] = [] if kind is list else deque(maxlen=value.maxlen)
+            new.extend(map(self.copy, value))
+        else:
+            new = self.copies[key] = self._new_copy(value, kind)
+        return new
 
     def _new_copy(self, value: Any, kind: Any) -> Any:
-        if kind in (tuple, bytearray, *SETS):
-            return kind(map(self.copy, value))
         if kind in CONTAINERS:
-            new = self.copies[id(value)] = copy.copy(value)
-            values = value.values() if kind in MAPPINGS else ()
-            if not SCALARS.issuperset({*map(type, value), *map(type, values)}):
-                new.clear()
-                if kind in MAPPINGS:
-                    for key, item in value.items():
-                        new[self.copy(key)] = self.copy(item)
-                else:
-                    new.extend(map(self.copy, value))
-            return new
-        if kind in CONVERSIONS:
-            return value
+            return kind(map(self.copy, value))
         if kind is Table:
             return value.__deepcopy__(self.copies)
-        form = CLASSLESS_CODEC.form_of(kind)
+        form = None if self._obeys_hooks and has_copy_hooks(kind) else CLASSLESS_CODEC.form_of(kind)
         try:
             content = form.content_of(value) if form and form.has_children else None
         except TypeError:

@@ -97,14 +97,13 @@ def hash_steps(
     Raises:
         TypeError: the state cannot be stored.
     """
-    if not attributes and type(state) is dict:  # perhaps derived from the attributes
-        ignored = caches_of(codec.classes.machine) | {UNSET, UNCHANGED}
-        if any(name in state for name in ignored):
-            state = {name: value for name, value in state.items() if name not in ignored}
+    ignored = caches_of(codec.classes.machine) | {UNSET, UNCHANGED}
+    # The result of ``dump_state`` may be derived from the attributes.
+    if not attributes and type(state) is dict and any(name in state for name in ignored):
+        state = {name: value for name, value in state.items() if name not in ignored}
     parts = {WHOLE_STATE: state}
     if attributes and isinstance(state, dict) and codec.are_names(state):
-        names = state.keys() - caches_of(codec.classes.machine) - {UNSET, UNCHANGED}
-        parts = {name: state[name] for name in sorted(names)}
+        parts = {name: state[name] for name in sorted(state.keys() - ignored)}
         if len(parts) > _ATTRIBUTES_MAX:
             parts = {WHOLE_STATE: parts}
     options: dict[str, Any] = {"exact": codec.exact, "keeps_supported": codec.keeps_supported}

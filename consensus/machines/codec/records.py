@@ -23,6 +23,7 @@ UNSET: Final = "__unset__"
 UNCHANGED: Final = "__unchanged__"
 """Key of a machine's unchanged class attributes to which other attributes may refer."""
 
+_REQUIRED: Final = (attrs.NOTHING, None)
 _UNREADABLE: Final = object()
 _HASH_CACHE: Final = "_attrs_cached_hash"
 _NOT_STATE: Final = (_HASH_CACHE, "__orig_class__")
@@ -64,6 +65,7 @@ def is_value_class(kind: Any) -> bool:
     )
 
 
+@functools.lru_cache(maxsize=1024)
 def slots_of(kind: type) -> dict[str, Any]:
     """Return the descriptors of the slots that hold state, by name."""
     return {
@@ -84,6 +86,13 @@ def read_slots(value: Any, slots: Mapping[str, Any]) -> dict[str, Any]:
     return found
 
 
+def stored_attributes(value: Any) -> dict[str, Any]:
+    """Return the ``__dict__`` and the slots of any object, without running code of its class."""
+    kind: Any = type(value)
+    found = dict(object.__getattribute__(value, "__dict__")) if kind.__dictoffset__ else {}
+    return found | read_slots(value, slots) if (slots := slots_of(kind)) else found
+
+
 def caches_of(kind: type) -> frozenset[str]:
     """Return the names of cached properties, which a query may fill on one member only."""
     names: set[str] = set()
@@ -98,27 +107,30 @@ def caches_of(kind: type) -> frozenset[str]:
     return frozenset(names)
 
 
-def fields_of(kind: Any) -> dict[str, Default]:
-    """Return the declared fields of a class, each with the function that returns its default."""
+def declared_defaults(kind: Any) -> dict[str, tuple[Any, Any]]:
+    """Return the declared fields of a class, each with its default and its factory."""
     if dataclasses.is_dataclass(kind):
         return {
-            field.name: _default(field.default, field.default_factory)
-            for field in dataclasses.fields(kind)
+            each.name: (each.default, each.default_factory) for each in dataclasses.fields(kind)
         }
     if attrs.has(kind):
         return {
-            field.name: _default(field.default, getattr(field.default, "factory", None))
-            for field in attrs.fields(kind)
+            each.name: (each.default, getattr(each.default, "factory", None))
+            for each in attrs.fields(kind)
         }
     if models.is_model(kind):
         return {
-            name: None if field.is_required() else _default(field.default, field.default_factory)
-            for name, field in kind.model_fields.items()
+            name: _REQUIRED if each.is_required() else (each.default, each.default_factory)
+            for name, each in kind.model_fields.items()
         }
     if models.is_struct(kind):
-        fields = models.struct_fields(kind)
-        return {name: _default(*each) if each else None for name, each in fields.items()}
-    return dict.fromkeys(kind._fields) if issubclass(kind, tuple) else {}
+        return {name: each or _REQUIRED for name, each in models.struct_fields(kind).items()}
+    return dict.fromkeys(getattr(kind, "_fields", ()) if issubclass(kind, tuple) else (), _REQUIRED)
+
+
+def fields_of(kind: Any) -> dict[str, Default]:
+    """Return the declared fields of a class, each with the function that returns its default."""
+    return {name: _default(*each) for name, each in declared_defaults(kind).items()}
 
 
 def _layout_of(kind: Any) -> Layout:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from itertools import islice
 from sys import getrefcount
 from typing import Any, Final
 
 from consensus.machines.codec.batches import ValueBatch
-from consensus.machines.codec.children import Siblings, children_of, grouped, has_children
+from consensus.machines.codec.children import Siblings, grouped, has_children, known_children
 from consensus.machines.codec.records import layout_of
 from consensus.machines.codec.table import Table
 from consensus.machines.codec.values import SCALARS, ValueCodec
@@ -25,13 +25,6 @@ def _reference_counts(objects: list[Any]) -> list[int]:
 _ONE_PLACE: Final = _reference_counts([[]])[0] + 1
 """The count of an object that only one container refers to. Such objects, which are the majority,
 need not be remembered."""
-
-
-def _children(group: Siblings, codec: ValueCodec) -> Iterable[Any]:
-    try:
-        return children_of(group, codec)
-    except TypeError:  # the encoder reports it, with the path
-        return ()
 
 
 def is_mutable(value: Any, codec: ValueCodec) -> bool:
@@ -50,7 +43,7 @@ def is_mutable(value: Any, codec: ValueCodec) -> bool:
                 codec.is_record(kind) and layout_of(kind).is_frozen
             ):
                 return True
-        pending += _children(Siblings(kind, [value], []), codec)
+        pending += known_children(Siblings(kind, [value], []), codec)
     return False
 
 
@@ -62,7 +55,7 @@ def may_be_shared(holder: dict[str, Any], name: str, codec: ValueCodec) -> bool:
         if any(count > _ONE_PLACE and is_mutable(each, codec) for count, each in pairs):
             return True
         groups = grouped(objects, list(map(type, objects)))
-        objects = [child for group in groups for child in _children(group, codec)]
+        objects = [child for group in groups for child in known_children(group, codec)]
     return False
 
 
@@ -107,7 +100,7 @@ class SharedObjects:
                     members[:] = [each for each in members if id(each) not in codec.owner]
                 stored = codec.stored_type(kind)
                 if new := self._visit_group(Siblings(stored, members, []), objects):
-                    pending.append(iter(_children(Siblings(stored, new, []), codec)))
+                    pending.append(iter(known_children(Siblings(stored, new, []), codec)))
             yield visited
 
     def _visit_group(self, group: Siblings, layer: list[Any]) -> list[Any]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import collections
 import contextlib
+import dataclasses
 import sqlite3
 import threading
 from typing import Any
@@ -122,6 +123,27 @@ def test_a_copy_has_the_types_of_the_original(value: Any) -> None:
     copied = copy_result(value)
     assert copied == value and type(copied) is type(value)
     assert copied is not value or isinstance(value, int | str | None)
+
+
+@dataclasses.dataclass
+class Locked:
+    items: list[Any]
+    lock: Any
+
+
+@dataclasses.dataclass
+class Redacted:
+    secret: str
+
+    def __deepcopy__(self, copies: Any) -> Redacted:
+        return Redacted("")
+
+
+def test_a_copy_keeps_shared_objects_and_obeys_deepcopy() -> None:
+    record = Locked([], threading.Lock())
+    first, second, redacted = copy_result([record, record, Redacted("a")])
+    assert first is second and first == record and first.items is not record.items
+    assert redacted == Redacted("")
 
 
 def test_views_and_iterators_no_longer_follow_the_state_and_a_lock_is_passed_on() -> None:
