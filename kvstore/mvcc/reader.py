@@ -8,8 +8,10 @@ from itertools import compress
 from pathlib import Path
 from typing import Final, cast
 
+import lmdb
+
 from kvstore.errors import COMPACTED, EtcdError
-from kvstore.mvcc.backend import Backend, lmdb_errors
+from kvstore.mvcc.backend import Backend, lmdb_errors, storage_error
 from kvstore.mvcc.batches import read_pairs, read_payloads
 from kvstore.mvcc.blocks import Blocks
 from kvstore.mvcc.history_index import HistoryIndex
@@ -273,10 +275,23 @@ class StoreReader:
         """Return ``key`` at ``revision``; None if it did not exist or the revision is compacted."""
         if revision < max(self.state.compact_revision, 1):
             return None
-        with lmdb_errors(self.path):
-            head = self.head(key)
-            payload = None if head is None else self.payload_at(head, revision)
+        try:  # faster than ``lmdb_errors``
+            head = self.encoded_head(key)
+            payload = None if head is None else self._payload_of_head(key, head, revision)
+        except lmdb.Error as error:
+            raise storage_error(self.path, error) from error
         return None if payload is None else KeyValue.FromString(payload)
+
+    def _payload_of_head(self, key: bytes, head: bytes, revision: int) -> bytes | None:
+        """Do ``payload_at``; faster for the value before the newest one, which watchers want."""
+        name = head[LINK]
+        if name == REVISION.pack(revision + 1, 0):
+            stored = self.backend.txn.get(name, None, self.backend.revisions)
+            if stored is not None and not stored[FLAGS] & PREVIOUS_TOMBSTONE:
+                verify_checksum("revision", name, stored)
+                if any(previous := stored[LINK]):
+                    return self.named_payload(previous)
+        return self.payload_at(decode_head(key, head), revision)
 
     def rows(self, table: Table, prefix: bytes = b"", start: bytes = b"\0") -> SlicedScan:
         """Scan the rows of a table whose names have a prefix, from ``start`` on."""

@@ -83,8 +83,7 @@ class WatchHub:
             # Most revisions are one put of a key without watchers.
             groups = self._index.match(events[0].kv.key)
             if groups:
-                matched = _match_event(revision, events[0], groups)
-                self._deliver(revision, self._encode(events, matched))
+                self._deliver(revision, self._encode_only(revision, events[0], groups))
         elif events and len(self._index):
             self._deliver(revision, self._encode(events, self._match_events(revision, events)))
         if self._progress_waiters:
@@ -178,6 +177,21 @@ class WatchHub:
                 block = blocks[key] = EventBlock.of(fields)
             yield watcher, block
 
+    def _encode_only(
+        self, revision: int, event: Event, groups: Sequence[dict[Watcher, None]]
+    ) -> list[tuple[Watcher, EventBlock]]:
+        """Return ``_encode`` of a revision's only event, for the groups that watch its key."""
+        blocks: dict[bool, EventBlock] = {}
+        found = []
+        for group in groups:
+            for watcher in group:
+                if watcher.next_revision <= revision and watcher.wants(event):
+                    if (block := blocks.get(watcher.prev_kv)) is None:
+                        field = encode_event(self.store, event, watcher.prev_kv)
+                        block = blocks[watcher.prev_kv] = EventBlock((field,), field)
+                    found.append((watcher, block))
+        return found
+
     def _match_events(self, revision: int, events: Sequence[Event]) -> MatchedWatchers:
         """Return the watchers of several events.
 
@@ -231,16 +245,3 @@ class StagedRevisions:
         for revision, parts in self._parts.items():
             hub._deliver(revision, [(each, join(*parts[each])) for each in parts if each.synced])
         hub._try_progress()
-
-
-def _match_event(
-    revision: int, event: Event, groups: Sequence[dict[Watcher, None]]
-) -> MatchedWatchers:
-    """Return the watchers of a revision's only event, from the groups that watch its key."""
-    only = (0,)
-    return [
-        (watcher, only)
-        for group in groups
-        for watcher in group
-        if watcher.next_revision <= revision and watcher.wants(event)
-    ]

@@ -24,7 +24,7 @@ _COMPACT_REVISION: Final = b"\x28"  # field 5, varint
 _CANCEL_REASON: Final = b"\x32"  # field 6, length-delimited
 _FRAGMENT: Final = b"\x38\x01"  # field 7, true
 EVENTS: Final = BytesField(11)
-_EVENT_PREV_KV: Final = b"\x1a"  # field 3 of Event, length-delimited
+_EVENT_PREV_KV: Final = BytesField(3)
 
 
 def header_field(header: etcdserverpb_pb2.ResponseHeader) -> bytes:
@@ -43,13 +43,13 @@ def event_field(event: mvccpb_pb2.Event, prev_kv: mvccpb_pb2.KeyValue | None = N
     data = event.SerializeToString()
     if prev_kv is not None:
         previous = prev_kv.SerializeToString()
-        data += _EVENT_PREV_KV + varint(len(previous)) + previous
+        data += _EVENT_PREV_KV[len(previous)] + previous
     return EVENTS[len(data)] + data
 
 
-@attrs.frozen(slots=True, eq=False)
+@attrs.define(eq=False, on_setattr=attrs.setters.NO_OP)
 class EventBlock:
-    """The encoded events of one response."""
+    """The encoded events of one response. Never changed; a frozen class is slower to create."""
 
     events: tuple[bytes, ...]
     data: bytes
