@@ -11,7 +11,7 @@ from benchmarks.machine import ROOT
 from benchmarks.peers import etcd_path
 from benchmarks.rounds import Client
 from benchmarks.slowsync import sync_delay_prefix
-from benchmarks.workloads import LOADS, Run, Sample
+from benchmarks.workloads import LOADS, SECURE_LOADS, Run, Sample
 from kvstore.launcher import Program
 from tests.interop import unavailable
 
@@ -39,6 +39,17 @@ def test_ratios_are_of_the_same_round_and_replace_the_marked_part(tmp_path):
     assert {"a < b", "2.00"} <= {*ElementTree.parse(tmp_path / report.CHART).getroot().itertext()}
 
 
+def test_a_fixed_rate_is_compared_by_its_median_time():
+    groups = report.group_samples(
+        Sample("group", label, system, 300, None, 5, p50_ms)
+        for label, ours_ms in (("slow", 3), ("fast", 1))
+        for system, p50_ms in (("kvstore", ours_ms), ("etcd-3.7", 2))
+    )
+    text = report.table_of(groups, paced=True)
+    assert "| slow | 3.0 / 2.0 | 1.50 (1.50–1.50) |" in text
+    assert "Highest p50 ratio: slow (group)." in text
+
+
 @pytest.mark.slow
 def test_syncs_are_delayed(tmp_path):
     program = (
@@ -53,6 +64,12 @@ def test_syncs_are_delayed(tmp_path):
 def test_every_load_runs(client, tmp_path):
     samples = Run([Program.kvstore()], client, 1, 0.3, "", tmp_path).three_members(0)
     assert [one.label for one in samples if one.rate] == [load.label for load in LOADS]
+
+
+@pytest.mark.slow
+def test_every_load_runs_with_tls_and_users(client, tmp_path):
+    samples = Run([Program.kvstore()], client, 1, 0.3, "TLS", tmp_path).secure_members()
+    assert [one.label for one in samples if one.rate] == [load.label for load in SECURE_LOADS]
 
 
 @pytest.mark.slow
