@@ -39,6 +39,7 @@ from kvstore.http2.keepalive import Keepalive
 from kvstore.http2.stream import STREAM_WINDOW, App
 from kvstore.http2.streams import CONNECTION_WINDOW, Streams
 from kvstore.http2.writer import FrameWriter
+from kvstore.wakeups import call_and_resume
 
 log = get_logger(__name__)
 
@@ -154,14 +155,18 @@ class Http2Connection(asyncio.Protocol):
     def _process_input(self) -> None:
         self._writer.flush_due = True
         try:
+            call_and_resume(self._process_batch, self._loop)
+        finally:
+            self._writer.flush()
+
+    def _process_batch(self) -> None:
+        try:
             if self._preface_received or self._read_preface():
                 self._streams.begin_batch()
                 self._process_frames()
                 self._streams.end_batch()
         except Http2ConnectionError as error:
             self._close_on_error(error)
-        finally:
-            self._writer.flush()
 
     def _read_preface(self) -> bool:
         """Remove the preface from the input; return False if more bytes are needed."""

@@ -17,6 +17,7 @@ import attrs
 from kvstore.http2.frames import END_STREAM, ErrorCode, Http2StreamError, window_update
 from kvstore.http2.headers import Request, encode_fields, encode_response, malformed
 from kvstore.http2.writer import FrameWriter
+from kvstore.wakeups import Waiter
 
 Message = dict[str, Any]
 Receive = Callable[[], Awaitable[Message]]
@@ -60,7 +61,7 @@ class Stream:
     trailers: bytes = b""
     """After ``answer_first_message``, what ends the response if no message follows."""
     _body_consumed: bool = False
-    _reader: asyncio.Future[None] | None = None
+    _reader: Waiter | None = None
     _uncredited: int = 0
     _response_head: bytes | None = None
     _has_trailers: bool = False
@@ -109,9 +110,8 @@ class Stream:
         self._wake_reader()
 
     def _wake_reader(self) -> None:
-        reader = self._reader
-        if reader is not None and not reader.done():
-            reader.set_result(None)
+        if self._reader is not None:
+            self._reader.wake()
 
     async def receive(self) -> Message:
         """Return the next part of the request's body, or ``http.disconnect`` (ASGI)."""
@@ -129,7 +129,7 @@ class Stream:
                     self.receive_window += self._uncredited
                     self._uncredited = 0
                 return {"type": "http.request", "body": data, "more_body": self.remote_open}
-            self._reader = asyncio.get_running_loop().create_future()
+            self._reader = Waiter(loop=self._writer.loop)
             try:
                 await self._reader
             finally:

@@ -40,7 +40,7 @@ class FrameWriter:
         """Whether ``flush`` is scheduled, or the connection will call it."""
         self.pings = PingAnswers(self.write)
         self._transport = transport
-        self._loop = asyncio.get_running_loop()
+        self.loop = asyncio.get_running_loop()
         self._closed = False
         self._frames: list[bytes | memoryview] = []
         self._batch_bytes = 0
@@ -54,7 +54,7 @@ class FrameWriter:
             return
         if not self.flush_due:
             self.flush_due = True
-            self._loop.call_soon(self.flush)
+            self.loop.call_soon(self.flush)
         self._frames.append(data)
         self._batch_bytes += len(data)
 
@@ -125,7 +125,7 @@ class FrameWriter:
 
     async def wait_for_quota(self) -> None:
         """Wait for ``send_quota`` to grow; streams are woken one by one, in order."""
-        waiter = self._loop.create_future()
+        waiter = self.loop.create_future()
         self._waiting.append(waiter)
         try:
             await waiter

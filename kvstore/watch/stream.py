@@ -20,6 +20,7 @@ from typing import Final, NamedTuple, Protocol
 
 from kvstore.errors import COMPACTED, EtcdError, Status
 from kvstore.pb import etcdserverpb_pb2 as pb
+from kvstore.wakeups import Waiter
 from kvstore.watch.history import RESPONSE_BYTES
 from kvstore.watch.hub import WatchHub
 from kvstore.watch.index import range_is_empty
@@ -106,7 +107,7 @@ class WatchStream:
         self._buffer: deque[_Buffered] = deque()
         self._buffered_bytes = 0
         self._replies = 0
-        self._changed = asyncio.Event()
+        self._sender: Waiter | None = None
         self._reply_sent = asyncio.Event()
         self._progress_requested = False
         self._progress_blocker: Watcher | None = None
@@ -139,7 +140,7 @@ class WatchStream:
     def finish_requests(self) -> None:
         """Note that the client has half-closed the call, which then ends with its last watch."""
         self._requests_done = True
-        self._changed.set()
+        self._wake_sender()
 
     def close(self, status: Status | None = None) -> None:
         """Cancel all watches and end ``responses``, which raises ``status`` if it is given."""
@@ -161,7 +162,7 @@ class WatchStream:
             self._progress_timer.cancel()
             self._progress_timer = None
         self._reply_sent.set()
-        self._changed.set()
+        self._wake_sender()
 
     def _create(self, request: pb.WatchCreateRequest) -> None:
         revision = self._hub.store.current_revision
@@ -246,14 +247,14 @@ class WatchStream:
         self._hub.stats.events_sent += len(block.events)
         self._buffered_bytes += len(own) + len(shared)
         if not buffer:
-            self._changed.set()
+            self._wake_sender()
         buffer.append(_new(_Buffered, (own, shared, False)))
         return True
 
     def add_unsynced(self, watcher: Watcher) -> None:
         """Read history for a watcher from its ``next_revision`` on."""
         self._unsynced.append(watcher)
-        self._changed.set()
+        self._wake_sender()
 
     def try_progress(self) -> None:
         """Answer all waiting progress requests with one response, if all watchers are synced."""
@@ -306,12 +307,17 @@ class WatchStream:
             elif self._requests_done and all(each.canceled for each in self._watchers.values()):
                 break
             else:
-                self._changed.clear()
-                await self._changed.wait()
+                self._sender = Waiter()
+                await self._sender
                 if self._unsynced and not self._is_full():
                     self._catch_up()  # Their first events are sent together with the replies.
         if self._status is not None:
             raise EtcdError(self._status)
+
+    def _wake_sender(self) -> None:
+        sender, self._sender = self._sender, None
+        if sender is not None:
+            sender.wake()
 
     def _is_full(self) -> bool:
         return len(self._buffer) >= self._responses_max or self._buffered_bytes >= self._bytes_max
@@ -319,7 +325,7 @@ class WatchStream:
     def _append(self, response: _Buffered) -> None:
         self._buffer.append(response)
         self._buffered_bytes += len(response.own) + len(response.shared)
-        self._changed.set()
+        self._wake_sender()
 
     def _reply(self, message: bytes) -> None:
         """Buffer a response to a request."""

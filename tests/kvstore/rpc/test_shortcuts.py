@@ -7,6 +7,7 @@ import grpc
 import pytest
 
 from consensus.errors import NotLeader, OutcomeUnknown
+from kvstore.http2.connection import Http2Connection
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.rpc.batches import CallBatches
 from tests.kvstore.apply.random_puts import mutated, random_command
@@ -155,3 +156,23 @@ async def test_renewals_of_many_streams(api, batched):
     await asyncio.gather(*(api.grant(ttl_s, id) for id, ttl_s in ttls_s.items() if ttl_s))
     assert await asyncio.gather(*map(renew, ttls_s)) == list(ttls_s.items())
     assert batched
+
+
+async def test_a_watch_is_created_while_its_request_is_read(api, member, monkeypatch):
+    call = api.channel.stream_stream("/etcdserverpb.Watch/Watch")()
+    request = pb.WatchRequest(create_request={"key": b"k"}).SerializeToString()
+    await call.write(request)
+    assert pb.WatchResponse.FromString(await call.read()).created
+    stats = member[0].services.grpc._methods["/etcdserverpb.Watch/Watch"].stats
+    sent, data_received = [], Http2Connection._process_input
+
+    def count_responses(connection):
+        before = stats.sent
+        data_received(connection)
+        sent.append(stats.sent - before)
+
+    monkeypatch.setattr(Http2Connection, "_process_input", count_responses)
+    await call.write(request)
+    assert pb.WatchResponse.FromString(await call.read()).created
+    assert sum(sent) == 1
+    call.cancel()
