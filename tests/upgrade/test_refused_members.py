@@ -1,6 +1,7 @@
 """A running member of release 0.1.0 is refused; its data work once it is upgraded."""
 
 import asyncio
+import contextlib
 import sys
 
 import pytest
@@ -47,40 +48,69 @@ async def test_neither_connection_is_used_and_both_ways_forward_are_named(old, t
             assert (await present.propose(Counter.encode("add", amount=2), 60)).result == 2
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("password", [None, "secret"])
-@pytest.mark.parametrize("old_one_connects", [True, False])
-async def test_the_pysyncobj_engine_refuses_it_too(old, old_one_connects, password, tmp_path):
-    client, *peers = (f"127.0.0.1:{port}" for port in free_ports(3))
-    a, b = sorted(peers, reverse=not old_one_connects)  # the greater address connects
-    (tmp_path / "password").write_text(password or "")
+class PySyncObjPair:
+    """The member "a" of this release, and "b", which can run an earlier one."""
 
-    def node(name):
-        engine = PySyncObjEngine(name, {"a": a, "b": b}, tmp_path / name, password=password)
+    def __init__(self, directory, b_connects, password):
+        self._directory, self._password = directory, password
+        self._client, *peers = (f"127.0.0.1:{port}" for port in free_ports(3))
+        # The member with the greater address connects.
+        self._members = dict(zip("ab", sorted(peers, reverse=not b_connects), strict=True))
+
+    def node(self, name):
+        engine = PySyncObjEngine(
+            name, self._members, self._directory / name, password=self._password
+        )
         return Node(Counter(), engine)
 
-    other = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "consensus.cli", "serve", "statemachines:Counter", "--name=b"),
-        *(f"--initial-cluster=a=http://{a},b=http://{b}", f"--data-dir={tmp_path}/b"),
-        *(f"--listen-peer-urls=http://{b}", f"--listen-client-urls=http://{client}"),
-        *("--engine=pysyncobj", *[f"--peer-password-file={tmp_path}/password"][: bool(password)]),
-        cwd=old.tree,
-    )
-    with capture_logs() as logs:
-        async with node("a") as present:
+    @contextlib.asynccontextmanager
+    async def earlier(self, release):
+        a, b = self._members.values()
+        flags = ["--engine=pysyncobj", "--name=b", f"--data-dir={self._directory}/b"]
+        if self._password:
+            (self._directory / "password").write_text(self._password)
+            flags.append(f"--peer-password-file={self._directory}/password")
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-m", "consensus.cli", "serve", "statemachines:Counter", *flags),
+            f"--initial-cluster=a=http://{a},b=http://{b}",
+            *(f"--listen-peer-urls=http://{b}", f"--listen-client-urls=http://{self._client}"),
+            cwd=release.tree,
+        )
+        try:
+            yield
+        finally:
+            process.kill()
+            await process.wait()
 
-            def reasons():
-                return [each["reason"] for each in logs if "0.1.0" in each.get("reason", "")]
+
+@pytest.fixture(params=[(True, None), (False, None), (True, "secret"), (False, "secret")], ids=str)
+def pair(request, tmp_path):
+    return PySyncObjPair(tmp_path, *request.param)
+
+
+def refusals(logs):
+    return [each["reason"] for each in logs if "0.1.0" in each.get("reason", "")]
+
+
+@pytest.mark.slow
+async def test_the_pysyncobj_engine_refuses_it_too(old, pair):
+    with capture_logs() as logs:
+        async with pair.node("a") as present:
 
             def has_leader():
                 return present.status().engine.leader is not None
 
-            try:
-                await wait_until(lambda: any(reasons()) or has_leader(), 90, "the peers have met")
-            finally:
-                other.kill()
-                await other.wait()
-            assert not has_leader()
-            assert reasons() == [too_old("b")]
-            async with node("b"):
+            async with pair.earlier(old):
+                await wait_until(lambda: any(refusals(logs)) or has_leader(), 90, "the peers met")
+                assert not has_leader()
+            assert set(refusals(logs)) == {too_old("b")}
+            async with pair.node("b"):
                 assert (await present.propose(Counter.encode("add", amount=2), 60)).result == 2
+
+
+@pytest.mark.slow
+async def test_the_pysyncobj_engine_accepts_the_previous_release(previous, pair):
+    with capture_logs() as logs:
+        async with pair.node("a") as present, pair.earlier(previous):
+            assert await present.query(Counter.encode("read"), timeout_s=90) == 0
+    assert refusals(logs) == []
