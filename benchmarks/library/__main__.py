@@ -14,7 +14,14 @@ from benchmarks.engines import GroupFailed
 from benchmarks.figures import median, ratio
 from benchmarks.interrupts import end_on_signals
 from benchmarks.library.member import RAFTYARD
-from benchmarks.library.scenarios import CHECKOUT, HASHICORP, HASHICORP_PROGRAM, SCENARIOS, Run
+from benchmarks.library.scenarios import (
+    CHECKOUT,
+    HASHICORP,
+    HASHICORP_PROGRAM,
+    OTHER_PYTHON,
+    SCENARIOS,
+    Run,
+)
 from benchmarks.tables import Sheet, number
 
 PYSYNCOBJ: Final = (
@@ -24,7 +31,12 @@ PYSYNCOBJ: Final = (
     "PySyncObj, tuned, journal",
 )
 SYSTEMS: Final = (RAFTYARD, HASHICORP, *PYSYNCOBJ)
-PEERS: Final = {HASHICORP: (HASHICORP,), "the best PySyncObj": PYSYNCOBJ, CHECKOUT: (CHECKOUT,)}
+PEERS: Final = {
+    HASHICORP: (HASHICORP,),
+    "the best PySyncObj": PYSYNCOBJ,
+    CHECKOUT: (CHECKOUT,),
+    OTHER_PYTHON: (OTHER_PYTHON,),
+}
 
 Figures = Mapping[str, Mapping[str, list[float]]]
 """The figure of each round, by row and system."""
@@ -60,6 +72,11 @@ def _with_range(figures: list[float]) -> str:
     type=click.Path(exists=True, file_okay=False, resolve_path=True, path_type=Path),
     help="Also measure the Raftyard in this directory.",
 )
+@click.option(
+    "--python",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="Also measure Raftyard on this interpreter, which needs the library's dependencies.",
+)
 @click.option("--callers", callback=counts, default="1,64,1000", help="Concurrent callers.")
 @click.option(
     "--sync-delay-ms", type=click.FloatRange(min=0), default=0, help="Added to each sync."
@@ -71,6 +88,7 @@ def main(
     systems: Sequence[str],
     scenarios: Sequence[str],
     checkout: Path | None,
+    python: Path | None,
     callers: Sequence[int],
     sync_delay_ms: float,
     seconds: float,
@@ -84,6 +102,8 @@ def main(
         if not (checkout / "consensus/__init__.py").is_file():
             raise click.BadParameter("it has no package consensus", param_hint="--checkout")
         systems.insert(1, CHECKOUT)
+    if python is not None:
+        systems.insert(1, OTHER_PYTHON)
     if HASHICORP in systems and not HASHICORP_PROGRAM.exists():
         systems.remove(HASHICORP)
         failures.append(f"{HASHICORP} was not measured: tests/setup.sh builds it")
@@ -92,7 +112,7 @@ def main(
         for scenario in scenarios:
             for system in systems[:: -1 if round_ % 2 else 1]:
                 click.echo(f"measuring {system}: {scenario}", err=True)
-                run = Run(system, callers, seconds, sync_delay_ms, checkout)
+                run = Run(system, callers, seconds, sync_delay_ms, checkout, python)
                 try:
                     for row, figure in SCENARIOS[scenario](run):
                         figures[row][system] += [] if figure is None else [figure]

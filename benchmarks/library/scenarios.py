@@ -27,6 +27,7 @@ ROOT: Final = Path(__file__).parents[2]
 HASHICORP: Final = "hashicorp/raft"
 HASHICORP_PROGRAM: Final = ROOT / ".setup/bin/hashicorp"
 CHECKOUT: Final = "other checkout"
+OTHER_PYTHON: Final = "other Python"
 THREADS_MAX: Final = 64
 CLIENT_CALLERS: Final = 64
 TIMEOUT_S: Final = 30.0
@@ -44,6 +45,7 @@ class Run:
     seconds: float
     sync_delay_ms: float
     checkout: Path | None
+    python: Path | None
 
     @contextlib.contextmanager
     def group(self, options: Sequence[dict[str, Any]] = ({},) * 3) -> Iterator[list[MemberProcess]]:
@@ -74,12 +76,13 @@ class Run:
     def _program(self, options: dict[str, Any]) -> list[str]:
         if self.system == HASHICORP:
             return [str(HASHICORP_PROGRAM)]
-        system, root = (RAFTYARD, self.checkout) if self.system == CHECKOUT else (self.system, ROOT)
+        system = RAFTYARD if self.system in (CHECKOUT, OTHER_PYTHON) else self.system
+        root = self.checkout if self.system == CHECKOUT else ROOT
         script = str(Path(__file__).with_name("member.py"))
         return [
             "env",
             f"PYTHONPATH={root}",
-            sys.executable,
+            str(self.python) if self.system == OTHER_PYTHON else sys.executable,
             "-P",
             script,
             system,
@@ -140,7 +143,7 @@ def client(run: Run) -> Rows:
 
 def reads(run: Run) -> Rows:
     """One thread of the leader that reads by key, and one caller of commands next to it."""
-    if run.system not in (RAFTYARD, CHECKOUT):
+    if run.system not in (RAFTYARD, CHECKOUT, OTHER_PYTHON):
         return
     with run.group([{"database": True}] * 3) as members:
         for machine in "memory", "SQLite":
