@@ -16,12 +16,20 @@ from typing import Any, Final, TypeVar, cast
 
 from consensus.errors import ConsensusError, Halted, OutcomeUnknown, Stopped
 from consensus.runtime import forksafety
-from consensus.runtime.threads import Waiter, new_waiter, thread_id
+from consensus.runtime.threads import Waiter, new_waiter, thread_id, unpatched
 from consensus.runtime.turns import Turns
 
 T = TypeVar("T")
 Loop = asyncio.AbstractEventLoop
 
+GATHERED_THREADS_MIN: Final = 4
+GATHER_PAUSES_MAX: Final = 4
+RESUME_S: Final = 0.00002
+GATHER_PAUSE_S_MAX: Final = 0.0005
+"""Threads that were woken together often call again at once, but each needs the GIL first. The loop
+pauses until they have had it, ``RESUME_S`` for each, so that their calls form one batch."""
+
+_sleep: Final = unpatched("time", "sleep")
 _WOULD_BLOCK: Final = (
     "this blocking call would stop the event loop that must answer it. In a coroutine, use `await "
     "proxy.method.aio(...)`, `async for` or `async with`; commands and queries cannot call a proxy"
@@ -80,6 +88,8 @@ class Portal:
         self._woken_by: int | None = None
         self._waking_loops: set[Loop] = set()
         self._finished: list[Job] = []
+        self._resuming: set[Waiter] = set()
+        """The threads that were woken together and have not run since."""
         self._context = contextvars.Context()
         """Jobs do not inherit the context variables of a caller."""
         forksafety.notify_in_children(self)
@@ -99,6 +109,7 @@ class Portal:
             self._jobs.append(job)
             self._wake()
             waiter.get()
+            self._resuming.discard(waiter)
         except BaseException:  # such as KeyboardInterrupt, perhaps before the loop was woken
             job.interrupted = True
             self._wake()
@@ -151,11 +162,16 @@ class Portal:
     def finish(self, jobs: Iterable[Job]) -> None:
         """Wake the callers of jobs."""
         by_loop: dict[Loop, list[asyncio.Future[None]]] = defaultdict(list)
+        waiters = []
         for job in jobs:
             if job.waiter is not None:
-                job.waiter.put(None)
+                waiters.append(job.waiter)
             elif job.future is not None:
                 by_loop[job.future.get_loop()].append(job.future)
+        if len(waiters) >= GATHERED_THREADS_MIN and self.turns:
+            self._resuming.update(waiters)
+        for waiter in waiters:
+            waiter.put(None)
         for loop, futures in by_loop.items():
             if loop is asyncio._get_running_loop():
                 _resolve(futures)
@@ -193,7 +209,13 @@ class Portal:
                 self.closed = True
                 self._refuse_jobs()
 
-    def _start_jobs(self) -> None:
+    def _start_jobs(self, pauses: int = 0) -> None:
+        if self._resuming:
+            if pauses < GATHER_PAUSES_MAX and not self.closed:
+                _sleep(min(len(self._resuming) * RESUME_S, GATHER_PAUSE_S_MAX))
+                self.loop.call_soon(self._start_jobs, pauses + 1)
+                return
+            self._resuming.clear()
         self._woken_by = None
         if self.turns:
             self.turns.keeps_gil = len(self._jobs) == 1

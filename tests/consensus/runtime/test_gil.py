@@ -4,10 +4,12 @@ import asyncio
 import os
 import socket
 import sys
+from queue import SimpleQueue
 
 import pytest
 
 from consensus.runtime.loopthread import LoopThread
+from consensus.runtime.portal import GATHERED_THREADS_MIN, Job
 
 
 @pytest.fixture
@@ -42,3 +44,12 @@ def test_a_closed_thread_keeps_no_descriptor(thread):
     assert "eventfd" in os.readlink(f"/proc/self/fd/{descriptor}")
     thread.close()
     assert not os.path.lexists(f"/proc/self/fd/{descriptor}")
+
+
+def test_woken_threads_that_do_not_run_keep_no_job_from_starting(thread):
+    jobs = [Job() for _ in range(GATHERED_THREADS_MIN)]
+    for job in jobs:
+        job.waiter = SimpleQueue()
+    thread.call_soon(lambda: thread.finish(jobs))
+    jobs[-1].waiter.get(timeout=30)
+    assert thread.run(asyncio.sleep(0, "started")) == "started"
