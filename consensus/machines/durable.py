@@ -55,6 +55,7 @@ class StoreMethods(NamedTuple):
     own_capabilities: Callable[[], list[str]] = list
     needs_capability: Callable[[str, Mapping[str, Any], str], bool] = lambda *_: False
     quick_query: Callable[[Any, Mapping[str, Any]], Callable[[], Any] | None] = lambda *_: None
+    quick_view: Callable[[], contextlib.AbstractContextManager[Any]] = contextlib.nullcontext
 
 
 class DurableAdapter(MethodAdapter):
@@ -201,13 +202,20 @@ class DurableAdapter(MethodAdapter):
         if self.context is None:
             return super().query(request)
         if self._readers is None:
-            self._readers = QueryThreads(self._answer, type(self.machine).query_threads)
+            self._readers = QueryThreads(
+                self._answer,
+                type(self.machine).query_threads,
+                self._run_shortcut,
+                self.store.quick_view,
+            )
         return self._readers.submit(request)
 
     def _answer(self, request: Any) -> Any:
-        if (shortcut := self.shortcut(request)) and (answer := shortcut()) is not None:
-            return answer
-        return super().query(request)
+        answer = self._run_shortcut(request)
+        return super().query(request) if answer is None else answer
+
+    def _run_shortcut(self, request: Any) -> Any:
+        return shortcut() if (shortcut := self.shortcut(request)) else None
 
     def shortcut(self, request: Any) -> Callable[[], Any] | None:
         """Return what ``quick_query`` returns for a request, with the result as it is sent."""
@@ -317,6 +325,10 @@ class DurableMethodMachine(MethodMachine, adapter=DurableAdapter):
         result as new objects, or None to let the query run as usual. It raises no errors.
         """
         return None
+
+    def quick_view(self) -> contextlib.AbstractContextManager[Any]:
+        """Return a context in which the shortcuts of this thread may share one transaction."""
+        return contextlib.nullcontext()
 
     def setup_commands(self) -> list[bytes]:
         """Return the commands that the machine still needs, such as schema migrations.

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
@@ -19,6 +20,9 @@ from consensus.runtime.threadpool import ThreadPool
 CHECK_S: Final = 0.005
 """A long query delays the others for once or twice this time, if a thread is free."""
 WAITING_MAX: Final = 20_000
+TOGETHER_MIN: Final = 4
+TOGETHER_MAX: Final = 200
+"""The numbers of queries whose shortcuts share one view of the store."""
 
 
 class PendingAnswer(asyncio.Future[Any]):
@@ -26,13 +30,28 @@ class PendingAnswer(asyncio.Future[Any]):
 
 
 class QueryThreads:
-    """Calls ``answer`` in up to ``size`` threads, for the running event loop."""
+    """Calls ``answer`` in up to ``size`` threads, for the running event loop.
 
-    def __init__(self, answer: Callable[[Any], Any], size: int) -> None:
+    Args:
+        shortcut: returns the answer to a short query, or None.
+        shared_view: the context in which several shortcuts see the same state.
+    """
+
+    def __init__(
+        self,
+        answer: Callable[[Any], Any],
+        size: int,
+        shortcut: Callable[[Any], Any] = lambda _: None,
+        shared_view: Callable[[], contextlib.AbstractContextManager[Any]] = contextlib.nullcontext,
+    ) -> None:
         self._answer = answer
+        self._shortcut = shortcut
+        self._shared_view = shared_view
         self._size = size
         self._loop = asyncio.get_running_loop()
-        self._pool = ThreadPool("queries", size)
+        self._first = ThreadPool("queries", 1)
+        """Taking turns with the other threads would empty the processor's caches."""
+        self._others = ThreadPool("queries", size)
         self._waiting: deque[tuple[PendingAnswer, Any]] = deque()
         self._finished: deque[tuple[PendingAnswer, Any, Exception | None]] = deque()
         self._unanswered: set[PendingAnswer] = set()
@@ -52,7 +71,8 @@ class QueryThreads:
 
     def close(self) -> None:
         self._waiting.clear()
-        self._pool.close()
+        self._first.close()
+        self._others.close()
         for future in self._unanswered:
             if not future.done():
                 future.set_exception(ReadFailed("the member stopped during the query"))
@@ -65,12 +85,32 @@ class QueryThreads:
 
     def _start_worker(self) -> None:
         if self._waiting:
-            self._pool.submit(self._work)
+            (self._first if self._workers == 1 else self._others).submit(self._work)
         else:
             self._workers -= 1
 
+    def _take_shortcuts(self) -> None:
+        """Answer the first queries up to one without a shortcut; put the others back."""
+        taken: deque[tuple[PendingAnswer, Any]] = deque()
+        try:
+            # They are taken first: a query that arrives later may need a later state.
+            while self._waiting and len(taken) < TOGETHER_MAX:
+                taken.append(self._waiting.popleft())
+            ends_s = time.monotonic() + CHECK_S
+            with self._shared_view():
+                while taken and time.monotonic() < ends_s:
+                    future, request = taken[0]
+                    if (answer := future.done() or self._shortcut(request)) is None:
+                        break
+                    self._finished.append((taken.popleft()[0], answer, None))
+        finally:
+            self._waiting.extendleft(reversed(taken))
+
     def _work(self) -> None:
         try:
+            if len(self._waiting) >= TOGETHER_MIN:
+                with contextlib.suppress(Exception):  # the query itself raises it below
+                    self._take_shortcuts()
             while True:
                 future, request = self._waiting.popleft()
                 try:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from typing import Any, ClassVar, Final, TypedDict, cast
 
@@ -69,6 +70,12 @@ class Database(SqliteMachine):
         changes, sql = store.writer.schema_changes, arguments["sql"]
         return partial(
             store.quick_reads.rows, changes, sql, () if parameters is None else parameters, named
+        )
+
+    def quick_view(self) -> AbstractContextManager[Any]:
+        store = store_without_functions(self)
+        return (
+            store.quick_reads.transaction(store.writer.schema_changes) if store else nullcontext()
         )
 
     @command

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
@@ -29,6 +31,10 @@ class _ShortReader(Reader):
         self._raw.set_progress_handler(True.__bool__, STEPS_MAX)
         self._bytes_max = min(RESULT_BYTES_MAX, settings.result_bytes_max)
         self.run("PRAGMA busy_timeout = 0")
+
+    @property
+    def in_transaction(self) -> bool:
+        return self._raw.in_transaction
 
     def rows(self, sql: str, parameters: Parameters, named: bool) -> Rows | None:
         """Return the rows of a statement that has some columns; None if they are too large."""
@@ -86,13 +92,32 @@ class QuickReads:
                     pass
         return None
 
+    @contextmanager
+    def transaction(self, schema_changes: int) -> Iterator[None]:
+        """Let the statements of this thread share a transaction, if its connection is free."""
+        if not (lock := self._locks[0]).acquire(False):
+            yield
+            return
+        try:
+            if reader := self._readers.get(lock):
+                reader.begin(schema_changes)
+            yield
+        finally:
+            try:
+                if reader := self._readers.pop(lock, None):
+                    reader.end()
+                    self._readers[lock] = reader
+            finally:
+                lock.release()
+
     def _read(
         self, lock: Any, schema_changes: int, sql: str, parameters: Parameters, named: bool
     ) -> Rows | None:
         reader = self._readers.pop(lock, None)
         try:
             reader = reader or _ShortReader(self._path, self._settings)
-            reader.prepare(schema_changes)
+            if not reader.in_transaction:
+                reader.prepare(schema_changes)
             if (rows := reader.rows(sql, parameters, named)) is not None:
                 self._readers[lock], reader = reader, None
             return rows

@@ -15,6 +15,7 @@ from consensus import MethodMachine, Refused, Replica, command, query, with_opti
 from consensus.calls import queries
 from consensus.errors import ReadFailed, Stopped
 from consensus.launcher.ports import free_addresses
+from consensus.machines.query_threads import TOGETHER_MIN, QueryThreads
 from consensus.runtime import turns
 from statemachines import Database
 from tests.waiting import wait_until_sync
@@ -317,3 +318,27 @@ def test_statements_in_the_calling_thread_see_whole_commands(database, pool, mon
         return rows in answered_here
 
     pool.submit(wait_until_sync, has_new_column, WAIT_S).result()
+
+
+def test_a_query_that_arrives_during_a_shared_view_does_not_use_it():
+    began, may_end, views = threading.Event(), threading.Event(), []
+
+    @contextlib.contextmanager
+    def view():
+        views.append("shared")
+        began.set()
+        may_end.wait(WAIT_S)
+        yield
+        views.clear()
+
+    async def read():
+        threads = QueryThreads(lambda _: "own", 1, lambda _: views[-1], view)
+        first = [threads.submit(number) for number in range(TOGETHER_MIN)]
+        await asyncio.to_thread(began.wait, WAIT_S)
+        late = threads.submit(None)
+        may_end.set()
+        answers = await asyncio.gather(*first, late)
+        threads.close()
+        return answers
+
+    assert asyncio.run(read())[-1] == "own"

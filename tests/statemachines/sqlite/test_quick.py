@@ -75,3 +75,13 @@ def test_a_database_with_functions_has_no_shortcut():
     assert database.query("SELECT same(1)") == [(1,)]
     assert database.quick_query(Database.query, {"sql": "SELECT 1"}) is None
     database.close()
+
+
+def test_shortcuts_share_a_state_only_within_their_view(database):
+    assert shortcut(database, sql="SELECT count(*) FROM t") == [(2,)]
+    count = database.quick_query(Database.query, {"sql": "SELECT count(*) FROM t"})
+    with database.quick_view():
+        assert count() == [(2,)]
+        database.execute("INSERT INTO t VALUES (3, 3)")
+        assert count() == [(2,)]
+    assert count() == [(3,)]
