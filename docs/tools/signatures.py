@@ -1,13 +1,14 @@
 """An extension of Griffe, which reads the source for mkdocstrings.
 
 It adds what only the running program knows: the values of defaults, the constructors that attrs
-writes, and the methods that ``blocking`` declares.
+writes, and the blocking methods that are made from coroutines.
 """
 
 from __future__ import annotations
 
 import contextlib
 import copy
+import datetime
 import enum
 import inspect
 import re
@@ -51,10 +52,10 @@ def _complete_class(found: griffe.Class, item: type) -> None:
     _convert_docstring(found)
     for name, value in vars(item).items():
         member = found.members.get(name)
-        if isinstance(value, blocking):
-            member = _blocking_method(found, name, value.method)
+        if method := _wrapped_method(value, member):
+            member = _blocking_method(found, name, method)
             found.set_member(name, member)
-            value = value.method
+            value = method
         elif isinstance(member, griffe.Attribute) and _is_own_descriptor(value):
             member.value = None
             member.docstring = member.docstring or _docstring(inspect.getdoc(value), member)
@@ -69,6 +70,15 @@ def _complete_class(found: griffe.Class, item: type) -> None:
         found.set_member("__init__", _constructor(found, item))
 
 
+def _wrapped_method(value: Any, member: Any) -> Any:
+    """Return the coroutine from which an assignment in a class makes a blocking method."""
+    if isinstance(value, blocking):
+        return value.method
+    if isinstance(member, griffe.Attribute) and inspect.isfunction(value):
+        return getattr(value, "__wrapped__", None)
+    return None
+
+
 def _is_own_descriptor(value: Any) -> bool:
     return is_definition(type(value)) and hasattr(value, "__get__")
 
@@ -76,7 +86,7 @@ def _is_own_descriptor(value: Any) -> bool:
 def _blocking_method(owner: griffe.Class, name: str, method: Any) -> griffe.Function:
     original = _find(owner, method)
     own = owner.members[name].docstring
-    text = own.value if own else inspect.getdoc(method)
+    text = own.value if own else (inspect.getdoc(method) or "").replace(">>> await ", ">>> ")
     return griffe.Function(
         name,
         parameters=griffe.Parameters(*map(copy.copy, original.parameters)),
@@ -93,7 +103,13 @@ def _inherited_docstring(method: griffe.Function, owner: type) -> griffe.Docstri
 
 
 def _docstring(text: str | None, parent: griffe.Object) -> griffe.Docstring | None:
-    return griffe.Docstring(text, parent=parent) if text else None
+    """Return a docstring whose sections are parsed like those that Griffe has read itself."""
+    model = parent.package.docstring
+    if not text or model is None:
+        return None
+    return griffe.Docstring(
+        text, parent=parent, parser=model.parser, parser_options=model.parser_options
+    )
 
 
 def _constructor(found: griffe.Class, item: type) -> griffe.Function:
@@ -119,14 +135,18 @@ def _complete_function(found: griffe.Function, function: Any) -> None:
     _convert_docstring(found)
     if callable(function):
         for name, parameter in inspect.signature(function).parameters.items():
-            if name in found.parameters and (value := _literal(parameter.default)):
-                found.parameters[name].default = value
+            for variant in found, *(found.overloads or ()):
+                if name in variant.parameters and variant.parameters[name].default is not None:
+                    shown = variant.parameters[name]
+                    shown.default = _literal(parameter.default) or shown.default
 
 
 def _literal(value: Any) -> str | None:
     if isinstance(value, enum.Enum):
         return f"{type(value).__name__}.{value.name}"
-    is_simple = value in (None, ()) or isinstance(value, str | bytes | int | float)
+    if isinstance(value, tuple):
+        return repr(value) if all(map(_literal, value)) else None
+    is_simple = value is None or isinstance(value, str | bytes | int | float | datetime.datetime)
     return repr(value) if is_simple else None
 
 

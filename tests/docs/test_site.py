@@ -101,6 +101,18 @@ def test_signatures_show_values_and_blocking_methods(site):
     assert "backup(path:Path|str," in text
 
 
+def test_no_signature_shows_a_constant_or_a_wrapper(reference):
+    blocks = re.findall(r'<div class="doc-signature highlight">(.*?)</div>', reference, re.DOTALL)
+    calls = [text for text in map(text_of, blocks) if re.match(r"\s*[\w.]+\(", text)]
+    assert len(calls) > 100
+    assert [text for text in calls if re.search(r"= [A-Z_]{2,}\b(?!\.)", text)] == []
+    assert "_blocking" not in text_of(reference)
+
+
+def test_sections_of_docstrings_are_lists(reference):
+    assert re.findall(r"<p>(?:Args|Raises|Returns|Yields):.*\n.*", reference) == []
+
+
 def test_the_manual_imports_only_public_modules():
     manual = "".join(path.read_text() for path in ROOT.glob("docs/*.md"))
     imported = set(re.findall(r"^from ([\w.]+) import ", manual, re.MULTILINE))

@@ -33,8 +33,9 @@ class MemberOptions(TypedDict, total=False):
             the name in the directory, or "raftyard".
         origin: tells new groups of one cluster name apart: members of different origins refuse each
             other. None: the founding members' ids, and data of other founders are refused.
-        election_timeout_ms: a follower campaigns after one to two times this without a leader.
-        heartbeat_interval_ms: the interval of heartbeats, and the length of a tick.
+        election_timeout_ms: a follower that hears nothing from a leader starts an election after a
+            random time between this value and twice this value. Raise it on slow networks.
+        heartbeat_interval_ms: how often the leader sends heartbeats, and members check timeouts.
         snapshot_entries: number of applied commands after which the log is compacted.
         history_snapshots: number of earlier snapshots that stay on disk with the log since then,
             for inspection and repair; see docs/INSPECTION.md.
@@ -54,7 +55,7 @@ class MemberOptions(TypedDict, total=False):
         tls_server: TLS for incoming connections of members; None for plain TCP.
         tls_client: TLS for outgoing connections; all members use TLS, or none.
         command_bytes_max: length of the longest command that this member proposes, at most
-            ``COMMAND_BYTES_LIMIT``. Above the default, election timeouts must be longer too.
+            128 MiB. Above the default, election timeouts must be longer too.
         network: for members with several addresses or unix sockets, or only some with TLS;
             replaces ``listen`` and ``dial``.
         log_bytes_max: size above which the log, which is also in memory, is compacted before it has
