@@ -111,7 +111,7 @@ def pod_host(number):
     return f"machine-{number}.{SPEC['serviceName']}.test.svc"
 
 
-def start_pod(hosts, number, founding=False):
+def start_pod(hosts, number, founding=False, survivor=None):
     fields = {"metadata.name": f"machine-{number}", "metadata.namespace": "test"}
     variables = {}
     for entry in CONTAINER["env"]:
@@ -122,8 +122,10 @@ def start_pod(hosts, number, founding=False):
                 variables[name] = fields[path]
             case {"name": name, "valueFrom": {"secretKeyRef": _}}:
                 variables[name] = SECRET
-            case {"name": name, "valueFrom": {"configMapKeyRef": {"optional": True}}} if founding:
+            case {"name": name, "valueFrom": {"configMapKeyRef": {"key": "found"}}} if founding:
                 variables[name] = "yes"
+            case {"name": name, "valueFrom": {"configMapKeyRef": {"key": "pod"}}} if survivor:
+                variables[name] = survivor
     return hosts.start(pod_host(number), CONTAINER["command"], variables)
 
 
@@ -224,5 +226,12 @@ def test_pods_found_a_group_once_and_then_join_it(tmp_path, capfd):
         for number in 1, 2:
             hosts.stop(pods[number])
             start_pod(hosts, number)
+            hosts.wait_for("/health", pods[number])
+            assert hosts.value_on(pods[number]) == value
+
+        for number in range(len(pods)):
+            hosts.stop(pods[number], lose_disk=number != 0)
+        for number in range(len(pods)):
+            start_pod(hosts, number, survivor="machine-0")
             hosts.wait_for("/health", pods[number])
             assert hosts.value_on(pods[number]) == value

@@ -56,6 +56,7 @@ spec:
                 set -- --initial-cluster "$name=$PEER_URL" --join "$JOIN_URL"
               fi
               [ "$FOUND" = yes ] || set -- "$@" --no-bootstrap
+              [ "$SURVIVOR" != "$POD" ] || set -- "$@" --force-new-cluster
               exec raftyard serve "$MACHINE" --name "$name" --data-dir data "$@" \
                 --listen-peer-urls http://0.0.0.0:7001 \
                 --listen-client-urls http://0.0.0.0:8001 \
@@ -74,6 +75,10 @@ spec:
             - name: FOUND
               valueFrom:
                 configMapKeyRef: { name: machine-founding, key: found, optional: true }
+            # This ConfigMap exists only while one pod recovers the group from a lost majority.
+            - name: SURVIVOR
+              valueFrom:
+                configMapKeyRef: { name: machine-recovery, key: pod, optional: true }
             - name: POD
               valueFrom:
                 fieldRef: { fieldPath: metadata.name }
