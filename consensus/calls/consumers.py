@@ -75,7 +75,7 @@ async def next_events(
     if state is None or state.owner != owner or state.missed:
         await node.read_index()  # this member may be behind
     while True:
-        index, history = node.status().applied_index, group.machine.events
+        index, history = group.machine.applied_index, group.machine.events
         state = history.consumers(machine).get(name)
         if state is None or (state.owner, state.group) != (owner, group.machine.time.group_id):
             return []

@@ -166,7 +166,7 @@ class Polls:
 
 
 async def _run_query(node: Node, request: bytes) -> PollResult:
-    before = node.status().applied_index
+    before = node.group.machine.applied_index
     result = await node.query(request, Consistency.SERIALIZABLE)
     digest = hashlib.sha256(ascii(result).encode()).hexdigest()
     return [result], [before, node.visible_index(), digest]
@@ -197,7 +197,7 @@ async def _next_events(node: Node, poll: Poll, timeout_s: float) -> PollResult:
             )
     if after == 0 and not node.group.events(poll.machine, 0, 1):
         after = node.group.event_position()  # from now on a gap is an error
-    index, limit = node.status().applied_index, consumers.EVENTS_PER_POLL
+    index, limit = node.group.machine.applied_index, consumers.EVENTS_PER_POLL
     while not (events := node.group.events(poll.machine, after, limit)) and poll.waits:
         index = await node.group.wait_changed(poll.machine, index)
     return events, events[-1][0] if events else after

@@ -65,7 +65,8 @@ class Signals:
         """Return an event that a signal, a replaced state and the end of the node set."""
         if (node, name) not in self._machines:
             events: set[asyncio.Event] = set()
-            task = asyncio.create_task(_wake_all(node, name, events, node.status().applied_index))
+            index = node.group.machine.applied_index
+            task = asyncio.create_task(_wake_all(node, name, events, index))
             self._machines[node, name] = events, task
         events, task = self._machines[node, name]
         events.add(woken := asyncio.Event())

@@ -120,6 +120,9 @@ class GroupMember:
     async def wait_changed(self, name: str, after_index: int) -> int:
         """Return the applied index once a machine has changed after ``after_index``.
 
+        Both indexes are like ``machine.applied_index``, which advances within a batch. A loop that
+        passed the node's applied index would never wait during that batch.
+
         Raises:
             Halted, Stopped: this node applies nothing any more.
         """
