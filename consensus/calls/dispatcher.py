@@ -237,14 +237,14 @@ class Dispatcher:
         finished, repeated, failed = [], [], False
         for command, outcome in zip(batch.commands, outcomes, strict=True):
             if type(outcome) is not Applied and isinstance(outcome, Exception):
-                failed = failed or isinstance(outcome, ProposalDropped | OutcomeUnknown)
-                if isinstance(outcome, OutcomeUnknown) and (
-                    command.uncertain is None or outcome.committed
-                ):
+                is_committed = isinstance(outcome, OutcomeUnknown) and outcome.committed
+                failed |= isinstance(outcome, ProposalDropped | OutcomeUnknown) and not is_committed
+                if isinstance(outcome, OutcomeUnknown) and (is_committed or not command.uncertain):
                     command.uncertain = outcome
                 deduplicated = batch.first_sent_ms is not None
                 if retry.allows(outcome, deduplicated=deduplicated) and not command.abandoned:
                     repeated.append(command)
+                    failed |= is_committed  # another member may have applied it
                     continue
                 if command.uncertain is not None and isinstance(outcome, InvalidCommand):
                     command.uncertain.__cause__ = outcome

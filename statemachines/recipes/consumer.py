@@ -26,6 +26,7 @@ from statemachines.recipes.leases import (
     LeaseLost,
     check_proxy,
     check_seconds,
+    is_committed,
     limited,
     new_owner,
     portal_of,
@@ -196,7 +197,7 @@ class Job(Lease):
         except Refused:
             return LeaseLost(f"the claim of job {self.id} has expired")
         except ConsensusError as error:
-            return error
+            return None if is_committed(error) and not self.lost else error
         finally:
             self._end()
             self._on_settled()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 import os
 import socket
@@ -23,8 +24,13 @@ UNAVAILABLE: Final = (ProposalDropped, OutcomeUnknown, ReadFailed)
 """Errors after which a recipe goes on waiting."""
 VALID_SHARE: Final = 0.9
 """The part of the time to live that a holder relies on. The rest covers differences of clocks."""
-RENEWAL_SHARE: Final = 0.75
-"""The part of a grant's remaining time for which a renewal waits for its result."""
+HURRIED_SHARE: Final = 0.125
+"""The part of the time to live after which a holder asks whether its renewal is committed."""
+HURRIED_S_MAX: Final = 1.0
+"""A client divides a longer timeout between its members."""
+RESULT_S: Final = 3600.0
+WAITING_MAX: Final = 8
+"""Renewals of one grant that wait for their results, each for up to ``RESULT_S`` seconds."""
 RETRY_S: Final = 0.1
 TTL_S: Final = 10.0
 ANSWER_S: Final = 3.0
@@ -106,31 +112,52 @@ class Lease:
         return self._valid_until_s - _now_s()
 
     async def _renew(self, proxy: Machine, renew: Callable[[Machine], Awaitable[object]]) -> None:
+        """Renew in time, also while a long command delays the results.
+
+        The first call of a round waits for its result, which may be a refusal. If that is late,
+        calls with a short timeout find out whether a renewal is committed.
+        """
+        patient, waiting = with_options(proxy, timeout_s=RESULT_S), set[asyncio.Task[None]]()
+        hurried = limited(proxy, hurry_s := min(self._ttl_s * HURRIED_SHARE, HURRIED_S_MAX))
         try:
-            while self._left_s() > 0:
-                async with asyncio.timeout(self._left_s()):
-                    await asyncio.sleep(self._left_s() - self._ttl_s * 0.6)
-                    try:
-                        hurried = limited(proxy, max(self._left_s() * RENEWAL_SHARE, 0.001))
-                        await self._request(self._until_committed(renew(hurried)))
-                    except UNAVAILABLE:
-                        await asyncio.sleep(RETRY_S)
-        except (Refused, ConsensusError, TimeoutError):
-            pass
+            while not self.lost:
+                await asyncio.sleep(self._left_s() - self._ttl_s * 0.6)
+                former_s = self._valid_until_s
+                if len(waiting) < WAITING_MAX:
+                    waiting.add(first := asyncio.create_task(self._attempt(renew, patient)))
+                    first.add_done_callback(waiting.discard)
+                    await asyncio.wait([first], timeout=hurry_s)
+                while self._valid_until_s == former_s and not self.lost:
+                    with contextlib.suppress(TimeoutError):
+                        async with asyncio.timeout(self._left_s()):
+                            await self._attempt(renew, hurried)
         finally:
             self._lost.set()
+            for task in waiting:
+                task.cancel()
 
-    async def _until_committed(self, renewal: Awaitable[object]) -> None:
-        """Accept a renewal that waits behind a long command.
+    async def _attempt(self, renew: Callable[[Machine], Awaitable[object]], proxy: Machine) -> None:
+        """Send one renewal.
 
         If it is committed while the grant is valid, no earlier entry has a timestamp after the
         grant's end. So it renews the grant, however late it is applied.
         """
+        sent_s = _now_s()
         try:
-            await renewal
-        except OutcomeUnknown as error:
-            if not error.committed or self._left_s() <= 0:
-                raise
+            await renew(proxy)
+        except UNAVAILABLE as error:
+            if not is_committed(error) or self.lost:
+                await asyncio.sleep(RETRY_S)
+                return
+        except (Refused, ConsensusError):
+            self._end()
+            return
+        self._valid_until_s = max(self._valid_until_s, sent_s + self._ttl_s * VALID_SHARE)
+
+
+def is_committed(error: BaseException) -> bool:
+    """Return whether the command that has raised ``error`` only waits to be applied."""
+    return isinstance(error, OutcomeUnknown) and error.committed
 
 
 def _now_s() -> float:

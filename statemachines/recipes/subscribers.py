@@ -17,13 +17,7 @@ from consensus.calls.polls import Poll
 from consensus.calls.proxies import channel_of
 from consensus.calls.streams import SKIP
 from consensus.calls.subscriptions import check_kind, decode_event
-from consensus.errors import (
-    ConsensusError,
-    EventsCompacted,
-    FeatureUnavailable,
-    OutcomeUnknown,
-    Refused,
-)
+from consensus.errors import ConsensusError, EventsCompacted, FeatureUnavailable, Refused
 from consensus.group.consumers import TEXT_CHARACTERS_MAX, encode_command
 from consensus.machines.method_machine import MethodMachine
 from consensus.machines.results import raise_error
@@ -36,6 +30,7 @@ from statemachines.recipes.leases import (
     Lease,
     check_proxy,
     check_seconds,
+    is_committed,
     limited,
     new_owner,
     portal_of,
@@ -309,7 +304,7 @@ class _Reader:
             if await _propose(*arguments, owner=self._owner, position=self._position) is not None:
                 return
         except UNAVAILABLE as error:
-            if isinstance(error, OutcomeUnknown) and error.committed:
+            if is_committed(error):
                 return
         log.warning("a handled event may be delivered again", consumer=name)
         self._lease._end()

@@ -8,12 +8,25 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from consensus import MethodMachine, OutcomeUnknown, command, context, proxy, with_options
+from consensus import (
+    MachineSet,
+    MethodMachine,
+    Node,
+    OutcomeUnknown,
+    Refused,
+    command,
+    context,
+    proxy,
+    with_options,
+)
+from consensus.calls.proxies import channel_of
+from consensus.engines.local import LocalEngine
+from consensus.node import applier
 from statemachines import Locks, Queue, Semaphores, consume, hold, subscribe
 from statemachines.recipes import leases
 from statemachines.recipes.leases import Lease
 from statemachines.sqlite import Database
-from tests.waiting import wait_until_sync
+from tests.waiting import wait_until, wait_until_sync
 
 PATIENCE_S = 60
 TTL_S = 10
@@ -36,6 +49,10 @@ class Bell(MethodMachine):
     @command
     def ring(self) -> None:
         context.emit("rung")
+
+    @command
+    def rest(self) -> None:
+        pass
 
 
 @pytest.mark.parametrize("through", ["leader", "follower"])
@@ -86,7 +103,7 @@ def test_holders_keep_their_grants_through_a_long_command(replica_group, monkeyp
     ttl_s, skipped_s, now_s = 100, 0.0, leases._now_s
     monkeypatch.setattr(leases, "_now_s", lambda: now_s() + skipped_s)
     monkeypatch.setattr(leases, "VALID_SHARE", 0.601)  # a renewal every 0.1 s
-    monkeypatch.setattr(leases, "RENEWAL_SHARE", 0.005)  # which waits 0.3 s
+    monkeypatch.setattr(leases, "HURRIED_S_MAX", 0.3)
     Slow, running, finish = slow_machine()
     machines = Locks, Semaphores, Queue, Bell
     group = replica_group(
@@ -144,14 +161,67 @@ def test_only_a_committed_command_is_reported_as_committed(replica_group):
     group.heal()
 
 
-def test_a_renewal_that_is_committed_after_the_end_of_the_grant_does_not_count():
-    async def renewal():
-        error = OutcomeUnknown()
-        error.committed = True
-        raise error
+def committed_error():
+    error = OutcomeUnknown()
+    error.committed = True
+    return error
 
-    with pytest.raises(OutcomeUnknown):
-        asyncio.run(Lease("the lock", TTL_S)._until_committed(renewal()))
+
+async def test_a_renewal_that_is_committed_after_the_end_of_the_grant_does_not_count():
+    async def renew(_):
+        raise committed_error()
+
+    lease = Lease("the lock", TTL_S)
+    await lease._attempt(renew, None)
+    assert lease._left_s() < 0
+
+
+async def test_a_late_refusal_ends_a_grant_whose_other_renewals_are_committed(monkeypatch):
+    monkeypatch.setattr(leases, "VALID_SHARE", 0.6)
+    monkeypatch.setattr(leases, "HURRIED_S_MAX", 0.01)
+    hurried = asyncio.Semaphore(0)
+
+    async def renew(locks):
+        if channel_of(locks, "renew")[1].timeout_s < 1:
+            await asyncio.sleep(0.01)
+            hurried.release()
+            raise committed_error()
+        for _ in range(3):
+            await hurried.acquire()
+        raise Refused("released")
+
+    lease = Lease("the lock", 100 * PATIENCE_S)
+    await lease._request(asyncio.sleep(0))
+    assert await lease._keep(proxy(Node(Locks(), LocalEngine()), Locks), renew)
+    assert await lease.wait_lost_async(PATIENCE_S)
+    await asyncio.wait([lease._renewing])
+
+
+@pytest.mark.parametrize("waits_for", ["job", "event"])
+async def test_a_waiting_loop_does_not_block_a_member_that_applies_a_batch_in_parts(
+    monkeypatch, waits_for
+):
+    async with Node(MachineSet(Queue=Queue(), Bell=Bell()), LocalEngine()) as node:
+        jobs, bell, waits = proxy(node, Queue), proxy(node, Bell), []
+        wait_changed = node.group.wait_changed
+
+        async def counted(*arguments):
+            waits.append(arguments)
+            assert len(waits) < 1000, "a loop never waits"
+            return await wait_changed(*arguments)
+
+        monkeypatch.setattr(node.group, "wait_changed", counted)
+        monkeypatch.setattr(applier, "SLICE_S", 0)
+        node.group.machine.part_entries = 1
+        loop = aiter(consume(jobs) if waits_for == "job" else subscribe(bell, name="a"))
+        waiting = asyncio.ensure_future(anext(loop))
+        await wait_until(lambda: bool(waits), PATIENCE_S)
+        await asyncio.gather(
+            *(each for _ in range(20) for each in (jobs.tick.aio(), bell.rest.aio()))
+        )
+        assert len(waits) < 1000
+        waiting.cancel()
+        await asyncio.wait([waiting])
 
 
 @pytest.mark.parametrize("blocking", [True, False])
