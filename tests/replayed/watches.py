@@ -154,7 +154,7 @@ def an_event_comes_twice_where_history_takes_over(stage: Stage) -> None:
     promise="a watch gets nothing from before the revision that it asked for",
     mutant=Mutant(
         "a watch of the future begins at once",
-        hub._match_event,
+        hub.WatchHub._encode_only,
         "watcher.next_revision <= revision and watcher.wants(event)",
         "watcher.wants(event)",
     ),
