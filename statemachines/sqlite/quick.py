@@ -2,33 +2,38 @@
 
 from __future__ import annotations
 
+import re
+import sqlite3
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from threading import current_thread, main_thread
+from time import monotonic
 from typing import Any, Final
 
 from consensus.plugins import unpatched
 from statemachines.sqlite.connection import VALUE_BYTES, Parameters
 from statemachines.sqlite.session import Reader, SessionSettings
 
-STEPS_MAX: Final = 100_000
-"""Instructions of SQLite's virtual machine, which take about a millisecond. SQLite adds up those of
-all runs of a statement, so it also interrupts a short one occasionally."""
+RUN_S_MAX: Final = 0.002
+_PROGRESS_STEPS: Final = 500
+"""Instructions of SQLite's virtual machine between two checks of the time."""
 RESULT_BYTES_MAX: Final = 256 * 1024
 SKIPPED_RUNS: Final = 100
 """A statement that has failed or was too long is not tried for so many runs."""
 _CONNECTIONS: Final = 4
 _STATEMENTS_MAX: Final = 200
+_DENIED: Final = re.compile("^not authorized|^access to .* is prohibited$")
+"""The errors after the authorizer has denied a statement, or has raised an exception."""
 
 Rows = list[Any]
 
 
 class _ShortReader(Reader):
-    """``sqlite3`` discards a ``KeyboardInterrupt`` in a callback, so its limit is not in Python."""
+    """``sqlite3`` discards a ``KeyboardInterrupt`` that is raised in one of its callbacks."""
 
     def __init__(self, path: Path, settings: SessionSettings) -> None:
         super().__init__(path, settings, context_time=False)
-        self._raw.set_progress_handler(True.__bool__, STEPS_MAX)
         self._bytes_max = min(RESULT_BYTES_MAX, settings.result_bytes_max)
         self.run("PRAGMA busy_timeout = 0")
 
@@ -38,7 +43,15 @@ class _ShortReader(Reader):
 
     def rows(self, sql: str, parameters: Parameters, named: bool) -> Rows | None:
         """Return the rows of a statement that has some columns; None if they are too large."""
-        cursor, rows, remaining = self._raw.execute(sql, parameters), [], self._bytes_max
+        is_late = map((monotonic() + RUN_S_MAX).__lt__, iter(monotonic, None)).__next__
+        self._raw.set_progress_handler(is_late, _PROGRESS_STEPS)  # it runs no Python code
+        try:
+            return self._rows(self._raw.execute(sql, parameters), named)
+        finally:
+            self._raw.set_progress_handler(None, 0)
+
+    def _rows(self, cursor: sqlite3.Cursor, named: bool) -> Rows | None:
+        rows, remaining = [], self._bytes_max
         for row in cursor:
             for value in row:
                 remaining -= VALUE_BYTES + (len(value) if type(value) in (str, bytes) else 0)
@@ -81,7 +94,7 @@ class QuickReads:
         for lock in self._locks:
             try:  # a KeyboardInterrupt can follow any call, also that of ``acquire``
                 if lock.acquire(False) and not self._is_closed:
-                    rows = self._read(lock, schema_changes, sql, parameters, named)
+                    rows = self._attempt(lock, schema_changes, sql, parameters, named)
                     if rows is None:
                         self._skips[key] = SKIPPED_RUNS
                     return rows
@@ -110,6 +123,20 @@ class QuickReads:
             finally:
                 lock.release()
 
+    def _attempt(self, *arguments: Any) -> Rows | None:
+        """Return the result of ``_read``; None for an error, which the ordinary query raises."""
+        try:
+            return self._read(*arguments)
+        except Exception as error:
+            if not _DENIED.search(str(error)) or current_thread() is not main_thread():
+                return None
+        try:
+            self._read(*arguments)
+        except Exception as error:
+            if _DENIED.search(str(error)):
+                return None
+        raise KeyboardInterrupt  # the authorizer has not denied the statement, but was interrupted
+
     def _read(
         self, lock: Any, schema_changes: int, sql: str, parameters: Parameters, named: bool
     ) -> Rows | None:
@@ -121,8 +148,6 @@ class QuickReads:
             if (rows := reader.rows(sql, parameters, named)) is not None:
                 self._readers[lock], reader = reader, None
             return rows
-        except Exception:  # the ordinary query raises it
-            return None
         finally:
             if reader is not None:  # it may still have a snapshot
                 reader.close()

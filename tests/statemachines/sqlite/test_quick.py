@@ -1,5 +1,7 @@
 """The shortcut of ``Database.query`` has the result of the query, or none."""
 
+import sqlite3
+
 import pytest
 
 from statemachines import Database
@@ -19,7 +21,8 @@ class WithFunction(Database):
 
 
 @pytest.fixture
-def database():
+def database(monkeypatch):
+    monkeypatch.setattr(quick, "RUN_S_MAX", 0.2)
     created = Small()
     created.batch(["CREATE TABLE t (k, v)", "INSERT INTO t VALUES (1, 'a'), (2, x'00')"])
     yield created
@@ -53,7 +56,8 @@ def test_the_shortcut_has_the_rows_of_the_query(database, sql, parameters, named
         {"sql": "SELECT ?", "parameters": [2**70]},
         {"sql": "SELECT k, k FROM t", "named": True},
         {"sql": COUNT.format("i"), "parameters": [100]},
-        {"sql": COUNT.format("max(i)"), "parameters": [quick.STEPS_MAX]},
+        {"sql": COUNT.format("max(i)"), "parameters": [10**7]},
+        {"sql": COUNT.format("max(length(hex(zeroblob(999999 + i))))"), "parameters": [3000]},
     ],
 )
 def test_what_fails_or_takes_long_is_left_to_the_query(database, arguments):
@@ -61,6 +65,21 @@ def test_what_fails_or_takes_long_is_left_to_the_query(database, arguments):
     assert shortcut(database, sql="SELECT count(*) FROM t") == [(2,)]
     database.execute("INSERT INTO t VALUES (3, 3)")
     assert shortcut(database, sql="SELECT max(k) FROM t") == [(3,)]
+
+
+@pytest.mark.parametrize("action", ["SELECT", "READ", "FUNCTION", "PRAGMA"])
+def test_an_interrupt_in_the_authorizer_reaches_the_caller(database, monkeypatch, action):
+    pending, authorize = [getattr(sqlite3, f"SQLITE_{action}")], quick._ShortReader._authorize
+
+    def interrupted(reader, code, *names):
+        if code in pending:
+            pending.clear()
+            raise KeyboardInterrupt
+        return authorize(reader, code, *names)
+
+    monkeypatch.setattr(quick._ShortReader, "_authorize", interrupted)
+    with pytest.raises(KeyboardInterrupt):
+        shortcut(database, sql="SELECT sum(k) FROM t")
 
 
 def test_a_shortcut_never_reads_the_store_that_has_replaced_its_own(database):
