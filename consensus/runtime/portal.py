@@ -123,6 +123,10 @@ class Portal:
         if loop is self.loop and not self.closed:
             job.start()
             return future
+        if self.turns and self.turns.is_own():  # a query runs an event loop of its own
+            job.refuse(RuntimeError(_WOULD_BLOCK))
+            future.set_result(None)
+            return future
         self._jobs.append(job)
         if loop not in self._waking_loops:  # once, after all callers of this iteration
             self._waking_loops.add(loop)

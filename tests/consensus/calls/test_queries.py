@@ -155,13 +155,16 @@ def test_a_command_does_not_begin_within_a_query(pair, pool, monkeypatch):
     assert written[0].result() == 2
 
 
-def test_a_query_cannot_call_a_proxy(pair, pool, monkeypatch):
+@pytest.mark.parametrize("blocking", [True, False])
+def test_a_query_cannot_call_a_proxy(pair, pool, monkeypatch, blocking):
     _, proxy = pair
     threads = set()
 
     def call():
         threads.add(threading.get_ident())
-        proxy.increase()
+        if blocking or asyncio._get_running_loop():
+            proxy.increase()
+        asyncio.run(proxy.increase.aio())
 
     def has_failed_here():
         with pytest.raises(RuntimeError, match="cannot call a proxy"):
