@@ -76,11 +76,14 @@ def _describe_machine(adapter: Adapter) -> MachineDescription:
     for version in range(2, adapter.versions.declared + 1):
         commands[f"{PREFIX}{version}"]["code"] = adapter.versions.code(version)
     classes = shapes_of(adapter.table.codec.classes)
-    state = {} if adapter.is_durable or adapter.own.dump_state else adapter.dump_state()
+    if adapter.initial_values is None:
+        state = {} if adapter.is_durable or adapter.own.dump_state else adapter.dump_state()
+        codec = adapter.table.codec.for_state_of(adapter.machine)
+        adapter.initial_values = initial_values(state, codec)
     return {
         "commands": commands,
         "classes": classes,
-        "initial": initial_values(state, adapter.table.codec.for_state_of(adapter.machine)),
+        "initial": adapter.initial_values,
         "format": FORMAT,
         "version": adapter.versions.declared,
         "code": fingerprint(kind, "__init__"),

@@ -128,6 +128,8 @@ class Adapter(StateMachine):
         """Set by the node to which the machine belongs."""
         self.is_running = False
         """Whether that node has started and not ended."""
+        self.initial_values: dict[str, str] | None = None
+        """Noted by the first node. Later ones, as in a rebuild, get a machine that was used."""
         self._initial_state: list[bytes] | None = None
 
     def bind_overrides(self, names: Iterable[str]) -> dict[str, Any]:

@@ -64,6 +64,16 @@ def test_a_query_adds_no_key_to_a_defaultdict(start):
 
 
 @pytest.mark.slow
+def test_a_rebuild_does_not_take_the_state_for_the_initial_values(replica_group, caplog):
+    group = replica_group(Bank)
+    group.proxy(Bank).deposit("ann", 5)
+    group.settle()
+    group.replicas["b"].rebuild()
+    group.restart("b")
+    assert "change that with a migration" not in caplog.text
+
+
+@pytest.mark.slow
 def test_another_initial_value_is_reported(start, caplog):
     for machine, count in (Bank(), 0), (Bank(), 0), (Bank(20, set), 2):
         replica, bank = start(machine)
