@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import gc
 import json
+import os
 import types
 from array import array
 from collections.abc import Callable, Iterator
@@ -27,18 +28,30 @@ _CODE: Final = (type, types.ModuleType, types.FunctionType, types.GeneratorType)
 _NO_STRUCTURE: Final = bytes(set(range(256)) - set(b'"[]{}'))
 _DEPTH_CHANGES: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
 _STRUCTURE_BYTES: Final = 256 * 1024
+_suspensions: Final[list[None]] = []
 
 
 @contextlib.contextmanager
 def no_garbage_collection() -> Iterator[None]:
     """Disable garbage collection: many new objects trigger it, and it scans the whole state."""
-    was_enabled = gc.isenabled()
-    gc.disable()
+    if not gc.isenabled():
+        yield
+        return
     try:
+        _suspensions.append(None)
+        gc.disable()
         yield
     finally:
-        if was_enabled:
-            gc.enable()
+        _resume_garbage_collection()
+
+
+def _resume_garbage_collection() -> None:
+    if _suspensions:
+        _suspensions.clear()
+        gc.enable()
+
+
+os.register_at_fork(after_in_child=_resume_garbage_collection)
 
 
 def is_large(value: Any, limit: int = LARGE_OBJECTS) -> bool:

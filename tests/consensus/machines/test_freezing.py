@@ -1,6 +1,7 @@
 """The first stage of snapshots and hashes: one pass, after which the state may change."""
 
 import gc
+import os
 from collections import deque
 from dataclasses import dataclass
 from datetime import date
@@ -11,6 +12,7 @@ import pytest
 from consensus import MethodMachine
 from consensus.machines.codec import JsonSnapshot, hash_steps
 from consensus.machines.codec.children import grouped
+from consensus.machines.codec.pieces import no_garbage_collection
 from consensus.machines.codec.sharing import SharedObjects
 from consensus.statemachine import run_steps
 
@@ -144,3 +146,12 @@ def test_garbage_collection_resumes_after_an_abandoned_hash():
     assert not gc.isenabled()
     steps.close()
     assert gc.isenabled()
+
+
+@pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
+def test_a_child_that_is_forked_meanwhile_collects_garbage():
+    with no_garbage_collection():
+        if not (child := os.fork()):
+            os._exit(0 if gc.isenabled() else 1)
+        assert not gc.isenabled()
+    assert os.waitpid(child, 0)[1] == 0 and gc.isenabled()
