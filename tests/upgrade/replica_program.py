@@ -1,6 +1,6 @@
-"""A member that calls its machine without a pause, in any release with ``Replica``.
+"""A member that calls a machine in memory and SQLite without a pause, in any release since 0.2.0.
 
-For each line of input it prints its acknowledged calls, the state, and its problems.
+For each line of input it prints its acknowledged calls, both states, and its problems.
 """
 
 import itertools
@@ -11,7 +11,8 @@ import threading
 from dataclasses import dataclass
 from datetime import date
 
-from consensus import ConsensusError, MethodMachine, Replica, command, query
+from consensus import ConsensusError, MethodMachine, Replica, command, query, with_options
+from statemachines import Database
 
 
 @dataclass
@@ -38,6 +39,7 @@ def write():
         name = f"{os.getpid()}-{number}"
         try:
             journal.add(Line(name, date(2030, 1, 1)))
+            database.execute("INSERT INTO lines VALUES (?)", [name])
             acknowledged.append(name)
         except ConsensusError:
             pass
@@ -49,10 +51,14 @@ if __name__ == "__main__":
     directory, own, *members = sys.argv[1:]
     replica = Replica(own, members, directory, snapshot_entries=40)
     journal = replica.replicate(Journal())
+    database = replica.replicate(Database())
     acknowledged, stopping = [], threading.Event()
     with replica:
+        with_options(database, timeout_s=60).execute("CREATE TABLE IF NOT EXISTS lines (name)")
         threading.Thread(target=write, daemon=True).start()
         for _ in sys.stdin:
             problems = getattr(replica.status(), "problems", ())
-            print(json.dumps([list(acknowledged), journal.names(), problems]), flush=True)
+            own, rows = list(acknowledged), database.query("SELECT name FROM lines")
+            states = journal.names(), [name for (name,) in rows]
+            print(json.dumps([own, states, problems]), flush=True)
         stopping.set()

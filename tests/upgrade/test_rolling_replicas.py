@@ -1,4 +1,4 @@
-"""A group of replicas is upgraded member by member under load."""
+"""A group of replicas with SQLite is upgraded member by member under load."""
 
 import contextlib
 import json
@@ -37,9 +37,10 @@ def test_no_call_is_lost(tmp_path):
 
     def count_calls(member):
         print(file=member.stdin, flush=True)
-        own, state, problems = json.loads(member.stdout.readline())
+        own, states, problems = json.loads(member.stdout.readline())
         acknowledged.update(own)
-        assert acknowledged <= set(state) and len(set(state)) == len(state) and not problems
+        for state in states:
+            assert acknowledged <= set(state) and len(set(state)) == len(state) and not problems
         return len(own)
 
     def all_serve():
