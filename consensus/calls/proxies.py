@@ -33,8 +33,10 @@ class ProxyMethod:
         self._channel = channel
         self._options = options
 
-    @property
-    def __signature__(self) -> inspect.Signature:
+    def __getattr__(self, name: str) -> inspect.Signature:
+        """Compute ``__signature__`` on demand. A property would hide the class's own signature."""
+        if name != "__signature__":
+            raise AttributeError(f"'ProxyMethod' object has no attribute {name!r}")
         signature = self._method.signature
         return signature.replace(parameters=list(signature.parameters.values())[1:])
 
