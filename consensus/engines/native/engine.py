@@ -9,6 +9,7 @@ from typing import Unpack
 
 from consensus import __version__
 from consensus.engine import (
+    REBUILD_REQUESTED,
     Capabilities,
     Engine,
     EngineHost,
@@ -126,7 +127,8 @@ class NativeEngine(Engine):
 
     def distrust(self, reason: str) -> None:
         """Let the next start rebuild the state machine from the other members."""
-        if len(self._running().driver.core.configuration.all_voters) == 1:
+        is_alone = {*self._running().driver.core.configuration.all_voters} == {self.node_id}
+        if is_alone and reason != REBUILD_REQUESTED:  # the next start cancels such a request
             raise Unsupported(repair_instructions(self._config.directory, alone=True))
         if self._data is not None:
             self._data.set_rebuild_reason(reason)

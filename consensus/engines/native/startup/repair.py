@@ -25,12 +25,14 @@ from consensus.storage.wal import WriteAheadLog
 from consensus.types import NodeId
 
 
-def open_log(wal: WriteAheadLog, bootstrap: Configuration) -> tuple[RecoveredLog, str]:
+def open_log(
+    wal: WriteAheadLog, bootstrap: Configuration, node_id: NodeId
+) -> tuple[RecoveredLog, str]:
     """Open a log, or its undamaged part; also return a description of the damage."""
     try:
         return wal.open(), ""
     except LogDamaged as damage:
-        if is_only_voter(damage.recovered, bootstrap):
+        if is_only_voter(damage.recovered, bootstrap, node_id):
             raise
         recovered = wal.salvage(damage)
         return recovered, f"{damage}; the damaged log is kept as {', '.join(wal.damaged_files)}"
@@ -49,21 +51,25 @@ def vote_for_itself(wal: WriteAheadLog, recovered: RecoveredLog, node_id: NodeId
 
 
 def empty_log(
-    wal: WriteAheadLog, recovered: RecoveredLog, bootstrap: Configuration, damage: DataDamaged
+    wal: WriteAheadLog,
+    recovered: RecoveredLog,
+    bootstrap: Configuration,
+    node_id: NodeId,
+    damage: DataDamaged,
 ) -> RecoveredLog:
     """Empty a log that continues from a state which no snapshot and no state machine has.
 
     Its files are renamed, because the other members may have lost their data too.
     """
-    if is_only_voter(recovered, bootstrap):
+    if is_only_voter(recovered, bootstrap, node_id):
         raise damage
     term = max(recovered.hard_state.term, recovered.last_term)
     return wal.reset_unreliable(RecoveredLog(), term, keep_files=True)
 
 
-def is_only_voter(recovered: RecoveredLog, bootstrap: Configuration) -> bool:
+def is_only_voter(recovered: RecoveredLog, bootstrap: Configuration, node_id: NodeId) -> bool:
     """Whether this member is the only voter in the newest configuration of its log."""
-    return len(newest_configuration(recovered, bootstrap).all_voters) == 1
+    return set(newest_configuration(recovered, bootstrap).all_voters) == {node_id}
 
 
 def newest_configuration(recovered: RecoveredLog, bootstrap: Configuration) -> Configuration:

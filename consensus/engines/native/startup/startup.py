@@ -67,7 +67,7 @@ class StartUp:
         self._bootstrap = bootstrap
         self._prng = prng
         self.restore: Iterator[Step] | None = None
-        recovered, self.damage = open_log(wal, bootstrap)
+        recovered, self.damage = open_log(wal, bootstrap, config.core.node_id)
         self.torn_bytes = recovered.torn_bytes
         if storage.has_log and _is_new(recovered):
             raise DataDamaged("this member's log is missing: there is an empty one in its place")
@@ -92,7 +92,7 @@ class StartUp:
             if can_ask and isinstance(error, _StateMissing) and recovered.base.configuration:
                 base = self._await_state(recovered, str(error))
             else:
-                recovered = empty_log(wal, recovered, bootstrap, error)
+                recovered = empty_log(wal, recovered, bootstrap, config.core.node_id, error)
                 if rebuild_reason:
                     host.discard(rebuild_reason)
                 snapshots.clear()

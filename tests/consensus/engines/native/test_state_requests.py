@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from pathlib import Path
 
 import pytest
@@ -150,5 +151,28 @@ async def test_the_last_member_keeps_its_state_after_a_requested_rebuild(tmp_pat
     async with Node(Counter(), NativeEngine("a", addresses, tmp_path)) as node:
         await node.propose(Counter.encode("add", amount=5), PATIENCE_S)
         node.rebuild(REBUILD_REQUESTED)
+        assert node.wants_restart
     async with Node(Counter(), NativeEngine("a", addresses, tmp_path)) as node:
         assert (await node.propose(Counter.encode("add", amount=1), PATIENCE_S)).result == 6
+
+
+async def test_a_learner_of_a_single_voter_is_rebuilt(tmp_path: Path) -> None:
+    """It does not know yet that the voter can send a state, so it empties its log."""
+    addresses = dict(zip("ab", (f"127.0.0.1:{port}" for port in free_ports(2)), strict=True))
+    voter = Node(Counter(), NativeEngine("a", {"a": addresses["a"]}, tmp_path / "a"))
+
+    def learner() -> Node:
+        return Node(Counter(), NativeEngine("b", addresses, tmp_path / "b", join=True))
+
+    async with voter:
+        await voter.propose(Counter.encode("add", amount=5), PATIENCE_S)
+        async with learner() as node:
+            await voter.change_membership([AddMember("b", addresses["b"], learner=True)])
+            await wait_until(lambda: node.status().applied_index > 0, PATIENCE_S)
+            node.rebuild(REBUILD_REQUESTED)
+            assert node.wants_restart
+        identity = tmp_path / "b" / "identity.json"
+        identity.write_text(json.dumps({**json.loads(identity.read_text()), "releases": {}}))
+        async with learner() as node:
+            await wait_until(lambda: node.status().applied_index > 0, PATIENCE_S)
+            assert await node.query(Counter.encode("read"), timeout_s=PATIENCE_S) == 5
