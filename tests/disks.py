@@ -1,10 +1,11 @@
-"""A small separate file system that a test can fill."""
+"""A small file system that a test can fill, and the files of a member that runs."""
 
 from __future__ import annotations
 
 import subprocess
+import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from tests.interop import unavailable
@@ -33,3 +34,32 @@ def fill(disk: Path) -> Path:
                 file.write(bytes(4096))
         except OSError:
             return path
+
+
+def read_files(directory: Path) -> dict[Path, bytes | None]:
+    """Return the files as they were at one moment, by relative path. A directory has None.
+
+    A running member replaces files at any time, so they are read until two readings agree.
+    """
+    earlier, deadline = None, time.monotonic() + 60
+    while time.monotonic() < deadline:
+        with suppress(FileNotFoundError):
+            files = {
+                path.relative_to(directory): None if path.is_dir() else path.read_bytes()
+                for path in sorted(directory.rglob("*"))
+            }
+            if files == earlier:
+                return files
+            earlier = files
+    raise AssertionError(f"the files in {directory} never stop changing")
+
+
+def copy_running(directory: Path, copy: Path) -> Path:
+    """Copy the directory of a running member, as a crash of its process would leave it."""
+    copy.mkdir()
+    for path, data in read_files(directory).items():
+        if data is None:
+            (copy / path).mkdir()
+        else:
+            (copy / path).write_bytes(data)
+    return copy

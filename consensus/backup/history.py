@@ -33,7 +33,7 @@ T = TypeVar("T")
 WORK_S: Final = 0.0005
 PAUSE_S: Final = 0.00005
 READ_ATTEMPTS: Final = 3
-"""A running member may write or remove a segment while it is read."""
+"""A running member may write or remove a file while it is read."""
 
 
 def paced(items: Iterable[T]) -> Iterator[T]:
@@ -194,8 +194,7 @@ def _read_pysyncobj(directory: Path) -> StoredHistory:
 
     with tempfile.TemporaryDirectory(prefix="raftyard-") as temporary:
         # Opening the journal repairs an interrupted write.
-        copy = Path(temporary, "copy")
-        shutil.copytree(directory, copy, ignore=shutil.ignore_patterns("machines", "machine"))
+        copy = _copy_without_machines(directory, Path(temporary, "copy"))
         journal = SegmentJournal(copy)
         committed = journal.getRaftCommitIndex()
         journal._destroy()
@@ -208,6 +207,16 @@ def _read_pysyncobj(directory: Path) -> StoredHistory:
                 if log_index <= committed:
                     commit_index = base.index + len(entries)
     return StoredHistory(directory, base.index, entries, commit_index, snapshots)
+
+
+def _copy_without_machines(directory: Path, copy: Path) -> Path:
+    ignore = shutil.ignore_patterns("machines", "machine", "*.tmp")
+    for _ in range(READ_ATTEMPTS - 1):
+        try:
+            return shutil.copytree(directory, copy, ignore=ignore)
+        except shutil.Error:
+            shutil.rmtree(copy)
+    return shutil.copytree(directory, copy, ignore=ignore)
 
 
 _READERS: Final = {"native": _read_native, "pysyncobj": _read_pysyncobj}

@@ -3,6 +3,7 @@
 import json
 import shutil
 from datetime import date, timedelta
+from pathlib import Path
 
 import httpx
 import pytest
@@ -20,6 +21,7 @@ from consensus.launcher.ports import free_addresses
 from statemachines import Counter
 from tests.consensus.backup.conftest import files_of, run
 from tests.consensus.backup.machines import Diary, Tape
+from tests.disks import copy_running
 
 
 def test_calls_are_listed_and_filtered(member, tmp_path):
@@ -93,7 +95,7 @@ def test_entries_that_may_be_uncommitted_are_marked_and_used_only_on_request(mem
     replica, diary = member(Diary(), election_timeout_ms=600_000)
     with replica:
         diary.write("acknowledged")
-        shutil.copytree(tmp_path / "a", crashed := tmp_path / "crashed")
+        crashed = copy_running(tmp_path / "a", tmp_path / "crashed")
     assert "[uncommitted]" in run("log", "--data-dir", crashed).stdout
     state = "state", "--data-dir", crashed, "--machine", f"{Diary.__module__}:Diary"
     done = run(*state)
@@ -101,6 +103,24 @@ def test_entries_that_may_be_uncommitted_are_marked_and_used_only_on_request(mem
     assert "--uncommitted" in done.stderr
     assert "--uncommitted" in run(*state, "--index", 1, code=1).stderr
     assert "acknowledged" in run(*state, "--uncommitted").stdout
+
+
+def test_files_that_a_running_member_removes_do_not_fail_the_reading(member, tmp_path, monkeypatch):
+    vanishing, copyfile = {tmp_path / "a" / name for name in ("a.tmp", "old")}, shutil.copyfile
+
+    def copy_too_late(source, target, **options):
+        if Path(source) in vanishing:
+            Path(source).unlink()
+        return copyfile(source, target, **options)
+
+    monkeypatch.setattr(shutil, "copyfile", copy_too_late)
+    replica, diary = member(Diary(), engine="pysyncobj")
+    with replica:
+        diary.write("one")
+        for path in vanishing:
+            path.touch()
+        assert [each.name for each in read_log(tmp_path / "a")] == ["Diary.write"]
+    assert not (tmp_path / "a" / "old").exists()
 
 
 def test_a_client_reads_a_long_log_and_the_state(member):

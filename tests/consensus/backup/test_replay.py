@@ -23,6 +23,7 @@ from tests.consensus.backup.conftest import files_of, run
 from tests.consensus.backup.machines import THREADS, Diary, LoudDiary, Tape
 from tests.consensus.failures.conftest import members as members
 from tests.consensus.failures.machines import WEAK, Shelf, Table, on_member
+from tests.disks import copy_running
 from tests.waiting import wait_until_sync
 
 DIARY = f"{Diary.__module__}:Diary"
@@ -222,7 +223,7 @@ def test_sqlite_beside_a_machine_in_memory(member, tmp_path):
         counter.add(7)
         replica.save_snapshot()
         table.add("wrong")
-        shutil.copytree(directory, tmp_path / "crashed")
+        copy_running(directory, tmp_path / "crashed")
     shutil.rmtree(directory / "snap")  # before its first checkpoint a member may write a snapshot
     before = files_of(directory)
     named = "--machine", f"{Table.__module__}:Table", "--machine", "statemachines:Counter"

@@ -1,6 +1,7 @@
 """One replica, called as programs call it."""
 
 import asyncio
+import contextlib
 import logging
 import subprocess
 import sys
@@ -170,7 +171,10 @@ def test_logs_contain_no_arguments(shop, caplog):
 
 def test_an_empty_member_takes_less_than_a_megabyte(shop, tmp_path):
     assert len(shop) == 0
-    files = [path.stat() for path in tmp_path.rglob("*")]
+    files = []
+    for path in tmp_path.rglob("*"):
+        with contextlib.suppress(FileNotFoundError):  # the member has just replaced a file
+            files.append(path.stat())
     assert 0 < sum(max(each.st_size, each.st_blocks * 512) for each in files) < 1_000_000
 
 
