@@ -63,7 +63,7 @@ def test_a_broken_link_fails_the_build(tmp_path):
     assert re.search(r"WARNING.*#nowhere", built.stderr)
 
 
-def test_every_public_name_and_member_is_described(reference):
+def test_every_public_name_and_member_has_an_entry(reference):
     anchors = set(re.findall(r'<h\d id="([\w.]+)"', reference))
     aliases = set(re.findall(r"<td><code>([\w.]+)</code></td>", reference))
     missing = []
@@ -85,6 +85,26 @@ def test_every_public_name_and_member_is_described(reference):
     assert missing == []
     assert "consensus.Node.propose" in anchors
     assert "consensus.Node.committed" not in anchors
+
+
+def undescribed(reference):
+    """Return the entries that have no text, and that the text of their class does not name."""
+    texts = {}
+    for entry in re.split(r'<div class="doc doc-object ', reference)[1:]:
+        text = entry.partition('<div class="doc doc-contents')[2].partition("</article>")[0]
+        path = re.search(r'<h\d id="([\w.]+)"', entry)[1]
+        texts[path] = re.sub(r'<p class="doc doc-class-bases">.*?</p>', "", text, flags=re.DOTALL)
+    assert len(texts) > 1000
+
+    def is_described(path):
+        owner, _, name = path.rpartition(".")
+        return "<p>" in texts[path] or f"<code>{name}</code>" in texts.get(owner, "")
+
+    return [path for path in texts if not is_described(path)]
+
+
+def test_every_entry_has_a_description(reference):
+    assert undescribed(reference) == []
 
 
 def test_every_option_of_replica_has_its_default(site):
