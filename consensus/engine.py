@@ -44,20 +44,42 @@ class Fault(enum.Flag):
     """Faults that an engine survives without the loss of an acknowledged command."""
 
     NONE = 0
+    """The empty set of faults."""
     PROCESS_CRASH_MINORITY = enum.auto()
+    """Fewer than half of the members are killed at a time. Their written data remain."""
     PROCESS_CRASH_ALL = enum.auto()
+    """Any number of members are killed at once. Their written data remain."""
     POWER_LOSS = enum.auto()
+    """Members are killed, and lose the writes that they have not synced to disk."""
     PARTITION = enum.auto()
+    """Some members cannot reach others, in one direction or in both."""
     PAUSE = enum.auto()
+    """A process or its disk stands still for some time, and then continues."""
     MESSAGE_LOSS = enum.auto()
+    """Single messages between members are lost."""
     MESSAGE_DUPLICATION = enum.auto()
+    """Messages between members arrive more than once."""
     MESSAGE_REORDERING = enum.auto()
+    """Messages between members arrive in another order than they were sent."""
     DISK_CORRUPTION = enum.auto()
+    """A member's files are damaged or truncated, while the other members have the data."""
 
 
 @attrs.frozen(slots=True)
 class Capabilities:
-    """What an engine supports; ``notes`` describes its limitations."""
+    """What an engine supports.
+
+    Args:
+        survives: the faults that lose no acknowledged command, combined with ``|``.
+        replicated: each member has its own copy of the log.
+        persistent: the log remains when all members stop.
+        membership_change: ``change_membership`` can add, update and remove members.
+        learners: members can replicate the log without a vote.
+        joint_consensus: one call of ``change_membership`` can change several voters atomically.
+        read_index: a linearizable read adds no entry to the log.
+        leadership_transfer: ``transfer_leadership`` can hand leadership to a chosen member.
+        notes: the engine's limitations, as sentences for an operator.
+    """
 
     survives: Fault
     replicated: bool = True

@@ -20,11 +20,16 @@ Members = Iterable[str] | Mapping[str, str]
 
 @attrs.frozen(kw_only=True)
 class MemberSettings:
-    """The settings of a member, which an engine factory receives. See ``Replica`` for the fields.
+    """The settings of a member, which an engine factory receives.
 
     Args:
+        name: this member's id, a key of ``members``.
         members: the peer address of each founding member by its name, including this member.
         directory: the data directory, which may not exist yet.
+        engine: "native", "pysyncobj", "local", or the factory that receives these settings.
+        join: False for a founding member. Otherwise the member joins a running group: the address
+            of a member that it asks to add it, or True if it was added already.
+        restore: a backup with which a new group begins; None for an empty state.
         secret: the engine must protect its connections with it, or raise ``ConfigError``.
         default_cluster: the name of a new group if ``options`` has no ``cluster``.
         options: the further keyword arguments of ``Replica``, or the flags of ``raftyard serve``

@@ -34,6 +34,7 @@ T = TypeVar("T")
 Step = Future[Any] | None
 """What work in steps yields. After a future, the next step runs when that future is done."""
 Steps = Generator[Step, None, T]
+"""A generator that works in steps. It yields a ``Step`` after each, and returns its result."""
 
 
 def run_steps(steps: Iterable[Step]) -> Any:

@@ -82,7 +82,13 @@ class ProposalId(NamedTuple):
 
 
 class Proposal(NamedTuple):
-    """A command to replicate, with the proposer's time in milliseconds since the epoch."""
+    """A command to replicate.
+
+    Args:
+        id: identifies the proposal when the engine reports it as committed or dropped.
+        clock_ms: the proposer's time, in milliseconds since the epoch.
+        command: the bytes for the state machine. The engine does not interpret them.
+    """
 
     id: ProposalId
     clock_ms: int
@@ -146,16 +152,20 @@ class Role(enum.Enum):
     """A member's role in its term (paper, section 5.1; thesis, section 9.6 for pre-candidates)."""
 
     FOLLOWER = "follower"
+    """Accepts the entries of a leader, or waits for a leader."""
     PRE_CANDIDATE = "pre_candidate"
+    """Asks whether it could win an election, before it increases its term."""
     CANDIDATE = "candidate"
+    """Has increased its term, and asks for votes."""
     LEADER = "leader"
+    """Has won the election of its term, and appends commands to the log."""
 
 
 class Consistency(enum.Enum):
     """Consistency of a query.
 
-    LINEARIZABLE includes every write acknowledged before the query began, on any member.
-    SERIALIZABLE answers from this member's state at once, which may be behind.
+    ``LINEARIZABLE`` includes every write acknowledged before the query began, on any member.
+    ``SERIALIZABLE`` answers from this member's state at once, which may be behind.
     """
 
     LINEARIZABLE = "linearizable"
@@ -193,7 +203,14 @@ class Member:
 
 @attrs.frozen(slots=True)
 class AddMember:
-    """Add a member, as a voter or as a learner that can be promoted later; see ``Member``."""
+    """Add a member, as a voter or as a learner that can be promoted later.
+
+    Args:
+        node_id: the id of the new member, which no member of the group has had before.
+        address: where the other members reach it, "host:port".
+        learner: whether it replicates the log without a vote, until ``PromoteMember``.
+        context: data of the program, which every member can read in ``Member.context``.
+    """
 
     node_id: NodeId
     address: str
@@ -203,21 +220,27 @@ class AddMember:
 
 @attrs.frozen(slots=True)
 class RemoveMember:
-    """Remove a member. Its id can never be added to the group again."""
+    """Remove the member ``node_id``. Its id can never be added to the group again."""
 
     node_id: NodeId
 
 
 @attrs.frozen(slots=True)
 class PromoteMember:
-    """Give a learner a vote."""
+    """Give the learner ``node_id`` a vote."""
 
     node_id: NodeId
 
 
 @attrs.frozen(slots=True)
 class UpdateMember:
-    """Change a member's address, and its ``context`` unless that is None."""
+    """Change a member's address or context.
+
+    Args:
+        node_id: the id of the member.
+        address: where the other members reach it from now on, "host:port".
+        context: replaces ``Member.context``; None keeps it.
+    """
 
     node_id: NodeId
     address: str
@@ -225,6 +248,7 @@ class UpdateMember:
 
 
 MemberChange = AddMember | RemoveMember | PromoteMember | UpdateMember
+"""One change of a group's members, for ``change_membership``."""
 
 
 @attrs.frozen(slots=True)

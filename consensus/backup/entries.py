@@ -52,7 +52,8 @@ class LoggedCommand:
     """One entry of a log.
 
     Args:
-        index, term, time: those of the entry.
+        index, term: those of the ``Entry``.
+        time: the ``clock_ms`` of the ``Entry``, which is when it was proposed.
         kind: "call" of a method; "repeat" for a call that was not applied, because it has the
             number or idempotency key of the entry ``repeats``; "data" for other bytes; or the kind
             of an entry of the framework, such as "vote" or "timer".

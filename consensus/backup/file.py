@@ -153,6 +153,7 @@ class BackupWriter:
             self._file.close()
 
     def write(self, data: bytes) -> None:
+        """Append the next bytes of the backup to a temporary file, or raise ``StorageError``."""
         with storage_errors(self._failed):
             self._file.write(data)
 

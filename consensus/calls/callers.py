@@ -20,6 +20,7 @@ from consensus.types import Applied, Caller, Consistency
 
 P = ParamSpec("P")
 Result = TypeVar("Result")
+"""In type annotations, the result of a coroutine and of the blocking method made from it."""
 
 
 class HasDispatcher(Protocol):

@@ -22,7 +22,18 @@ DELIVER_BATCH_MAX: Final = 1_000
 
 
 class LocalLog:
-    """The committed log of a group, and the snapshot that precedes it."""
+    """The committed log of a group, and the snapshot that precedes it.
+
+    Attributes:
+        group_id: identifies the group. An engine discards the state of a machine whose ``Position``
+            has another id.
+        term: the term of new entries. It begins at 1, and grows when a member stops or is
+            disconnected with ``cut``.
+        entries: the entries from ``first_index`` on, with one command each.
+        first_index: the index of the first of ``entries``. It grows when the log is compacted.
+        snapshot: the position and the chunks of the latest snapshot; None before the first.
+        members: the running engines by their ids, in the order in which they have started.
+    """
 
     def __init__(self, group_id: int = 0) -> None:
         self.group_id = group_id

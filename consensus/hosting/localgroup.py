@@ -28,6 +28,10 @@ class LocalGroup:
         machine: "module:Machine", as for ``raftyard serve``.
         directory: working directory of the processes, which contains that module.
         names: the members' names.
+
+    Attributes:
+        client: a ``SyncClient`` with the addresses of all members. The end of the ``with`` block
+            closes it.
     """
 
     def __init__(self, machine: str, directory: Path, names: Sequence[NodeId] = NAMES) -> None:

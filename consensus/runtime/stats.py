@@ -17,7 +17,14 @@ ROUND_TRIP_BOUNDS_S: Final = tuple(0.0001 * 2**power for power in range(16))
 
 
 class Durations:
-    """A histogram of durations in seconds; the last of ``counts`` has no upper bound."""
+    """A histogram of durations in seconds.
+
+    Attributes:
+        bounds_s: the inclusive upper bound of each bucket, in ascending order.
+        counts: the number of events in each bucket, not cumulative. It has one more item than
+            ``bounds_s``, for the events above the last bound.
+        sum_s: the total duration of all events.
+    """
 
     __slots__ = ("bounds_s", "counts", "sum_s")
 
@@ -45,11 +52,17 @@ class PeerTraffic:
     """The connection to a peer and its traffic since the start of this process."""
 
     sent_bytes: int = 0
+    """Bytes of messages that were handed to the connection. They may not have arrived."""
     received_bytes: int = 0
+    """Bytes that have arrived from the peer."""
     send_failures: int = 0
+    """Messages that were dropped because there was no connection, or its buffer was full."""
     connected: bool = False
+    """Whether this member's connection to the peer is open now."""
     disconnects: int = 0
+    """How often that connection has ended."""
     round_trips: Durations = attrs.field(factory=lambda: Durations(ROUND_TRIP_BOUNDS_S), eq=False)
+    """The times from a ping to the peer's answer."""
 
 
 @attrs.frozen(slots=True)
@@ -57,6 +70,8 @@ class EngineStats:
     """Durations of log syncs, and traffic by peer, as far as the engine counts them."""
 
     log_syncs: Durations | None = None
+    """How long each sync of the log to disk took; None if the engine does not measure it."""
     peers: Mapping[NodeId, PeerTraffic] = attrs.field(factory=dict)
+    """The traffic with each other member, by its id; empty if the engine does not count it."""
     late_heartbeats: int = 0
     """Heartbeats that this member, as the leader, has sent a whole interval late or more."""

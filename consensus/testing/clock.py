@@ -14,6 +14,7 @@ class ManualClock:
     """The time of commands, for ``Replica(clock=...)``. Elections and timeouts use real time."""
 
     is_shared = True
+    """All members read this one clock, so they do not compare their clocks."""
 
     def __init__(self, start: datetime = START) -> None:
         self._now_ms = round(start.timestamp() * 1000)
@@ -34,9 +35,11 @@ class ManualClock:
         return self
 
     def now_ms(self) -> int:
+        """Return the time in milliseconds since the epoch. Only ``advance`` changes it."""
         return self._now_ms
 
     def steady_s(self) -> float:
+        """Return the same time in seconds, which members use as their monotonic clock."""
         return self._now_ms / 1000
 
 

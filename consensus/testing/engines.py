@@ -36,6 +36,7 @@ class EngineGroup(abc.ABC):
     """The members of one group, with storage that remains when an engine stops."""
 
     names: tuple[str, ...]
+    """The ids of the founding members. A subclass must set them."""
 
     @abc.abstractmethod
     def engine(self, name: str) -> Engine:

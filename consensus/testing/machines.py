@@ -14,11 +14,18 @@ POISON: Final = b"poison"
 
 
 class RecordingMachine(StateMachine):
-    """Records all commands, durably if it has a directory; results are their number."""
+    """Records all commands, durably if it has a directory; results are their number.
+
+    Attributes:
+        commands: the state: all applied commands in order, including those from a snapshot.
+        entries: the entries that this object has applied itself. They are not part of the state.
+        discarded: how often this object's state was discarded.
+        restored: how often this object's state was replaced with a snapshot.
+    """
 
     def __init__(self, directory: Path | None = None) -> None:
         self.commands: list[bytes] = []
-        self.entries: list[Entry] = []  # the entries applied by this object; not part of the state
+        self.entries: list[Entry] = []
         self.discarded = 0
         self.restored = 0
         self._position = Position()

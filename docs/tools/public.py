@@ -8,8 +8,12 @@ import inspect
 import types
 from typing import Any, NamedTuple
 
-from consensus import Node
+from consensus import MachineSet, Node
 from consensus.engine import EngineHost
+from consensus.engines.native import NativeEngine
+from consensus.sync import AwaitableCaller, BlockingCaller
+from statemachines import Elections, Locks
+from statemachines.sqlite import dbapi
 
 MODULES = (
     *("consensus", "consensus.context", "consensus.errors", "consensus.client", "consensus.sync"),
@@ -23,8 +27,16 @@ MODULES = (
 )
 """The public modules. A name that several of them export is described under the first."""
 PACKAGES = {name.partition(".")[0] for name in MODULES}
-INTERNAL = {Node: {name for name in vars(EngineHost) if name[0] != "_"} | {"forked"}}
-"""Methods that only the framework calls."""
+INTERNAL = {
+    Node: {name for name in vars(EngineHost) if name[0] != "_"} | {"forked", "group", "timers"},
+    NativeEngine: {"received", "peer_gone", "snapshot_incoming"},
+    MachineSet: {"router"},
+    Elections: {"thing", "grant"},
+    Locks: {"thing", "grant"},
+}
+"""Members that only the framework uses."""
+TWINS: dict[type, type] = {AwaitableCaller: BlockingCaller, dbapi.AsyncCursor: dbapi.Cursor}
+"""For a class with coroutines, the blocking class whose descriptions also apply to it."""
 
 
 class Topic(NamedTuple):

@@ -1,7 +1,8 @@
 """An extension of Griffe, which reads the source for mkdocstrings.
 
 It adds what only the running program knows: the values of defaults, the constructors that attrs
-writes, and the blocking methods that are made from coroutines.
+writes, and the blocking methods that are made from coroutines. A member without a description
+inherits that of a base class, or of the class that ``TWINS`` names.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ import attrs
 import griffe
 
 from consensus.calls.callers import blocking
-from docs.tools.public import is_definition, main_paths
+from docs.tools.public import TWINS, is_definition, main_paths
 
 _LITERAL_BLOCK = re.compile(r"::\n((?:\n|    .*\n)+)")
 _DOCTEST = re.compile(r"^>>> .*\n(?:.+\n)*", re.MULTILINE)
@@ -37,6 +38,7 @@ class Signatures(griffe.Extension):
             found = _find(pkg, item)
             if isinstance(found, griffe.Class):
                 _complete_class(found, item)
+                _inherit_descriptions(found, item)
             elif isinstance(found, griffe.Function):
                 _complete_function(found, item)
 
@@ -59,15 +61,57 @@ def _complete_class(found: griffe.Class, item: type) -> None:
         elif isinstance(member, griffe.Attribute) and _is_own_descriptor(value):
             member.value = None
             member.docstring = member.docstring or _docstring(inspect.getdoc(value), member)
-        elif member is None and name[0] != "_" and inspect.isclass(value):
-            found.set_member(
-                name, griffe.Attribute(name, value=value.__name__, lineno=found.lineno)
-            )
+        elif name[0] != "_" and inspect.isclass(value) and not (member and member.docstring):
+            _describe_class_attribute(found, name, value)
         if isinstance(member, griffe.Function):
             member.docstring = member.docstring or _inherited_docstring(member, item)
             _complete_function(member, getattr(value, "__func__", value))
     if attrs.has(item) and "__init__" not in found.members:
         found.set_member("__init__", _constructor(found, item))
+
+
+def _describe_class_attribute(owner: griffe.Class, name: str, value: type) -> None:
+    """Describe an attribute whose value is a class. Griffe misses those of ``a, b = A, B``."""
+    if name not in owner.members:
+        owner.set_member(name, griffe.Attribute(name, value=value.__name__, lineno=owner.lineno))
+    if isinstance(member := owner.members[name], griffe.Attribute) and name == value.__name__:
+        path = main_paths().get(value, f"{value.__module__}.{name}")
+        member.docstring = _docstring(f"The same class as ``{path}``.", member)
+
+
+def _inherit_descriptions(found: griffe.Class, item: type) -> None:
+    """Describe the members about which the reference would otherwise say nothing."""
+    # Griffe knows the bases of a TypedDict, and Python does not.
+    sources = [*found.mro(), *([_find(found, TWINS[item])] if item in TWINS else [])]
+    listed = _listed_descriptions(found) if item in main_paths() else {}
+    public_bases = [_find(found, base) for base in item.__mro__[1:] if base in main_paths()]
+    for name, member in found.all_members.items():
+        if name[0] == "_" or name in listed or (member.is_alias and not member.inherited):
+            continue
+        target = member.final_target if isinstance(member, griffe.Alias) else member
+        if not target.docstring and target.parent not in public_bases:
+            texts = (_description(source, name) for source in sources)
+            target.docstring = _docstring(next(filter(None, texts), None), target)
+            _convert_docstring(target)
+
+
+def _description(owner: griffe.Class, name: str) -> str | None:
+    member = owner.members.get(name)
+    if member and not member.is_alias and member.docstring:
+        return member.docstring.value
+    return _listed_descriptions(owner).get(name)
+
+
+def _listed_descriptions(owner: griffe.Class) -> dict[str, str]:
+    """Return the items of ``Args`` and ``Attributes`` in a class's docstring, as sentences."""
+    kinds = griffe.DocstringSectionKind.parameters, griffe.DocstringSectionKind.attributes
+    text = owner.docstring.value if owner.docstring else ""
+    return {
+        each.name: each.description[:1].upper() + each.description[1:]
+        for section in griffe.Docstring(text).parse("google", warnings=False)
+        if section.kind in kinds
+        for each in section.value
+    }
 
 
 def _wrapped_method(value: Any, member: Any) -> Any:

@@ -66,6 +66,7 @@ class Connection:
         )
 
     rollback = commit
+    """Raise ``NotSupportedError``. To undo the changes of a command, raise an exception."""
 
     def __enter__(self) -> Self:
         """Begin a block whose changes, also those of timers, are undone if it raises."""
@@ -100,11 +101,21 @@ class Connection:
 
 
 class Cursor:
-    """The rows of a statement. Attributes and methods are those of ``sqlite3.Cursor``."""
+    """The rows of a statement, as in ``sqlite3.Cursor``. Read them before the method returns.
+
+    Attributes:
+        connection: the ``Connection`` that has created the cursor.
+        row_factory: as in ``sqlite3``; at first that of the connection. Set it before ``execute``.
+    """
 
     description: Any = None
+    """A 7-tuple for each column of the result: its name, and six times None. None if the last
+    statement has no result columns."""
     rowcount = -1
+    """How many rows the last INSERT, UPDATE, DELETE or REPLACE changed; otherwise -1."""
     lastrowid: int | None = None
+    """The rowid of the new row after ``execute`` of an INSERT. Read it before the next
+    statement."""
     _rows: Iterator[Any] = iter(())
 
     def __init__(self, connection: Connection) -> None:
@@ -112,21 +123,27 @@ class Cursor:
         self.row_factory = connection.row_factory
 
     def execute(self, sql: str, parameters: Parameters = ()) -> Self:
+        """Run one statement and return this cursor. Unread rows of the last one are discarded."""
         return self._run(sql, parameters, many=False)
 
     def executemany(self, sql: str, parameters: Iterable[Parameters]) -> Self:
+        """Run one writing statement for each item of ``parameters``, and return this cursor."""
         return self._run(sql, parameters, many=True)
 
     def fetchone(self) -> Any:
+        """Return the next row, or None if none is left."""
         return next(self._rows, None)
 
     def fetchmany(self, size: int = 1) -> list[Any]:
+        """Return the next ``size`` rows, or fewer at the end."""
         return list(islice(self._rows, size))
 
     def fetchall(self) -> list[Any]:
+        """Return all remaining rows."""
         return list(self._rows)
 
     def close(self) -> None:
+        """Discard the rows that were not read. The cursor can still run statements."""
         self._rows = Cursor._rows
 
     def __iter__(self) -> Self:

@@ -20,7 +20,7 @@ _TRANSACTION_TIMEOUT_S: Final = 600.0
 
 
 class Result(TypedDict):
-    """``rowcount`` and ``lastrowid`` as in ``sqlite3``, and the rows of RETURNING or SELECT."""
+    """``rowcount`` and ``lastrowid`` as in ``sqlite3``, and the ``rows`` of RETURNING or SELECT."""
 
     rowcount: int
     lastrowid: int | None

@@ -65,6 +65,7 @@ class SqliteMachine(DurableMethodMachine):
     foreign_keys: ClassVar[bool] = True
     """Whether foreign keys are enforced."""
     query_timeout_s: ClassVar[float] = 5.0
+    """Seconds after which a query's statements are interrupted with ``OperationalError``."""
     result_bytes_max: ClassVar[int] = 16 * 1024 * 1024
     """Limit for the rows that are read from one statement."""
     statement_steps_max: ClassVar[int] = 2_000_000_000

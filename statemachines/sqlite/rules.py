@@ -6,6 +6,7 @@ import sqlite3
 from typing import Final
 
 RESERVED_PREFIX: Final = "_raftyard"
+"""Raftyard's own tables begin with this. The names in your schema must not."""
 RESERVED: Final = f"names that begin with {RESERVED_PREFIX} are reserved"
 
 _SCHEMA_PRAGMAS: Final = frozenset(

@@ -98,7 +98,9 @@ def undescribed(reference):
 
     def is_described(path):
         owner, _, name = path.rpartition(".")
-        return "<p>" in texts[path] or f"<code>{name}</code>" in texts.get(owner, "")
+        # The items of Attributes are links, and one item of Args can have several names.
+        named = rf"<code>(<a [^>]*>)?(\w+, )*{name}(, \w+)*(</a>)?</code>"
+        return "<p>" in texts[path] or re.search(named, texts.get(owner, ""))
 
     return [path for path in texts if not is_described(path)]
 

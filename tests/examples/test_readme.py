@@ -127,3 +127,7 @@ def test_the_first_program_survives_the_kill_of_all_members(style: str, tmp_path
                 print(order, file=member.stdin, flush=True)
                 assert member.stdout.readline() == "25000\n"
             wait_until_sync(lambda: any(tmp_path.rglob("*.snap")))
+
+
+def test_the_small_distribution_shows_the_first_program() -> None:
+    assert programs("library/README.md") == programs("README.md")[:1]

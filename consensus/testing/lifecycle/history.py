@@ -83,7 +83,12 @@ class Step:
 
 @attrs.frozen(repr=False)
 class History:
-    """The steps of one group. After the last one all faults end, and the checks run."""
+    """The steps of one group. After the last one all faults end, and the checks run.
+
+    Args:
+        setup: the group with which the history begins.
+        steps: the operations, in the order in which they begin.
+    """
 
     setup: Setup
     steps: list[Step]

@@ -47,7 +47,14 @@ _LAST: Final = "diverge"
 
 @attrs.frozen
 class Result:
-    """The steps that have run, what has occurred how often, and the first violation."""
+    """The outcome of one history.
+
+    Args:
+        history: the steps that have run. ``Lifecycle.replay`` runs them again.
+        counts: how often each operation, outcome and overlap has occurred, with keys such as
+            "operation command".
+        violation: the first guarantee that did not hold; None if all held.
+    """
 
     history: History
     counts: Counter[str]
@@ -61,6 +68,9 @@ class Lifecycle:
         without: operations that histories must not contain.
         patience_s: how long a group without faults may take to recover.
         options: further arguments of each ``Replica``.
+
+    Attributes:
+        subjects: the machines to test, by ``Subject.name``.
     """
 
     def __init__(

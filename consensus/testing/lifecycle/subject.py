@@ -35,7 +35,19 @@ OBSERVERS: Final[dict[int, Observer]] = {}
 
 
 class Subject:
-    """One machine of a lifecycle test; see ``check_lifecycle`` for the arguments."""
+    """One machine of a lifecycle test; see ``check_lifecycle`` for the arguments.
+
+    Attributes:
+        latest: the argument ``machine``: the class to test, or a ``functools.partial`` of it.
+        earlier: the release before an upgrade; None if histories have no upgrade.
+        rolling: whether both releases can run in one group.
+        machine: the class of ``latest``.
+        name: identifies the machine in a history: the first former name of the class, or else its
+            name.
+        is_plain: whether the class is not a ``MethodMachine``.
+        kinds: "command" or "query" by the name of each method that can be called.
+        examples: the source of arguments for each method that the test calls.
+    """
 
     def __init__(
         self,
@@ -83,6 +95,7 @@ class Subject:
         return [name for name in self.examples if self.kinds[name] == kind]
 
     def release(self, earlier: bool) -> Release:
+        """Return the earlier release if it is asked for and exists, or else the latest."""
         return self.earlier if earlier and self.earlier else self.latest
 
     def is_in_earlier(self, method: str, arguments: Mapping[str, Any]) -> bool:

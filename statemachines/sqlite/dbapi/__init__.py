@@ -50,8 +50,11 @@ from statemachines.sqlite.dbapi.values import BINARY, DATETIME, NUMBER, ROWID, S
 from statemachines.sqlite.rules import RESERVED_PREFIX
 
 apilevel = "2.0"
+"""The version of the DB-API that the driver implements."""
 paramstyle = "qmark"
+"""Placeholders are question marks. ``:name`` with a dictionary works too."""
 threadsafety = 1
+"""Threads may share the module. A connection is for one thread or task at a time."""
 
 __all__ = [
     "BINARY",

@@ -21,7 +21,7 @@ class BaseConnection:
     """A connection to a replicated database, for one thread or task at a time.
 
     Attributes:
-        row_factory: as in ``sqlite3``.
+        row_factory: the ``row_factory`` of new cursors, such as ``Row``; None for tuples.
     """
 
     Warning, Error, InterfaceError = sqlite3.Warning, sqlite3.Error, sqlite3.InterfaceError
@@ -66,15 +66,27 @@ class BaseConnection:
         )
 
     create_aggregate = create_window_function = create_collation = create_function
+    """Raise ``NotSupportedError``. Use ``define_functions`` in a subclass of ``Database``."""
 
 
 class BaseCursor:
-    """The result of the last statement. All rows have arrived when ``execute`` returns."""
+    """The result of the last statement. All rows have arrived when ``execute`` returns.
+
+    Attributes:
+        row_factory: makes each fetched row from the cursor and a tuple; None for tuples. At first
+            it is that of the connection.
+    """
 
     description: Description | None = None
+    """A 7-tuple for each column of the result: its name, and six times None. None if the last
+    statement has no result columns."""
     rowcount = -1
+    """How many rows the last INSERT, UPDATE, DELETE or REPLACE changed; otherwise -1."""
     lastrowid: int | None = None
+    """The rowid of the new row after ``execute`` of an INSERT. Read it before the next
+    statement."""
     arraysize = 1
+    """How many rows ``fetchmany`` returns by default."""
 
     def __init__(self, connection: BaseConnection) -> None:
         connection._session.check_open()

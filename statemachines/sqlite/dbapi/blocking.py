@@ -110,32 +110,46 @@ class Cursor(BaseCursor):
     def __init__(self, connection: Connection) -> None:
         super().__init__(connection)
         self.connection = connection
+        """The connection in whose transaction the statements run."""
 
     def execute(self, sql: str, parameters: Parameters = ()) -> Self:
+        """Run one statement and return this cursor, which then has all rows of the result."""
         self._reset()
         self._receive(self._calls.run(self._session.execute(sql, parameters)))
         return self
 
     def executemany(self, sql: str, parameters: Iterable[Parameters]) -> Self:
+        """Run one writing statement for each item of ``parameters``, and return this cursor.
+
+        Outside a transaction, all items are applied or none.
+        """
         self._reset()
         self._receive(self._calls.run(self._session.executemany(sql, parameters)))
         return self
 
     def executescript(self, script: str) -> Self:
+        """Run statements that are separated by semicolons, and discard their rows.
+
+        Unlike ``sqlite3``, this does not commit the open transaction first.
+        """
         self._reset()
         self._calls.run(self._session.executescript(script))
         return self
 
     def fetchone(self) -> Any:
+        """Return the next row, or None if none is left."""
         return next(iter(self._take(1)), None)
 
     def fetchmany(self, size: int | None = None) -> list[Any]:
+        """Return the next ``size`` rows, or fewer at the end. The default is ``arraysize``."""
         return self._take(self.arraysize if size is None else size)
 
     def fetchall(self) -> list[Any]:
+        """Return all remaining rows."""
         return self._take(None)
 
     def close(self) -> None:
+        """Discard the remaining rows. Later statements and fetches raise ``ProgrammingError``."""
         self._close()
 
     def __iter__(self) -> Self:

@@ -21,14 +21,18 @@ class SerializationFailure(sqlite3.OperationalError):
     """Another write came in between. The transaction was rolled back; run it again."""
 
     sqlite_errorcode = sqlite3.SQLITE_BUSY_SNAPSHOT
+    """517, the code of SQLite for a transaction that has read an outdated snapshot."""
     sqlite_errorname = "SQLITE_BUSY_SNAPSHOT"
+    """The name of ``sqlite_errorcode``, as in the exceptions of ``sqlite3``."""
 
 
 class LockTimeout(sqlite3.OperationalError):
     """Other transactions had the lease for longer than ``timeout``. The statement has not run."""
 
     sqlite_errorcode = sqlite3.SQLITE_BUSY
+    """5, the code of SQLite for "database is locked"."""
     sqlite_errorname = "SQLITE_BUSY"
+    """The name of ``sqlite_errorcode``, as in the exceptions of ``sqlite3``."""
 
 
 class Unavailable(sqlite3.OperationalError):
