@@ -17,27 +17,49 @@ class Code(enum.IntEnum):
     """The gRPC status codes."""
 
     OK = 0
+    """The call succeeded. No ``EtcdError`` has this code."""
     CANCELED = 1
+    """The call was canceled, or the server ended a watch."""
     UNKNOWN = 2
+    """The server failed in a way that has no other code. The message or its log has the cause."""
     INVALID_ARGUMENT = 3
+    """The request is malformed or too large, or the user name or password is wrong."""
     DEADLINE_EXCEEDED = 4
+    """No answer arrived within the call's timeout. A write may still be applied."""
     NOT_FOUND = 5
+    """The lease or member does not exist. Reading a missing key is not an error."""
     ALREADY_EXISTS = 6
+    """Not sent by kvstore. A lease, user or role that exists gives ``FAILED_PRECONDITION``."""
     PERMISSION_DENIED = 7
+    """The user's roles do not allow the request."""
     RESOURCE_EXHAUSTED = 8
+    """A limit is reached: for example, the space quota or the size of a message."""
     FAILED_PRECONDITION = 9
+    """The cluster's state does not allow the request: for example, the role does not exist."""
     ABORTED = 10
+    """Not sent by kvstore's gRPC services. A transaction whose condition is false is no error."""
     OUT_OF_RANGE = 11
+    """The revision is compacted or does not exist yet, or a lease's time to live is too long."""
     UNIMPLEMENTED = 12
+    """The server does not have the method, or does not support an option of the request."""
     INTERNAL = 13
+    """A message could not be decoded, or the gRPC stream broke."""
     UNAVAILABLE = 14
+    """The member cannot be reached or cannot serve now, for example because it has no leader."""
     DATA_LOSS = 15
+    """The cluster refuses the request because the alarm ``CORRUPT`` is raised."""
     UNAUTHENTICATED = 16
+    """The authentication token is invalid or has expired."""
 
 
 @attrs.frozen(slots=True)
 class Status:
-    """A gRPC status other than OK; ``apply`` returns one if it refuses a command."""
+    """A gRPC status other than OK; ``apply`` returns one if it refuses a command.
+
+    Args:
+        code: the kind of error. Many errors share a code.
+        message: the text that identifies the error, such as "etcdserver: no leader".
+    """
 
     code: Code
     message: str
@@ -49,6 +71,7 @@ class EtcdError(Exception):
     def __init__(self, status: Status) -> None:
         super().__init__(status.message)
         self.status = status
+        """The code and message of the error."""
 
 
 _invalid = partial(Status, Code.INVALID_ARGUMENT)

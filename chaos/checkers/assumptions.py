@@ -15,7 +15,13 @@ CHECKER: Final = "assumptions"
 
 @attrs.frozen(slots=True)
 class LoadFloor:
-    """Minimum load of a valid run."""
+    """Minimum load of a valid run.
+
+    Args:
+        ok_per_s: successful operations per second, averaged over the whole history.
+        writes: successful writes in the history. A refused compare-and-set does not count.
+        reads: successful reads in the history.
+    """
 
     ok_per_s: float = 10.0
     writes: int = 10

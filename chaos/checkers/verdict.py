@@ -21,9 +21,13 @@ class Verdict(enum.Enum):
     """The result of a check or of a run."""
 
     OK = "ok"
+    """The check decided, and found no violation."""
     VIOLATED = "violated"
+    """The history contradicts a guarantee. The findings have the evidence."""
     UNKNOWN = "unknown"
+    """The check could not decide: evidence is missing, or a search reached its limit."""
     INVALID = "invalid"
+    """The run tested too little, or its history is malformed. It says nothing about the system."""
 
     @property
     def label(self) -> str:
@@ -43,79 +47,155 @@ class Kind(enum.Enum):
     """Kinds of findings; reports show the value."""
 
     STALE_READ = "stale read"
+    """A read missed a change that was acknowledged or read before the read began."""
     WRONG_READ = "read does not match its revision"
+    """A read returned other data than the store had at the read's revision."""
     READ_OF_NOTHING = "read of a value that was never written"
+    """A read returned a value, element or item that no recorded write explains."""
     REVISION_NOT_INCREASING = "revisions of writes do not increase"
+    """A write's revision is not above one that was returned before the write began."""
     DUPLICATE_REVISION = "two writes have the same revision"
+    """A write was acknowledged or read at a revision that belongs to another write."""
     MOVED_WRITE = "acknowledged write was stored at another revision"
+    """The store's log has an acknowledged value at another revision, or under another key."""
     LOST_WRITE = "acknowledged write is lost"
+    """A member's log lacks an acknowledged write, or a counter lacks an acknowledged addition."""
     FAILED_WRITE_APPLIED = "write that was reported as failed was applied"
+    """The value of an operation with the outcome ``FAIL`` was stored or read."""
     CAS_WRONGLY_APPLIED = "compare-and-set was applied although the comparison was false"
+    """A compare-and-set wrote, but the key's modification revision was not the expected one."""
     CAS_WRONGLY_REFUSED = "compare-and-set was refused although the comparison was true"
+    """A compare-and-set did not write, but the key had the expected modification revision."""
     REVISION_GAP = "revisions are missing"
+    """Some revisions belong to no write, not even to one with an unknown outcome."""
     UNEXPLAINED_EVENT = "event of a write that no client sent"
+    """A member's log has a key and value that no operation of the history sent."""
     MEMBERS_DISAGREE = "members store different data"
+    """After the run, members have different logs, or different hashes at the same position."""
     NOT_LINEARIZABLE = "no order of the operations explains their results"
+    """The model gives the recorded results in no order of the calls that real time allows."""
     G0 = "G0: cycle of transactions that overwrite each other"
+    """The order of appends, together with real time, forms a cycle of transactions."""
     G1A = "G1a: a read returned data of an aborted transaction"
+    """A transaction read an element that a failed transaction had appended."""
     G1B = "G1b: a read returned an intermediate state of a transaction"
+    """A transaction read some, but not all, of another transaction's appends to a list."""
     G1C = "G1c: cycle of transactions that read each other's writes"
+    """A cycle in which transactions read other transactions' appends, and no read missed one."""
     G_SINGLE = "G-single: dependency cycle in which one read missed a write"
+    """A cycle with exactly one missed append, as in read skew, a lost update or a stale read."""
     G2 = "G2: dependency cycle in which several reads missed writes"
+    """A cycle with two or more missed appends, as in write skew."""
     INCOMPATIBLE_ORDER = "two reads returned different orders of one list"
+    """A read of a list is not a prefix of the longest read of that list."""
     INTERNAL = "a transaction did not read its own writes"
+    """A read contradicts the earlier reads and appends of its own transaction."""
     DUPLICATE_ELEMENT = "an element occurs twice"
+    """One read of a list or set returned the same element more than once."""
     LOST_ELEMENT = "acknowledged element is lost"
+    """An element was acknowledged or read, and the last reads of the set lack it."""
     WRONG_TOTAL = "the sum of all accounts is wrong"
+    """A read of all accounts has another total than at the start, or a negative balance."""
     APPLIED_TWICE = "a command was applied more than once"
+    """A counter is higher than its additions explain, or one command published two events."""
     RECEIVED_TWICE = "an item was returned twice"
+    """Two pops of a queue returned the same item."""
     LOST_ITEM = "acknowledged item was never returned"
+    """The queue was emptied, and neither a pop nor an unknown outcome explains a missing item."""
     OUT_OF_ORDER = "items are out of order"
+    """A push or pop has an older item than one that had ended before it began."""
     WRONGLY_EMPTY = "the queue was reported as empty although it had an item"
+    """A pop returned nothing, but an acknowledged item was in the queue during the whole pop."""
     WATCH_ORDER = "watch events are out of order"
+    """A watch or subscription received an event after a newer one."""
     WATCH_DUPLICATE = "watch event was sent twice"
+    """One watch or subscription received the same event again."""
     WATCH_SPLIT = "watch events of one revision were sent separately"
+    """The events of one revision arrived in more than one response."""
     WATCH_GAP = "watch event is missing"
+    """A watch or subscription did not receive an event that it had asked for."""
     WATCH_TOO_OLD = "watch event is older than the start of the watch"
+    """A watch received an event from before its start revision."""
     WATCH_FILTER = "watch event was not asked for"
+    """A watch received an event outside its keys, or of a type that it had excluded."""
     WATCH_WRONG_EVENT = "watch event differs from the log"
+    """An event has a value that was not written at its revision or by its command."""
     WATCH_PREVIOUS = "watch event has a wrong version or previous value"
+    """An event's version, creation revision or previous value contradicts the log."""
     WATCH_BOOKMARK = "watch progress was reported too early"
+    """A progress notification arrived before all events up to its revision."""
     WATCH_CANCELED = "watch was cancelled without a reason"
+    """A watch was canceled for a compaction that nobody requested, or that did not affect it."""
     LEASE_EARLY = "a lease expired although it was kept alive"
+    """A key was deleted before the time to live of a grant or renewal of its lease had passed."""
     LEASE_LATE = "a lease did not expire in time"
+    """A read returned a key more than 15 s after its lease should have expired."""
     LEASE_REVIVED = "a lease existed again after it had expired"
+    """A lease was renewed, or its key was read, after that key had been deleted."""
     LEASE_PARTIAL = "keys of one lease were deleted at different revisions"
+    """The end of a lease did not delete all its keys in one revision."""
     TWO_HOLDERS = "a lock has two holders"
+    """A client got a lock while an earlier holder could still rely on its own grant."""
     NOT_THE_HOLDER = "a client wrote without holding the lock"
+    """A write was applied at a revision at which its fencing token was not the holder's."""
     TOKEN_ORDER = "fencing tokens do not increase"
+    """A later holder got no higher token, or a write was applied after one with a higher token."""
     WRONG_LEADER = "an observer read a wrong election winner"
+    """A read returned another winner, or another value, than the election had at its revision."""
     WRONG_REFUSAL = "a request was refused without a reason"
+    """A revision was refused as compacted or as future, and the history shows that it was not."""
     REMOVED_SERVES = "a removed member serves clients"
+    """A member still served clients after its removal from the group."""
     GROUP_DISAGREES = "members have different member lists"
+    """After changes of the group, a member does not list the expected members."""
     MEMBER_LOST = "an added member is missing from the member list"
+    """A list lacks a member whose addition was acknowledged, and that nobody removed."""
     MEMBER_RETURNED = "a removed member is in the member list again"
+    """A list has a member whose removal was acknowledged or seen before the list was read."""
     MEMBER_DEMOTED = "a voting member became a learner"
+    """A list shows a member as a learner after an earlier list showed it as a voter."""
     MEMBER_IDENTITY = "a member has two ids, or an id two members"
+    """The member lists do not pair each ID with exactly one peer URL."""
     UNEXPLAINED_MEMBER = "the member list has a member that was never added"
+    """A list has a member whose addition had failed or was not requested."""
     WRONGLY_PROMOTED = "a learner without the data was promoted"
+    """A learner that was never started became a voter."""
     TWO_LEADERS = "two leaders in one term"
+    """Two members each reported that they were the leader of the same term."""
     NOT_RECOVERED = "the cluster does not serve after the faults ended"
+    """After the last fault, a member did not serve again, or no operation succeeded."""
     UNAVAILABLE = "a healthy member did not serve in time"
+    """A member completed no linearizable read, or no write, within ``available_within_s``."""
     LEASE_NOT_RENEWED = "a living client could not renew its lease"
+    """A member that should serve did not renew a lease within ``available_within_s``."""
     WATCH_STALLED = "a watch neither continued nor ended"
+    """A member did not continue a watch in time, or a hung member kept a silent watch open."""
     CALL_FAILED = "a call or subscription failed in spite of its retries"
+    """A call through a proxy, or a subscription, ended with an error or an unknown outcome."""
     REPORTED_PROBLEM = "a member reports a problem of its state machine"
+    """A member's status lists a problem after the run, such as a mistake found in checking mode."""
     UNDECIDED = "the check could not decide"
+    """Gives the reason for the verdict ``UNKNOWN``. It is not a violation."""
     TOO_LITTLE_LOAD = "too little load to test anything"
+    """Fewer operations succeeded than ``LoadFloor`` or ``min_share`` needs. The run is invalid."""
     TOO_FEW_FAULTS = "too few faults were injected"
+    """Less than ``min_share`` of the planned faults were started. The run is invalid."""
     FAULT_WITHOUT_EFFECT = "a fault had no visible effect"
+    """No effect of a fault was observed, or no fault started at all. The run is invalid."""
     BROKEN_HISTORY = "the history is not well formed"
+    """A process had two operations at once, or a value was written twice. The run is invalid."""
 
 
 @attrs.frozen(slots=True)
 class Finding:
-    """One violation: a text for people, and the ids of the operations that show it."""
+    """One violation: a text for people, and the ids of the operations that show it.
+
+    Args:
+        kind: the rule that was broken. Reports count findings by kind.
+        text: what happened in this case, with the keys, values and members.
+        operations: the ``Operation.id`` of each operation that is evidence; can be empty.
+        revision: the store's revision, or the applied index, at which it happened; None if unknown.
+    """
 
     kind: Kind
     text: str
@@ -125,7 +205,12 @@ class Finding:
 
 @attrs.frozen(slots=True)
 class CheckResult:
-    """Result of one checker: ``counts`` has all findings, ``findings`` the first of each kind."""
+    """Result of one checker: ``counts`` has all findings, ``findings`` the first of each kind.
+
+    Args:
+        checker: its name in reports, such as "durability".
+        verdict: of this checker alone; ``Report.verdict`` combines all checkers.
+    """
 
     checker: str
     verdict: Verdict
@@ -138,6 +223,7 @@ class Findings:
 
     def __init__(self) -> None:
         self.counts: Counter[Kind] = Counter()
+        """The number of calls of ``add`` by kind, including findings that were not kept."""
         self._kept: list[Finding] = []
 
     def add(

@@ -53,8 +53,11 @@ class Outcome(enum.Enum):
     """Outcome of an operation. The values are the types of its last line."""
 
     OK = "ok"
+    """The system answered. The answer can be negative, such as a refused compare-and-set."""
     FAIL = "fail"
+    """The operation certainly had no effect. A read without an answer also has this outcome."""
     UNKNOWN = "info"
+    """No answer says what happened. The operation may take effect at any later time, or never."""
 
 
 @attrs.define(slots=True)
@@ -65,16 +68,19 @@ class Operation:
         id: line number of the invocation.
         process: client process; it has one operation at a time, and ends after an unknown outcome.
         f: name of the operation; only those in ``READS`` never write.
+        key: key that the operation uses; empty if it has none.
         start: when the request was sent (ns).
         value: value that a put or cas writes, unique in the history.
         expected: modification revision that a cas compares with (0: key absent).
         expected_value: value that a cas compares with, for stores without revisions.
         end: when the answer arrived; None if the outcome is unknown.
+        outcome: ``UNKNOWN`` until the operation is completed.
         revision: the store's revision in the answer; for a write, its own revision.
         seen: value that a get or a refused cas returned; None if the key was absent.
         seen_revision: modification revision of ``seen``; 0 if the key was absent.
         applied: whether a cas wrote.
         node: member that the request was sent to.
+        error: text of the error that the client got; empty if there was none.
         input: request, as a JSON value.
         output: answer, as a JSON value.
     """
@@ -292,6 +298,16 @@ class History:
 
     ``watches`` has the events that each member returned after the run, and ``REFERENCE``;
     ``administered`` has the compactions that were not requested by clients.
+
+    Args:
+        header: the first line of the file, with the run's target, workload, seed and plan.
+        operations: those of all clients, in the order in which they started.
+        faults: the start, effect and end of each fault, in the order of the file.
+        statuses: the observed changes of each member's role or term.
+        watchers: the clients' watches with their responses, by ``Watcher.id``.
+        states: the hash of each member's state after the run.
+        footer: the last line, with the number of operations by outcome; empty if the run broke off.
+        availability: how soon members served during and after faults; empty if that was unchecked.
     """
 
     header: dict[str, Any] = attrs.field(factory=dict)

@@ -24,13 +24,20 @@ from chaos.workloads.registry import find_workload
 
 @attrs.frozen(slots=True)
 class Report:
-    """The results of all checkers of one history."""
+    """The results of all checkers of one history.
+
+    Args:
+        verdict: the most severe verdict of ``results``, in the order violated, invalid, unknown,
+            ok.
+        results: one result for each checker that ran.
+    """
 
     verdict: Verdict
     results: tuple[CheckResult, ...]
 
     @property
     def counts(self) -> Counter[Kind]:
+        """The number of findings of each kind, summed over all checkers."""
         total: Counter[Kind] = Counter()
         for result in self.results:
             total.update(result.counts)
@@ -44,6 +51,7 @@ class Report:
 
     @property
     def findings(self) -> list[Finding]:
+        """The findings that the checkers kept. ``counts`` also includes those they dropped."""
         return [finding for result in self.results for finding in result.findings]
 
     @property
@@ -52,6 +60,7 @@ class Report:
         return self.counts[Kind.LOST_WRITE]
 
     def as_json(self) -> dict[str, Any]:
+        """Return the verdicts, counts and findings as JSON values; enums become their values."""
         return {
             "verdict": self.verdict.value,
             "lost_writes": self.lost_writes,

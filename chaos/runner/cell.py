@@ -54,8 +54,12 @@ class CellOptions:
     """Options of one cell.
 
     Args:
+        target: the server to test.
         faults: names of packages (``chaos.nemesis.packages``), which alternate; none for a control.
         seconds: minimum duration of the load.
+        seed: decides the plan of faults and the clients' random choices.
+        cluster: number of members, their timing, and the proxy server.
+        workload: name of an included workload, or "module:Workload".
         load: number and rate of the clients; None for the workload's defaults.
         model: "module:Model" of a workload that is checked with a model.
         floor: minimum load of a valid cell; None for the workload's default.
@@ -81,12 +85,14 @@ class CellOptions:
 
     @property
     def name(self) -> str:
+        """The names in ``faults`` joined by "+"; "plan" with ``given_plan``; else "control"."""
         if self.given_plan is not None:
             return "plan"
         return "+".join(self.faults) or "control"
 
     @property
     def is_control(self) -> bool:
+        """Whether the cell runs without faults: it has neither ``faults`` nor ``given_plan``."""
         return not self.faults and self.given_plan is None
 
     def plan(self) -> Plan:
@@ -149,7 +155,17 @@ def run_command(options: CellOptions, faults: str) -> str:
 
 @attrs.frozen(slots=True)
 class CellResult:
-    """Result of one cell: ``operations`` by outcome, findings that were (un)expected by kind."""
+    """Result of one cell: ``operations`` by outcome, findings that were (un)expected by kind.
+
+    Args:
+        name: the cell's ``CellOptions.name``.
+        report: the results of all checkers.
+        history_path: the history file, which ``read_history`` reads.
+        seconds: duration of the whole cell, including the start of the cluster and the checks.
+        expected: number of violations that a lost write can cause, if the cell had a fault that the
+            engine does not claim to survive.
+        unexpected: number of all other violations.
+    """
 
     name: str
     report: Report
@@ -161,9 +177,11 @@ class CellResult:
 
     @property
     def verdict(self) -> Verdict:
+        """The verdict of ``report``. It is ``VIOLATED`` also if all violations were expected."""
         return self.report.verdict
 
     def as_json(self) -> dict[str, Any]:
+        """Return the fields of ``Report.as_json`` and those of this result, as JSON values."""
         return {
             "cell": self.name,
             **self.report.as_json(),

@@ -63,6 +63,7 @@ class WorkloadOptions:
         keys: number of registers, lists, ...; few, so that operations conflict.
         rate: maximum operations per second of all clients.
         hop: probability that a client switches to another member after an operation.
+        timeout_s: how long a client waits for the answer to one request.
     """
 
     clients: int = 6
@@ -94,6 +95,9 @@ class Process(Generic[C]):
 
     Args:
         slot: number of the client, from 0; it stays when an unknown outcome ends the process.
+        rng: the source of this client's random choices, so that a seed repeats them.
+        member: name of the member that gets the next request; ``hop`` changes it.
+        timeout_s: how long to wait for the answer to one request.
     """
 
     def __init__(
@@ -108,6 +112,7 @@ class Process(Generic[C]):
         self.failed = False
         """Whether the last operation did not succeed."""
         self.number = workload.new_process()
+        """The ``Operation.process`` of its operations. It changes after an unknown outcome."""
         self._workload = workload
         self._clients: dict[str, C] = {}
         self._written = itertools.count(1)
@@ -178,6 +183,7 @@ class Process(Generic[C]):
         return operation
 
     async def close(self) -> None:
+        """Close the connections to all members. The workload calls it when the client ends."""
         for client in self._clients.values():
             await self._workload.disconnect(client)
         self._clients.clear()
@@ -213,8 +219,11 @@ class Workload(abc.ABC, Generic[C]):
 
     def __init__(self, setting: Setting) -> None:
         self.setting = setting
+        """The members' addresses, the recorder of the history, and the run's random generator."""
         self.options = setting.options
+        """The load of this run: ``defaults``, unless the run sets another."""
         self.stopping = asyncio.Event()
+        """Set by ``stop``. A helper must end when it is set."""
         self._processes = itertools.count()
         self._seeds = [setting.rng.randrange(2**63) for _ in range(setting.options.clients)]
 
@@ -271,6 +280,7 @@ class Workload(abc.ABC, Generic[C]):
     # Running the clients.
 
     def new_process(self) -> int:
+        """Return a process number that this run has not used yet."""
         return next(self._processes)
 
     def stop(self) -> None:

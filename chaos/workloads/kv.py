@@ -31,6 +31,7 @@ EVIDENCE_CALL_S: Final = 5.0
 POLL_S: Final = 0.05
 
 KvProcess = Process[AsyncClient]
+"""A ``Process`` of a ``KvWorkload``. Its ``client`` is a ``kvstore.client.AsyncClient``."""
 
 
 class KvWorkload(Workload[AsyncClient]):

@@ -30,6 +30,7 @@ HASH_CALL_S: Final = 5.0
 POLL_S: Final = 0.05
 
 MachineProcess = Process[Client]
+"""A ``Process`` of a ``MachineWorkload``. Its ``client`` is a ``consensus.client.Client``."""
 
 
 class MachineWorkload(Workload[Client]):

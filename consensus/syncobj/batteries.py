@@ -36,22 +36,27 @@ class ReplCounter(SyncObjConsumer):
         self.__counter = 0
 
     def get(self) -> int:
+        """Return this node's value, which may be stale. A new counter is 0."""
         return self.__counter
 
     @replicated
     def set(self, newValue: int) -> int:
+        """Replace the value; return ``newValue``."""
         return self.__store(newValue)
 
     @replicated
     def add(self, value: int) -> int:
+        """Add ``value``; return the new value."""
         return self.__store(self.__counter + value)
 
     @replicated
     def sub(self, value: int) -> int:
+        """Subtract ``value``; return the new value, which can be negative."""
         return self.__store(self.__counter - value)
 
     @replicated
     def inc(self) -> int:
+        """Add 1; return the new value."""
         return self.__store(self.__counter + 1)
 
     def __store(self, value: int) -> int:
@@ -87,22 +92,27 @@ class ReplList(_Collection):
         return self.__data
 
     def get(self, position: int | slice) -> Any:
+        """Return an item or a slice of this node's copy, like ``self[position]``."""
         return self.__data[position]
 
     __getitem__ = get
 
     def index(self, element: Any) -> int:
+        """Return the first position of ``element`` in this node's copy, or raise ``ValueError``."""
         return self.__data.index(element)
 
     def count(self, element: Any) -> int:
+        """Return how many items of this node's copy equal ``element``."""
         return self.__data.count(element)
 
     @replicated
     def reset(self, newData: list[Any]) -> None:
+        """Replace all items. Raises ``TypeError`` if ``newData`` is not a ``list``."""
         self.__data = _checked(newData, list)
 
     @replicated
     def set(self, position: int, newValue: Any) -> None:
+        """Replace the item at ``position``. Raises ``IndexError`` if there is none."""
         self.__data[position] = newValue
 
     @replicated(ver=1)
@@ -111,27 +121,33 @@ class ReplList(_Collection):
 
     @replicated
     def append(self, item: Any) -> None:
+        """Add an item at the end."""
         self.__data.append(item)
 
     @replicated
     def extend(self, other: Iterable[Any]) -> None:
+        """Add items at the end. The items of a set get the same order on all nodes."""
         is_set = isinstance(other, set | frozenset)
         self.__data += sorted(other, key=_sort_key) if is_set else other
 
     @replicated
     def insert(self, position: int, element: Any) -> None:
+        """Insert ``element`` before the item at ``position``."""
         self.__data.insert(position, element)
 
     @replicated
     def remove(self, element: Any) -> None:
+        """Remove the first item that equals ``element``. Raises ``ValueError`` if there is none."""
         self.__data.remove(element)
 
     @replicated
     def pop(self, position: int | None = None) -> Any:
+        """Remove and return the item at ``position``, or the last. Raises ``IndexError``."""
         return self.__data.pop(-1 if position is None else position)
 
     @replicated
     def sort(self, reverse: bool = False) -> None:
+        """Sort the items in place; in descending order with ``reverse``."""
         self.__data.sort(reverse=reverse)
 
 
@@ -149,23 +165,29 @@ class ReplDict(_Collection):
         return self.__data[key]
 
     def get(self, key: Any, default: Any = None) -> Any:
+        """Return the value of ``key`` in this node's copy; ``default`` if the key is missing."""
         return self.__data.get(key, default)
 
     def keys(self) -> KeysView[Any]:
+        """Return a view of this node's keys. It changes when the node applies calls."""
         return self.__data.keys()
 
     def values(self) -> ValuesView[Any]:
+        """Return a view of this node's values. It changes when the node applies calls."""
         return self.__data.values()
 
     def items(self) -> ItemsView[Any, Any]:
+        """Return a view of this node's (key, value) pairs. It changes when calls are applied."""
         return self.__data.items()
 
     @replicated
     def reset(self, newData: dict[Any, Any]) -> None:
+        """Replace all items. Raises ``TypeError`` if ``newData`` is not a ``dict``."""
         self.__data = _checked(newData, dict)
 
     @replicated
     def set(self, key: Any, value: Any) -> None:
+        """Store a value. Unlike ``self[key] = value``, it accepts ``sync`` and ``callback``."""
         self.__data[key] = value
 
     @replicated
@@ -174,18 +196,22 @@ class ReplDict(_Collection):
 
     @replicated
     def setdefault(self, key: Any, default: Any) -> Any:
+        """Store ``default`` if ``key`` is missing; return the key's value."""
         return self.__data.setdefault(key, default)
 
     @replicated
     def update(self, other: Any) -> None:
+        """Store all items of a mapping, or of a list of (key, value) pairs, in one call."""
         self.__data.update(other)
 
     @replicated
     def pop(self, key: Any, default: Any = None) -> Any:
+        """Remove ``key`` and return its value; ``default`` if the key is missing."""
         return self.__data.pop(key, default)
 
     @replicated
     def clear(self) -> None:
+        """Remove all keys."""
         self.__data.clear()
 
 
@@ -201,22 +227,27 @@ class ReplSet(_Collection):
 
     @replicated
     def reset(self, newData: set[Any]) -> None:
+        """Replace all items. Raises ``TypeError`` if ``newData`` is not a ``set``."""
         self.__data = _checked(newData, set)
 
     @replicated
     def add(self, item: Any) -> None:
+        """Add an item, unless the set has an equal one."""
         self.__data.add(item)
 
     @replicated
     def update(self, other: Iterable[Any]) -> None:
+        """Add all items of ``other`` in one call."""
         self.__data.update(other)
 
     @replicated
     def remove(self, item: Any) -> None:
+        """Remove an item. Raises ``KeyError`` if it is missing."""
         self.__data.remove(item)
 
     @replicated
     def discard(self, item: Any) -> None:
+        """Remove an item. Does nothing if it is missing."""
         self.__data.discard(item)
 
     @replicated
@@ -230,6 +261,7 @@ class ReplSet(_Collection):
 
     @replicated
     def clear(self) -> None:
+        """Remove all items."""
         self.__data.clear()
 
 
@@ -240,9 +272,11 @@ class _Queue(SyncObjConsumer):
         raise NotImplementedError
 
     def qsize(self) -> int:
+        """Return the number of items in this node's copy."""
         return len(self)
 
     def empty(self) -> bool:
+        """Whether this node's copy has no items."""
         return not len(self)
 
 
@@ -258,6 +292,7 @@ class ReplQueue(_Queue):
         return len(self.__data)
 
     def full(self) -> bool:
+        """Whether this node's copy has ``maxsize`` items; always False without a limit."""
         return 0 < self.__maxsize <= len(self)
 
     @replicated
@@ -286,6 +321,7 @@ class ReplPriorityQueue(_Queue):
         return len(self.__data)
 
     def full(self) -> bool:
+        """Whether this node's copy has ``maxsize`` items; always False without a limit."""
         return 0 < self.__maxsize <= len(self)
 
     @replicated

@@ -20,6 +20,7 @@ class FAIL_REASON:
     """Outcomes of a call."""
 
     SUCCESS: Final = 0
+    """The call was applied, or the request was carried out."""
     QUEUE_FULL: Final = 1
     """Not applied: ``commandsQueueSize`` calls are waiting."""
     MISSING_LEADER: Final = 2
@@ -40,17 +41,24 @@ class SERIALIZER_STATE:
     """Results of ``SyncObjConf.serializeChecker``."""
 
     NOT_SERIALIZING: Final = 0
+    """No snapshot is being written. After a call of ``serializer`` it counts as ``FAILED``."""
     SERIALIZING: Final = 1
+    """The file is not complete yet. The node asks again."""
     SUCCESS: Final = 2
+    """The file is complete. The node reads it as its snapshot."""
     FAILED: Final = 3
+    """The file could not be written. The node does not use it."""
 
 
 class _RAFT_STATE:
     """Roles, as ``getStatus`` and ``onStateChanged`` report them."""
 
     FOLLOWER: Final = 0
+    """The node neither leads nor asks for votes. A read-only node always has this role."""
     CANDIDATE: Final = 1
+    """The member asks for votes, or asks whether it would get them."""
     LEADER: Final = 2
+    """The member has won an election, and decides the order of calls."""
 
 
 _POSITIVE: Final = (
@@ -71,51 +79,152 @@ class SyncObjConf:
     """Settings of a ``SyncObj``, with times in seconds. docs/PYSYNCOBJ.md describes each."""
 
     password: str | bytes | None = None
+    """The secret with which nodes authenticate each other and encrypt their traffic.
+
+    Use the same long random password on all nodes. It needs the package ``cryptography``. Without a
+    password or TLS contexts, only loopback addresses are allowed.
+    """
     tlsServerContext: ssl.SSLContext | None = None
+    """The TLS context for incoming connections, instead of ``password``.
+
+    It needs a certificate and ``CERT_REQUIRED``. A read-only node does not need this context.
+    """
     tlsClientContext: ssl.SSLContext | None = None
+    """The TLS context for outgoing connections, with a certificate and ``CERT_REQUIRED``."""
 
     autoTick: bool = True
+    """Whether the node runs in its own thread. If False, call ``SyncObj.doTick`` regularly."""
     autoTickPeriod: float = 0.05
+    """The longest time for which the node's thread waits in one tick. A call ends the wait."""
     commandsQueueSize: int = 100_000
+    """How many calls may wait to be sent; 0 for no limit. More calls fail with ``QUEUE_FULL``."""
     commandsWaitLeader: bool = True
+    """Whether calls wait while no leader is known.
+
+    If False, they fail with ``MISSING_LEADER``, or with ``LEADER_CHANGED`` if they were sent.
+    """
     dynamicMembershipChange: bool = False
+    """Whether members can be added and removed while the cluster runs.
+
+    If True, a restarted member takes the members from its log. If False, it takes them from the
+    arguments of ``SyncObj``.
+    """
 
     raftMinTimeout: float = 0.4
+    """The least time without a message from the leader before a member starts an election.
+
+    The member waits for T to 2T, where T is a third of ``raftMinTimeout + raftMaxTimeout`` and at
+    least ``raftMinTimeout``. It does not wait that long if the leader's connection ends. The value
+    must be above ``3 * appendEntriesPeriod``.
+    """
     raftMaxTimeout: float = 1.4
+    """Sets the election timeout together with ``raftMinTimeout``, and must be above it.
+
+    It is also the least time after which an unanswered call is sent again to the same leader.
+    """
     appendEntriesPeriod: float = 0.1
+    """The time between the leader's heartbeats. Calls do not wait for a heartbeat.
+
+    A fifth of the election timeout is used if that is shorter.
+    """
     leaderFallbackTimeout: float = 30.0
+    """How long a leader keeps its role without answers from a majority.
+
+    Two election timeouts are used if that is longer.
+    """
 
     bindAddress: str | None = None
+    """The "host:port" to listen on.
+
+    With None, a member listens on its own address if that is a loopback address, and otherwise on
+    its port of all IPv4 interfaces.
+    """
     bindRetryTime: float = 1.0
+    """The time between attempts to open the port."""
     maxBindRetries: int = 0
+    """The number of failed attempts to open the port after which the node stops; 0 for no limit."""
     connectionTimeout: float = 3.5
+    """How long sent data may stay unacknowledged before the connection is closed.
+
+    It also limits connecting, and must be at least ``raftMaxTimeout``.
+    """
     tcp_keepalive: tuple[int, int, int] | None = (16, 3, 5)
+    """TCP keepalive: idle seconds, seconds between probes, number of probes. None turns it off."""
     preferredAddrType: str | None = "ipv4"
+    """"ipv4" or "ipv6", for a host name that has both kinds of address; None for no preference.
+
+    All nodes of a process share one resolver. The node that was created last sets this value,
+    ``dnsCacheTime`` and ``dnsFailCacheTime`` for all of them.
+    """
     dnsCacheTime: float = 600.0
+    """How long a host name is cached. It is looked up sooner if connecting to the host fails."""
     dnsFailCacheTime: float = 30.0
+    """How long a host name that could not be resolved is not looked up again."""
 
     journalFile: str | os.PathLike[str] | None = None
+    """The member keeps its log and snapshots in the directory with this path plus ".raft".
+
+    Without this setting and ``fullDumpFile``, the member starts empty each time.
+    """
     fullDumpFile: str | os.PathLike[str] | None = None
+    """The file for ``serializer`` and ``deserializer``. Without them it is not written.
+
+    If ``journalFile`` is None, this path plus ".raft" is the member's directory.
+    """
     logCompactionMinEntries: int = 5000
+    """The number of calls after which a member writes a snapshot and compacts its log.
+
+    After each snapshot the member pauses for ten times as long as the snapshot took.
+    """
     logCompactionMinTime: float = 300
+    """The time after which a member writes a snapshot, if it has applied a call since the last."""
     logCompactionSplit: bool = False
+    """Whether members take turns to write snapshots.
+
+    Each member then begins a snapshot only in its own part of every ``logCompactionMinTime``, by
+    the wall clock.
+    """
     useFork: bool = True
+    """Whether a child process pickles a state of about 2 MiB or more, while the node continues."""
     serializer: Callable[[str, Any], object] | None = None
+    """``serializer(path, data)`` writes the state to a file, instead of the node pickling it.
+
+    The file must exist when the function returns. ``data`` is a tuple to store with the state. The
+    setting needs ``deserializer`` and ``fullDumpFile``.
+    """
     serializeChecker: Callable[[], int] | None = None
+    """Returns the ``SERIALIZER_STATE`` of a ``serializer`` that writes in the background.
+
+    With None, the file must be complete when ``serializer`` returns.
+    """
     deserializer: Callable[[str], Any] | None = None
+    """``deserializer(path)`` loads the state from a file of ``serializer``.
+
+    It returns the ``data`` that was stored with the state.
+    """
 
     onReady: Callable[[], object] | None = None
+    """Called in a tick when ``SyncObj.isReady`` becomes true."""
     onStateChanged: Callable[[int, int], object] | None = None
+    """Called with the old and the new role of this node, as values of ``_RAFT_STATE``."""
     onCodeVersionChanged: Callable[[int, int], object] | None = None
+    """Called with the old and the new code version, also when a restart restores the version."""
 
     # Accepted, and not needed by the native engine.
     appendEntriesUseBatch: bool = True
+    """No effect. A call is sent at once, and calls made meanwhile form the next batch."""
     appendEntriesBatchSizeBytes: int = 2**16
+    """No effect. The node chooses the size of batches."""
     logCompactionBatchSize: int = 2**16
+    """No effect. The node chooses the size of the parts in which it sends a snapshot."""
     connectionRetryTime: float = 5.0
+    """No effect. A node tries to connect again within a second."""
     sendBufferSize: int = 2**16
+    """No effect. The kernel sizes the send buffers."""
     recvBufferSize: int = 2**16
+    """No effect. The kernel sizes the receive buffers."""
     pollerType: str = "auto"
+    """No effect. Nodes use epoll."""
 
     def __init__(self, **kwargs: Any) -> None:
         for name in SyncObjConf.__annotations__:

@@ -213,6 +213,7 @@ class SyncObj:
         self.__tickCallbacks.append(callback)
 
     def removeOnTickCallback(self, callback: Callable[[], object]) -> None:
+        """Undo one ``addOnTickCallback``. Does nothing if the function was not added."""
         with contextlib.suppress(ValueError):
             self.__tickCallbacks.remove(callback)
 
@@ -273,6 +274,7 @@ class SyncObj:
             self.__thread.join()
 
     def tick_thread_alive(self) -> bool:
+        """Whether the node's own thread is running; always False with ``autoTick=False``."""
         return self.__thread is not None and self.__thread.is_alive()
 
     def __onStopped(self) -> None:
@@ -353,14 +355,17 @@ class SyncObj:
 
     @property
     def conf(self) -> SyncObjConf:
+        """The settings that the node was created with."""
         return self.__conf
 
     @property
     def selfNode(self) -> TCPNode | None:
+        """This node; None if it is read-only."""
         return self.__selfNode
 
     @property
     def otherNodes(self) -> set[TCPNode]:
+        """The other members, as this node currently knows them."""
         return set(map(self.__node, self.__replica.view.others))
 
     @property
@@ -380,6 +385,7 @@ class SyncObj:
 
     @property
     def raftCurrentTerm(self) -> int:
+        """The latest Raft term that this node knows. Each election starts a higher term."""
         return self.__replica.view.term
 
     @property
@@ -389,6 +395,7 @@ class SyncObj:
         return 2 * (len(view.connected) + own) > len(view.others) + own
 
     def isNodeConnected(self, node: Node | str) -> bool:
+        """Whether this node has an open connection to a member or to a read-only node."""
         view = self.__replica.view
         return str(node) in view.connected or str(node) in view.readers
 

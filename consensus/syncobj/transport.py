@@ -19,8 +19,11 @@ class CONNECTION_STATE:
     """States of a connection, as ``SyncObj.getStatus`` reports them."""
 
     DISCONNECTED: Final = 0
+    """There is no connection to the node, or it is still being opened."""
     CONNECTING: Final = 1
+    """Never reported: a connection is ``DISCONNECTED`` until it is open."""
     CONNECTED: Final = 2
+    """The connection is open."""
 
 
 class TransportNotReadyError(Exception):

@@ -19,7 +19,8 @@ class Tls:
 
     Args:
         ca_file: certificates to trust; None trusts those of the system.
-        cert_file, key_file: the client's own certificate and key, given together.
+        cert_file: the client's own certificate, for a server that asks for one.
+        key_file: the private key of ``cert_file``. Give both or neither.
         server_name: the name that the server's certificate must carry, if not the endpoint's host.
         ca_pem: certificates to trust, as PEM bytes, instead of ``ca_file``.
         skip_verify: accept any certificate of the server; for tests.

@@ -48,6 +48,7 @@ class AsyncClient(RecipeCalls, MaintenanceCalls, AuthCalls):
             user=user,
             password=password,
         )
+        """The ``Connection`` that all calls use. It can send requests that have no method here."""
 
     async def __aenter__(self) -> Self:
         return self

@@ -72,6 +72,7 @@ class WatchCanceled(EtcdError):
     def __init__(self, reason: str) -> None:
         super().__init__(Status(Code.CANCELED, f"watch canceled by the server: {reason}"))
         self.reason = reason
+        """The server's explanation, such as a missing permission."""
 
 
 class LeaseLost(EtcdError):
@@ -81,6 +82,7 @@ class LeaseLost(EtcdError):
         why = f": {reason}" if reason else ""
         super().__init__(Status(LEASE_NOT_FOUND.code, f"lease {lease_id:016x} is lost{why}"))
         self.lease_id = lease_id
+        """The ID of the lost lease. The message shows it in hexadecimal."""
 
 
 class SnapshotDamaged(Exception):

@@ -25,18 +25,29 @@ class SortTarget(enum.Enum):
     """The sort key of a range."""
 
     KEY = pb.RangeRequest.KEY
+    """The bytes of the key."""
     VERSION = pb.RangeRequest.VERSION
+    """The number of changes since the key was created."""
     CREATE = pb.RangeRequest.CREATE
+    """The revision at which the key was created."""
     MOD = pb.RangeRequest.MOD
+    """The revision of the key's last change."""
     VALUE = pb.RangeRequest.VALUE
+    """The bytes of the value."""
 
 
 class SortOrder(enum.Enum):
     """The sort order of a range. NONE means by key, or ascending if a target is given."""
 
     NONE = pb.RangeRequest.NONE
+    """Ascending. With a ``limit`` the server may sort only the first keys of the range.
+
+    Use ``ASCEND`` to get the lowest of the whole range by another target than the key.
+    """
     ASCEND = pb.RangeRequest.ASCEND
+    """The lowest first. The range is sorted before ``limit`` applies."""
     DESCEND = pb.RangeRequest.DESCEND
+    """The highest first. The range is sorted before ``limit`` applies."""
 
 
 class KVCalls:

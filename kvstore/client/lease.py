@@ -26,6 +26,7 @@ from kvstore.errors import LEASE_EXISTS, EtcdError
 from kvstore.pb import etcdserverpb_pb2 as pb
 
 RENEWALS_PER_TTL = 3
+"""How often a ``Lease`` is renewed within its time to live."""
 RETRY_S: Final = 0.2
 """The pause before another attempt, where no endpoint answered."""
 REVOKE_TIMEOUT_S: Final = 1.0
@@ -43,6 +44,7 @@ class LeaseCalls:
     """The calls of the Lease service. All raise the errors of ``Connection.call``."""
 
     connection: Connection
+    """Sends the calls. The client class sets it."""
 
     async def lease_grant(
         self, ttl_s: int, lease_id: int = 0, *, timeout_s: float | None = None
@@ -95,6 +97,7 @@ class Lease:
     def __init__(self, calls: LeaseCalls, ttl_s: int) -> None:
         self._calls = calls
         self.ttl_s = ttl_s
+        """The time to live in seconds: as requested, and as granted once the block is entered."""
         self._id = 0
         self._expires_at = 0.0
         self._process_id = 0
@@ -130,6 +133,7 @@ class Lease:
         await self._lost.wait()
 
     async def __aenter__(self) -> Self:
+        """Grant the lease, and start to renew it."""
         sent_at = now()
         # With an ID of its own the request can be repeated at another member.
         lease_id = secrets.randbits(62) + 1
@@ -148,6 +152,7 @@ class Lease:
         return self
 
     async def __aexit__(self, *_: object) -> None:
+        """Stop the renewals and revoke the lease. If that fails, the lease expires by itself."""
         if self._process_id != os.getpid():
             return
         timeout_s = REVOKE_TIMEOUT_S if self.is_lost else None

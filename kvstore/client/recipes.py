@@ -81,7 +81,9 @@ class Candidacy:
         self._lease = Lease(calls, ttl_s)
         self._released = False
         self.key = b""
+        """This contender's key, ``<name>/<lease ID in hex>``; empty before the block is entered."""
         self.fencing_token = 0
+        """The create revision of ``key``, higher for each new holder; 0 until it is acquired."""
 
     @property
     def lease(self) -> Lease:

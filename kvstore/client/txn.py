@@ -105,7 +105,12 @@ def lease(key: Text, range_end: Text | None = None, *, prefix: bool = False) -> 
 
 @attrs.frozen(slots=True)
 class Put:
-    """Put ``value`` at ``key``."""
+    """Put ``value`` at ``key``.
+
+    Args:
+        lease: ID of the lease to attach the key to; 0 detaches it.
+        prev_kv: return the key as it was before, in ``PutResult.prev_kv``.
+    """
 
     key: Text
     value: Text = b""
@@ -126,7 +131,13 @@ class Put:
 
 @attrs.frozen(slots=True)
 class Get:
-    """Read ``key``, or a range."""
+    """Read ``key``, or a range.
+
+    Args:
+        range_end: read all keys from ``key`` up to this key, which is excluded.
+        prefix: read all keys that start with ``key``. It cannot be combined with ``range_end``.
+        limit: the most keys to return; 0 for all.
+    """
 
     key: Text
     range_end: Text | None = None
@@ -141,7 +152,13 @@ class Get:
 
 @attrs.frozen(slots=True)
 class Delete:
-    """Delete ``key``, or a range."""
+    """Delete ``key``, or a range.
+
+    Args:
+        range_end: delete all keys from ``key`` up to this key, which is excluded.
+        prefix: delete all keys that start with ``key``. It cannot be combined with ``range_end``.
+        prev_kv: return the deleted keys, in ``DeleteResult.prev_kvs``.
+    """
 
     key: Text
     range_end: Text | None = None
@@ -190,7 +207,13 @@ Op = Put | Get | Delete | Txn
 
 @attrs.frozen(slots=True)
 class TxnResult:
-    """The result: whether the conditions were true, and the results of the operations."""
+    """The result: whether the conditions were true, and the results of the operations.
+
+    Args:
+        header: its ``revision`` is that of the transaction's writes, if it changed a key.
+        succeeded: True if ``then`` ran, False if ``otherwise`` ran.
+        responses: one result for each operation of the branch that ran, in the same order.
+    """
 
     header: Header
     succeeded: bool

@@ -33,6 +33,10 @@ _RECONNECT: Final = frozenset({Code.UNAVAILABLE, Code.INTERNAL, Code.CANCELED, C
 class WatchBatch:
     """A response of a watch. Without events it is a progress notification: all changes up to
     ``header.revision`` have been delivered.
+
+    Args:
+        header: the member that sent the response, and its revision.
+        events: the changes, in the order of their revisions.
     """
 
     header: Header

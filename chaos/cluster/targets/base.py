@@ -118,12 +118,13 @@ class Target(abc.ABC):
     """A kind of server that can be tested."""
 
     name: str
-    """Value of ``chaos run --target``."""
+    """Its name in histories. For kvstore and etcd, it is the value of ``chaos run --target``."""
 
     engine: str
     """Replication engine, a key of ``chaos.checkers.expectations.DECLARATIONS``."""
 
     api: Api = Api.KV
+    """The API that its members serve. Only workloads with the same ``api`` can run on it."""
 
     machine: str = ""
     """State machine that it serves, "module:Machine", for ``Api.MACHINE``."""
@@ -139,6 +140,7 @@ class Target(abc.ABC):
         return {}
 
     words = property(lambda self: self.run_options)  # its former name
+    """The same as ``run_options``."""
 
     @property
     def provides(self) -> frozenset[Feature]:
@@ -186,6 +188,7 @@ class Target(abc.ABC):
         """Return the command that starts or restarts a member."""
 
     def version(self) -> str:
+        """Return the server's version, for the header of the history."""
         return __version__
 
     def server_options(self, member: str, layout: Layout) -> tuple[str, ...]:

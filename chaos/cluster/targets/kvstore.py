@@ -24,6 +24,7 @@ class KvstoreTarget(Target):
     """Members are ``python -m kvstore.cli.server --engine ENGINE``.
 
     Args:
+        engine: the replication engine, "native" or "pysyncobj".
         workers: number of worker processes of each member.
         program: the ``kvstore`` command of another installation, to run instead.
     """

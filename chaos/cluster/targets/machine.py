@@ -107,6 +107,7 @@ class MachineTarget(Target):
 
     Args:
         machine: "module:Machine", as ``raftyard serve`` takes it.
+        engine: the replication engine, "native" or "pysyncobj".
     """
 
     name = "machine"
