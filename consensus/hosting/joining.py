@@ -9,6 +9,7 @@ from typing import Final
 
 from consensus import errors
 from consensus.engines.native import NativeEngine
+from consensus.engines.native.startup.bootstrap import store_directory_ids
 from consensus.failures import messages
 from consensus.failures.resolver import QUESTION
 from consensus.hosting.engines import peer_tls
@@ -16,8 +17,8 @@ from consensus.node.node import Node
 from consensus.runtime.addresses import split_address
 from consensus.runtime.sockets import UNSPECIFIED
 from consensus.settings import MemberSettings
-from consensus.transport.handshake import OtherCluster, ask_members
-from consensus.types import AddMember, Member, PromoteMember
+from consensus.transport.handshake import Description, OtherCluster, describe_group
+from consensus.types import AddMember, PromoteMember
 
 FIND_TIMEOUT_S: Final = 30.0
 ASK_TIMEOUT_S: Final = 3.0
@@ -26,14 +27,17 @@ FOLLOW_INTERVAL_S: Final = 1.0
 NOT_JOINED: Final = "this member has not joined the group yet"
 
 
-async def ask(settings: MemberSettings, address: str, cluster: str) -> tuple[Member, ...]:
-    """Return the members that the one at ``address`` knows; raise ``OSError``."""
+async def ask(settings: MemberSettings, address: str, cluster: str) -> Description:
+    """Return what the member at ``address`` knows of its group; raise ``OSError``."""
     address = (settings.options.get("dial") or {}).get(address, address)
-    return await ask_members(address, cluster, ASK_TIMEOUT_S, peer_tls(settings)["tls_client"])
+    return await describe_group(address, cluster, ASK_TIMEOUT_S, peer_tls(settings)["tls_client"])
 
 
 async def find_group(settings: MemberSettings, cluster: str) -> tuple[str, dict[str, str]]:
     """Return the name and the members of the group at the address ``settings.join``.
+
+    It stores the ids of their data directories. A founder that has lost its directory may lead a
+    second group at its old address, and would otherwise add this member to that group.
 
     Raises:
         ConfigError: no member answers in time, or this member's name or address is in use.
@@ -50,7 +54,8 @@ async def find_group(settings: MemberSettings, cluster: str) -> tuple[str, dict[
     while True:
         reason = f"{settings.join} has not joined it either"
         try:
-            if members := await ask(settings, str(settings.join), cluster):
+            members, directory_ids = await ask(settings, str(settings.join), cluster)
+            if members:
                 break
         except OtherCluster as error:
             if "cluster" in settings.options:
@@ -70,6 +75,7 @@ async def find_group(settings: MemberSettings, cluster: str) -> tuple[str, dict[
                 f"cannot join the group: it has a member {member.id!r} at {member.address}. Use a "
                 "new name and address; an address is free again when its member is removed"
             )
+    store_directory_ids(settings.directory, cluster, settings.name, directory_ids)
     return cluster, {member.id: member.address for member in members}
 
 
@@ -89,9 +95,9 @@ async def follow_members(
                 continue
             others = {*found.values(), *known.values()} - {settings.address}
             answers = [ask(settings, address, cluster) for address in others]
-            for members in await asyncio.gather(*answers, return_exceptions=True):
-                if not isinstance(members, BaseException):
-                    found |= {member.id: member.address for member in members}
+            for answer in await asyncio.gather(*answers, return_exceptions=True):
+                if not isinstance(answer, BaseException):
+                    found |= {member.id: member.address for member in answer.members}
             engine.set_contacts({name: at for name, at in found.items() if name not in known})
     except errors.Stopped:
         pass

@@ -71,15 +71,15 @@ class _NativeProvider(EngineProvider):
         record = self._record = HostRecord.read(settings.directory)
         # Hosts have different names for a new group. An existing group keeps its name.
         cluster = options.get("cluster", stored.cluster if stored else settings.default_cluster)
+        asked = bool(options.get("force_new_cluster"))
+        if asked and not stored:
+            _record_first_start(settings.directory)
         if not isinstance(settings.join, str):
             record.joining = {}
         elif settings.join and not (stored and (stored.origin or record.addresses)):
             cluster, record.joining = await joining.find_group(settings, cluster)
         self._cluster = cluster
-        asked = bool(options.get("force_new_cluster"))
         self._forces = asked and bool(stored) and await _should_force(settings, record, cluster)
-        if asked and not stored:
-            _record_first_start(settings.directory)
         record.forced = asked
         record.recovered |= self._forces
         origin = options.get("origin")
@@ -202,10 +202,10 @@ async def _survey(settings: MemberSettings, cluster: str) -> str:
         stored = configuration.peer(name).address
         for address in {stored, settings.members.get(name, stored)}:
             try:
-                known = {member.id for member in await joining.ask(settings, address, cluster)}
+                answer = await joining.ask(settings, address, cluster)
             except OSError:
                 continue
-            if name in known:
+            if name in (known := {member.id for member in answer.members}):
                 return known
         return set()
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections.abc import Sequence
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 import attrs
 
@@ -109,6 +109,7 @@ def answer_hello(
                     address=member.address,
                     learner=member.learner,
                     context=member.context,
+                    mark=registry.directory_id(member.id),
                 )
                 for member in registry.members
             ]
@@ -156,9 +157,23 @@ def _refusal(config: TransportConfig, envelope: wire.Envelope) -> str:
     return ""
 
 
+class Description(NamedTuple):
+    """The members of a group, and those ids of their data directories that one of them knows."""
+
+    members: tuple[Member, ...]
+    directory_ids: dict[NodeId, str]
+
+
 async def ask_members(
     address: str, cluster: str, timeout_s: float, tls: ssl.SSLContext | None = None
 ) -> tuple[Member, ...]:
+    """Return the members of ``describe_group``."""
+    return (await describe_group(address, cluster, timeout_s, tls)).members
+
+
+async def describe_group(
+    address: str, cluster: str, timeout_s: float, tls: ssl.SSLContext | None = None
+) -> Description:
     """Ask the member at an address for the members of its group.
 
     A member that is to join the group needs them: it does not know any id, not even its own.
@@ -183,6 +198,8 @@ async def ask_members(
         raise OtherCluster(f"{address} refused: {welcome.refusal}", welcome.cluster)
     if welcome.refusal:
         raise OSError(f"{address} refused: {welcome.refusal}")
-    return tuple(
-        Member(each.id, each.address, each.learner, each.context) for each in welcome.members
+    described = welcome.members
+    return Description(
+        tuple(Member(each.id, each.address, each.learner, each.context) for each in described),
+        {each.id: each.mark for each in described if each.mark},
     )

@@ -91,16 +91,18 @@ class Welcome(_message.Message):
     def __init__(self, refusal: _Optional[str] = ..., removed: _Optional[bool] = ..., members: _Optional[_Iterable[_Union[DescribedMember, _Mapping]]] = ..., cluster: _Optional[str] = ..., receipts: _Optional[bool] = ...) -> None: ...
 
 class DescribedMember(_message.Message):
-    __slots__ = ("id", "address", "learner", "context")
+    __slots__ = ("id", "address", "learner", "context", "mark")
     ID_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
     LEARNER_FIELD_NUMBER: _ClassVar[int]
     CONTEXT_FIELD_NUMBER: _ClassVar[int]
+    MARK_FIELD_NUMBER: _ClassVar[int]
     id: str
     address: str
     learner: bool
     context: bytes
-    def __init__(self, id: _Optional[str] = ..., address: _Optional[str] = ..., learner: _Optional[bool] = ..., context: _Optional[bytes] = ...) -> None: ...
+    mark: str
+    def __init__(self, id: _Optional[str] = ..., address: _Optional[str] = ..., learner: _Optional[bool] = ..., context: _Optional[bytes] = ..., mark: _Optional[str] = ...) -> None: ...
 
 class Snapshot(_message.Message):
     __slots__ = ("index", "term", "configuration", "clock_ms", "command_index", "id")

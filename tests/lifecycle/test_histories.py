@@ -42,6 +42,16 @@ def test_a_random_history(name: str) -> None:
         History(Setup(("CountingQueue",)), [call("CountingQueue", "note"), Step("stop")]),
         History(Setup(("Counter",), founders=1), [call("Counter", "add"), Step("lose_disk")]),
         History(
+            Setup(("Counter",), founders=1),
+            [
+                call("Counter", "add"),
+                Step("partition", member=1, size=2),
+                Step("lose_disk"),
+                Step("join", through=1),
+                call("Counter", "add"),
+            ],
+        ),
+        History(
             Setup(("Orders",), earlier=True),
             [
                 call("Orders", "place"),
@@ -51,7 +61,14 @@ def test_a_random_history(name: str) -> None:
             ],
         ),
     ],
-    ids=["huge integer", "deep nesting", "subclass", "lost founder", "new code on empty members"],
+    ids=[
+        "huge integer",
+        "deep nesting",
+        "subclass",
+        "lost founder",
+        "join beside a lost founder",
+        "new code on empty members",
+    ],
 )
 def test_a_shrunk_history(history: History) -> None:
     check(history)

@@ -53,8 +53,6 @@ def join(run: Run, through: int = 0) -> Work:
         raise Skip
     if known.was_rebuilt and run.is_changing and (run.faults or run.has_plain_machine):
         raise Skip  # it may not answer before a later step, for which the start would wait
-    if any(each.has_lost_disk and run.group.is_live(name) for name, each in run.members.items()):
-        raise Skip  # a founder leads a second group until a peer connects, and would accept it
     member = run.join(run.replica(known).name)
     replica = run.group.replicas[member.name]
 

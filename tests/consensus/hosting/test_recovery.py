@@ -1,6 +1,7 @@
 """Members join, move, are rebuilt, and continue after the loss of the majority."""
 
 import contextlib
+import shutil
 import socket
 
 import pytest
@@ -65,6 +66,24 @@ def test_a_member_joins_although_its_contact_did_not_know_the_leader(hosts, monk
 
     monkeypatch.setattr(joining, "find_group", outdated)
     assert hosts.start("c", third, join=first["a"]).all() == ["one"]
+
+
+def test_a_member_does_not_join_the_second_group_of_a_founder_without_its_data(hosts):
+    first = addresses("a")
+    hosts.start("a", first).add("one")
+    for name in "bc":
+        hosts.start(name, addresses(name), join=first["a"])
+        hosts[name].wait_ready()
+    contact = hosts["b"].members()["b"]
+    hosts.stop("a")
+    shutil.rmtree(hosts.directory / "a")
+    (hidden,) = addresses("a").values()  # only the new member reaches the founder
+    hosts.start("a", first, listen=hidden).add("of the second group")
+    notes = hosts.start("d", addresses("d"), join=contact, dial={first["a"]: hidden})
+    wait_until_sync(lambda: hosts["a"].status().halted, 60)
+    assert "different data directory than the one that d knows" in hosts["a"].status().halted
+    hosts["b"].remove_member("a")
+    assert notes.all() == ["one"]
 
 
 def test_a_member_moves_although_it_does_not_know_the_leader(hosts):

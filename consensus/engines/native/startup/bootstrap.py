@@ -69,6 +69,18 @@ def directory_identity(cluster: str, node_id: NodeId) -> dict[str, Any]:
     }
 
 
+def store_directory_ids(
+    directory: Path, cluster: str, node_id: NodeId, ids: Mapping[NodeId, str]
+) -> None:
+    """Add the directory ids of other members to those in a member's data directory."""
+    data = DataDirectory(directory, directory_identity(cluster, node_id), data=LOG_FILES)
+    try:
+        for member in ids.keys() - data.directory_ids.keys() - {node_id}:
+            data.set_directory_id(member, ids[member])
+    finally:
+        data.close()
+
+
 def state_from_backup(
     members: Mapping[NodeId, str], contexts: Mapping[NodeId, bytes], chunks: Iterable[bytes]
 ) -> BootstrapState:
