@@ -6,6 +6,7 @@ import dis
 import inspect
 import json
 import sqlite3
+import sys
 from collections.abc import Iterator
 from typing import Any
 
@@ -47,6 +48,9 @@ def _topic(key: str) -> Iterator[str]:
             aliases.append(f"| `{path}` | [`{main}`][{main}] |")
         elif getattr(sqlite3, name := path.rpartition(".")[2], ...) is item:
             aliases.append(f"| `{path}` | `sqlite3.{name}` |")
+        elif path in sys.modules:  # Griffe would describe the module of the same name
+            options = {"heading": path, "toc_label": name}
+            yield f"::: {item.__module__}.{name}\n    options: {json.dumps(options)}"
         else:
             yield f"::: {path}\n    options: {json.dumps(_selection(item))}"
     if aliases:

@@ -78,6 +78,8 @@ def test_every_public_name_and_member_has_an_entry(reference):
                 found = found or member in INTERNAL.get(item, ())
             elif inspect.ismodule(item):
                 found = item.__name__ in MODULES
+            elif f"{module.__name__}.{name}" in sys.modules:
+                found = f"{item.__module__}.{name}" in anchors
             else:
                 found = f"{module.__name__}.{name}" in anchors | aliases
             if not found:
@@ -85,6 +87,7 @@ def test_every_public_name_and_member_has_an_entry(reference):
     assert missing == []
     assert "consensus.Node.propose" in anchors
     assert "consensus.Node.committed" not in anchors
+    assert "doc-module" not in reference
 
 
 def undescribed(reference):
