@@ -58,4 +58,4 @@ def test_a_process_in_the_tree_of_a_release_runs_that_release(old: Release) -> N
     """The old tree comes before the installed packages on Python's path."""
     words = [sys.executable, "-c", "import consensus, kvstore; print(kvstore.__file__)"]
     done = subprocess.run(words, cwd=old.tree, capture_output=True, text=True, timeout=60)
-    assert Path(done.stdout.strip()).parent.parent == old.tree, done.stderr
+    assert Path(done.stdout.strip()).parent.parent == old.tree.resolve(), done.stderr
