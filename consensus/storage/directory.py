@@ -150,7 +150,10 @@ class DataDirectory:
 
     def set_directory_id(self, member: str, directory_id: str) -> None:
         with self._writing:
-            self._set(_DIRECTORY_IDS, {**self.directory_ids, member: directory_id})
+            self.set_directory_ids({**self.directory_ids, member: directory_id})
+
+    def set_directory_ids(self, ids: dict[str, str]) -> None:
+        self._set(_DIRECTORY_IDS, ids)
 
     @property
     def replaces_lost(self) -> str:

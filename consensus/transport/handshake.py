@@ -78,7 +78,9 @@ class PeerRegistry(Protocol):
     def directory_id(self, node: NodeId) -> str:
         """Return the id of a member's data directory; empty if unknown."""
 
-    def check_directory_id(self, sender: NodeId, sender_id: str, own_id: str) -> str:
+    def check_directory_id(
+        self, sender: NodeId, sender_id: str, own_id: str, is_joining: bool
+    ) -> str:
         """Return why a peer is refused for its data directory, or this member's; empty if not."""
 
     def peer_introduced(self, sender: NodeId, address: str, feature_level: int) -> None:
@@ -114,7 +116,9 @@ def answer_hello(
                 for member in registry.members
             ]
         )
-    refusal = registry.check_directory_id(hello.sender, hello.mark, hello.receiver_mark)
+    refusal = registry.check_directory_id(
+        hello.sender, hello.mark, hello.receiver_mark, hello.joining
+    )
     return wire.Welcome(refusal=refusal, receipts=True)
 
 

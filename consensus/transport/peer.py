@@ -81,6 +81,8 @@ class PeerConnection:
         self.address = address
         self.writer: SocketWriter | None = None
         self.queue: list[bytes] = []
+        self.refusal = ""
+        """Why the peer refused the latest handshake; empty if it did not."""
         self._config = config
         self._registry = registry
         self._peer = peer
@@ -150,11 +152,13 @@ class PeerConnection:
             receipts=True,
             mark=self._registry.directory_id(config.node_id),
             receiver_mark=self._registry.directory_id(self._peer),
+            joining=not self._registry.members,
         )
         try:
             writer.write(pack(wire.Envelope(hello=hello)))
             async with asyncio.timeout(HELLO_TIMEOUT_S):
                 welcome = (await read_envelope(reader)).welcome
+            self.refusal = welcome.refusal
             if welcome.removed:
                 self._registry.removal_reported(self._peer, welcome.refusal)
             if welcome.refusal:

@@ -166,6 +166,10 @@ class TcpTransport:
         known = self._peers.get(peer)
         return known is not None and known.writer is not None
 
+    def refusals(self) -> list[str]:
+        """Return the reason of each peer that refuses this member."""
+        return [f"{name} refused: {it.refusal}" for name, it in self._peers.items() if it.refusal]
+
     def unacknowledged_bytes(self, peer: NodeId) -> int:
         """Bytes that were sent to this peer and have not arrived."""
         known = self._peers.get(peer)

@@ -140,7 +140,7 @@ class RunningMember:
         if self.driver.closed:
             return
         members = self.driver.core.configuration.members
-        if peer in members or len(self._data.directory_ids) == 1:
+        if not members or peer in members or len(self._data.directory_ids) == 1:
             self.store(partial(self._data.set_replaces_lost, peer))
             self._halt(lost_data_reason(self._config.node_id, peer, self._config.directory))
 

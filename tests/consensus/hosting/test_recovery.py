@@ -1,5 +1,6 @@
 """Members join, move, are rebuilt, and continue after the loss of the majority."""
 
+import asyncio
 import contextlib
 import shutil
 import socket
@@ -68,7 +69,7 @@ def test_a_member_joins_although_its_contact_did_not_know_the_leader(hosts, monk
     assert hosts.start("c", third, join=first["a"]).all() == ["one"]
 
 
-def test_a_member_does_not_join_the_second_group_of_a_founder_without_its_data(hosts):
+def test_a_member_does_not_join_the_second_group_of_a_founder_without_its_data(hosts, caplog):
     first = addresses("a")
     hosts.start("a", first).add("one")
     for name in "bc":
@@ -80,10 +81,49 @@ def test_a_member_does_not_join_the_second_group_of_a_founder_without_its_data(h
     (hidden,) = addresses("a").values()  # only the new member reaches the founder
     hosts.start("a", first, listen=hidden).add("of the second group")
     notes = hosts.start("d", addresses("d"), join=contact, dial={first["a"]: hidden})
-    wait_until_sync(lambda: hosts["a"].status().halted, 60)
-    assert "different data directory than the one that d knows" in hosts["a"].status().halted
+    wait_until_sync(lambda: "d tried to join a group in which a had" in caplog.text, 60)
     hosts["b"].remove_member("a")
     assert notes.all() == ["one"]
+    assert hosts["a"].members() == first
+
+
+def test_a_member_that_joined_stops_if_it_has_lost_its_directory(hosts):
+    members, added = addresses("abc"), addresses("d")
+    hosts.start_all(members)
+    hosts.start("d", added, join=members["a"]).add("one")
+    hosts.stop("d")
+    shutil.rmtree(hosts.directory / "d")
+    hosts.start("d", added, join=members["a"])
+    wait_until_sync(lambda: hosts["d"].status().halted, 60)
+    assert "d restarted with a different data directory" in hosts["d"].status().halted
+
+
+def test_a_member_whose_start_failed_joins_a_group_that_was_founded_again(hosts):
+    first, added = addresses("a"), addresses("d")
+    hosts.start("a", first).add("old")
+    with pytest.raises(ConfigError, match="in use"):
+        hosts.start("d", added, join=first["a"], listen=first["a"])
+    hosts.stop("a")
+    shutil.rmtree(hosts.directory / "a")
+    hosts.start("a", first).add("new")
+    assert hosts.start("d", added, join=first["a"]).all() == ["new"]
+
+
+def test_a_member_that_was_never_added_stops_no_group_and_names_the_remedy(hosts, monkeypatch):
+    members, added = addresses("a"), addresses("d")
+    hosts.start("a", members).add("old")
+    with monkeypatch.context() as patch:
+        patch.setattr(joining, "join", lambda *_: asyncio.Event().wait())
+        hosts.start("d", added, join=members["a"])
+        hosts.stop("d", "a")
+    shutil.rmtree(hosts.directory / "a")
+    notes = hosts.start("a", members)
+    hosts.start("d", added, join=members["a"])
+    wait_until_sync(lambda: "with an empty directory" in str(hosts["d"].health().problems), 60)
+    notes.add("new")
+    hosts.stop("d")
+    shutil.rmtree(hosts.directory / "d")
+    assert hosts.start("d", added, join=members["a"]).all() == ["new"]
 
 
 def test_a_member_moves_although_it_does_not_know_the_leader(hosts):

@@ -52,7 +52,7 @@ class Party:
     def directory_id(self, node: NodeId) -> str:
         return ""
 
-    def check_directory_id(self, sender: NodeId, mark: str, noted: str) -> str:
+    def check_directory_id(self, sender: NodeId, mark: str, noted: str, joining: bool) -> str:
         return ""
 
     def peer_introduced(self, sender: NodeId, address: str, feature_level: int) -> None: ...

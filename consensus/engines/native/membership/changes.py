@@ -117,7 +117,9 @@ class MemberChanges:
                 return
             if not isinstance(error, NotLeader):
                 raise error
-        raise NotLeader(None, "no leader has answered")
+        raise NotLeader(
+            None, "; ".join(["no leader has answered", *self._transport.refusals()[:1]])
+        )
 
     def handle_request(self, sender: NodeId, term: int, request: wire.ChangeMembers) -> None:
         """Make a change for another member, which knows this one as the leader of ``term``."""

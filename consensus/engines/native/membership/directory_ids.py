@@ -46,14 +46,22 @@ class DirectoryIds:
         """Return a member's directory id; empty if this member has never connected to it."""
         return self._ids.get(node, "")
 
-    def refusal(self, sender: NodeId, sender_id: str, own_id: str) -> str:
+    def refusal(self, sender: NodeId, sender_id: str, own_id: str, is_joining: bool = False) -> str:
         """Return why a peer must be refused; empty if it need not.
 
         Args:
             sender: the peer.
             sender_id: its directory id.
             own_id: the id that it has stored for this member; empty if it has none.
+            is_joining: it has received nothing from a group. It may have tried to join an abandoned
+                group, so it cannot stop this member.
         """
+        if is_joining and own_id not in ("", self.of(self._node_id)):
+            return (
+                f"{sender} tried to join a group in which {self._node_id} had a different data "
+                f"directory. If {self._node_id} has lost its data, stop it and remove it from that "
+                f"group. If that group was abandoned, let {sender} join with an empty directory"
+            )
         for member, said in ((sender, sender_id), (self._node_id, own_id)):
             if said and self.of(member) not in ("", said):
                 if member == self._node_id:
@@ -84,7 +92,7 @@ class ChangingDirectoryIds(DirectoryIds):
         self._changed = changed
         self._latest: dict[NodeId, str] = {}
 
-    def refusal(self, sender: NodeId, sender_id: str, own_id: str) -> str:
+    def refusal(self, sender: NodeId, sender_id: str, own_id: str, is_joining: bool = False) -> str:
         if self._latest.setdefault(sender, sender_id) != sender_id:
             self._latest[sender] = sender_id
             self._changed(sender)

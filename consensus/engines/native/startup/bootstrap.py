@@ -72,13 +72,14 @@ def directory_identity(cluster: str, node_id: NodeId) -> dict[str, Any]:
 def store_directory_ids(
     directory: Path, cluster: str, node_id: NodeId, ids: Mapping[NodeId, str]
 ) -> None:
-    """Add the directory ids of other members to those in a member's data directory."""
-    data = DataDirectory(directory, directory_identity(cluster, node_id), data=LOG_FILES)
-    try:
-        for member in ids.keys() - data.directory_ids.keys() - {node_id}:
-            data.set_directory_id(member, ids[member])
-    finally:
-        data.close()
+    """Replace the others' directory ids in a member that has received nothing from a group."""
+    if stored_configuration(directory, cluster, node_id).members:
+        return
+    identity = directory_identity(cluster, node_id)
+    with contextlib.closing(DataDirectory(directory, identity, data=LOG_FILES)) as data:
+        others = {member: each for member, each in ids.items() if member != node_id}
+        own = {member: each for member, each in data.directory_ids.items() if member == node_id}
+        data.set_directory_ids(others | own)
 
 
 def state_from_backup(
