@@ -32,9 +32,10 @@ SLICE_S: Final = 0.005
 T = TypeVar("T")
 
 Step = Future[Any] | None
-"""What work in steps yields. After a future, the next step runs when that future is done."""
+"""What ``Steps`` yield: None to let other work run, or a future to wait for."""
 Steps = Generator[Step, None, T]
-"""A generator that works in steps. It yields a ``Step`` after each, and returns its result."""
+"""A generator that does long work in parts. It yields a ``Step`` after each, and returns its
+result."""
 
 
 def run_steps(steps: Iterable[Step]) -> Any:

@@ -54,7 +54,7 @@ class Code(enum.IntEnum):
 
 @attrs.frozen(slots=True)
 class Status:
-    """A gRPC status other than OK; ``apply`` returns one if it refuses a command.
+    """The gRPC code and the message of a failed call, or of a refused command.
 
     Args:
         code: the kind of error. Many errors share a code.

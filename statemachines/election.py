@@ -52,8 +52,9 @@ class Elections(HolderMachine):
             data: published while this candidate leads, such as its address.
 
         Returns:
-            ``leads``: true with ``term`` and ``expires_ms``, or false with ``leader``, its ``data``
-            and ``expires_ms``, and this candidate's ``place`` in the queue (1 is next).
+            A dictionary. If ``leads`` is true, it has ``term`` and ``expires_ms``. Otherwise it has
+            ``leader``, the leader's ``data`` and ``expires_ms``, and this candidate's ``place`` in
+            the queue (1 is next).
         """
         check_text("election", election)
         check_text("candidate", candidate)

@@ -75,8 +75,8 @@ class Locks(HolderMachine):
         ``is_waiting`` has become false. Otherwise it counts as dead, and loses its place or grant.
 
         Returns:
-            ``held``: true with ``token`` and ``expires_ms``, or false with ``holder``,
-            ``expires_ms`` and the ``place`` in the queue (1 is next, 0: does not wait).
+            A dictionary. If ``held`` is true, it has ``token`` and ``expires_ms``. Otherwise it has
+            ``holder``, ``expires_ms`` and the ``place`` in the queue (1 is next, 0 does not wait).
         """
         check_text("name", name)
         check_text("owner", owner)

@@ -158,7 +158,8 @@ class Scheduler(TimedMachine):
         """Report that an attempt failed. The task is repeated up to ``attempts_max`` times.
 
         Returns:
-            ``state``: "pending" or "assigned" if it is repeated, otherwise "failed".
+            A dictionary whose ``state`` is "pending" or "assigned" if the task is repeated, and
+            otherwise "failed".
         """
         text = check_value("reason", reason, VALUE_BYTES_MAX)
         running = self._running(worker, task, attempt)

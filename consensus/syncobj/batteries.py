@@ -29,7 +29,7 @@ T = TypeVar("T")
 
 
 class ReplCounter(SyncObjConsumer):
-    """A number. Each change returns the new value."""
+    """A number. A change returns None at once, or with ``sync=True`` the new value."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -82,7 +82,11 @@ class _Collection(SyncObjConsumer):
 
 
 class ReplList(_Collection):
-    """A ``list``. Assignment to an item needs code version 1; ``set`` does not."""
+    """A ``list``. Assignment to an item needs code version 1; ``set`` does not.
+
+    A method that changes data returns None at once. With ``sync=True`` it waits, and returns its
+    result or raises its exception.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -152,7 +156,11 @@ class ReplList(_Collection):
 
 
 class ReplDict(_Collection):
-    """A ``dict``."""
+    """A ``dict``.
+
+    A method that changes data returns None at once. With ``sync=True`` it waits, and returns its
+    result or raises its exception.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -169,15 +177,15 @@ class ReplDict(_Collection):
         return self.__data.get(key, default)
 
     def keys(self) -> KeysView[Any]:
-        """Return a view of this node's keys. It changes when the node applies calls."""
+        """Return a view of this node's keys. It follows later calls until ``reset``."""
         return self.__data.keys()
 
     def values(self) -> ValuesView[Any]:
-        """Return a view of this node's values. It changes when the node applies calls."""
+        """Return a view of this node's values. It follows later calls until ``reset``."""
         return self.__data.values()
 
     def items(self) -> ItemsView[Any, Any]:
-        """Return a view of this node's (key, value) pairs. It changes when calls are applied."""
+        """Return a view of this node's items. It follows later calls until ``reset``."""
         return self.__data.items()
 
     @replicated
@@ -216,7 +224,11 @@ class ReplDict(_Collection):
 
 
 class ReplSet(_Collection):
-    """A ``set``."""
+    """A ``set``.
+
+    A method that changes data returns None at once. With ``sync=True`` it waits, and returns its
+    result or raises its exception.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -281,7 +293,11 @@ class _Queue(SyncObjConsumer):
 
 
 class ReplQueue(_Queue):
-    """A first-in, first-out queue of at most ``maxsize`` items; 0 for no limit."""
+    """A first-in, first-out queue of at most ``maxsize`` items; 0 for no limit.
+
+    A method that changes data returns None at once. With ``sync=True`` it waits, and returns its
+    result or raises its exception.
+    """
 
     def __init__(self, maxsize: int = 0) -> None:
         super().__init__()
@@ -310,7 +326,11 @@ class ReplQueue(_Queue):
 
 
 class ReplPriorityQueue(_Queue):
-    """A queue of at most ``maxsize`` comparable items; 0 for no limit."""
+    """A queue of at most ``maxsize`` comparable items; 0 for no limit.
+
+    A method that changes data returns None at once. With ``sync=True`` it waits, and returns its
+    result or raises its exception.
+    """
 
     def __init__(self, maxsize: int = 0) -> None:
         super().__init__()

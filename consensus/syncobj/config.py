@@ -95,7 +95,7 @@ class SyncObjConf:
     autoTick: bool = True
     """Whether the node runs in its own thread. If False, call ``SyncObj.doTick`` regularly."""
     autoTickPeriod: float = 0.05
-    """The longest time for which the node's thread waits in one tick. A call ends the wait."""
+    """The longest wait of the node's thread in one ``doTick``. A call ends the wait."""
     commandsQueueSize: int = 100_000
     """How many calls may wait to be sent; 0 for no limit. More calls fail with ``QUEUE_FULL``."""
     commandsWaitLeader: bool = True
@@ -111,7 +111,7 @@ class SyncObjConf:
     """
 
     raftMinTimeout: float = 0.4
-    """The least time without a message from the leader before a member starts an election.
+    """Sets how long a member waits for a message from the leader before it starts an election.
 
     The member waits for T to 2T, where T is a third of ``raftMinTimeout + raftMaxTimeout`` and at
     least ``raftMinTimeout``. It does not wait that long if the leader's connection ends. The value
@@ -146,7 +146,7 @@ class SyncObjConf:
     connectionTimeout: float = 3.5
     """How long sent data may stay unacknowledged before the connection is closed.
 
-    It also limits connecting, and must be at least ``raftMaxTimeout``.
+    It also limits connecting, if it is below 2 s. It must be at least ``raftMaxTimeout``.
     """
     tcp_keepalive: tuple[int, int, int] | None = (16, 3, 5)
     """TCP keepalive: idle seconds, seconds between probes, number of probes. None turns it off."""
@@ -174,7 +174,7 @@ class SyncObjConf:
     logCompactionMinEntries: int = 5000
     """The number of calls after which a member writes a snapshot and compacts its log.
 
-    After each snapshot the member pauses for ten times as long as the snapshot took.
+    The next snapshot waits at least ten times as long as the last one took.
     """
     logCompactionMinTime: float = 300
     """The time after which a member writes a snapshot, if it has applied a call since the last."""
@@ -204,7 +204,7 @@ class SyncObjConf:
     """
 
     onReady: Callable[[], object] | None = None
-    """Called in a tick when ``SyncObj.isReady`` becomes true."""
+    """Called by ``SyncObj.doTick`` when ``SyncObj.isReady`` becomes true."""
     onStateChanged: Callable[[int, int], object] | None = None
     """Called with the old and the new role of this node, as values of ``_RAFT_STATE``."""
     onCodeVersionChanged: Callable[[int, int], object] | None = None

@@ -43,10 +43,10 @@ def _topic(key: str) -> Iterator[str]:
         yield "[Options of Replica](options.md) lists every argument with its default."
     aliases = []
     for path in sorted((path for path in public_names() if topic_of(path) == key), key=order):
-        item = public_names()[path]
+        item, name = public_names()[path], path.rpartition(".")[2]
         if is_definition(item) and (main := main_paths()[item]) != path:
             aliases.append(f"| `{path}` | [`{main}`][{main}] |")
-        elif getattr(sqlite3, name := path.rpartition(".")[2], ...) is item:
+        elif getattr(sqlite3, name, ...) is item and name != "paramstyle":  # it has its own text
             aliases.append(f"| `{path}` | `sqlite3.{name}` |")
         elif path in sys.modules:  # Griffe would describe the module of the same name
             options = {"heading": path, "toc_label": name}

@@ -22,6 +22,7 @@ import griffe
 from consensus.calls.callers import blocking
 from docs.tools.public import TWINS, is_definition, main_paths
 
+_CONSTANT = re.compile(r"[A-Z_]+")
 _LITERAL_BLOCK = re.compile(r"::\n((?:\n|    .*\n)+)")
 _DOCTEST = re.compile(r"^>>> .*\n(?:.+\n)*", re.MULTILINE)
 _WRAPPED_EXCEPTIONS = re.compile(r"^(    \w+,(?: \w+,)*)\n +", re.MULTILINE)
@@ -61,6 +62,8 @@ def _complete_class(found: griffe.Class, item: type) -> None:
         elif isinstance(member, griffe.Attribute) and _is_own_descriptor(value):
             member.value = None
             member.docstring = member.docstring or _docstring(inspect.getdoc(value), member)
+        elif isinstance(member, griffe.Attribute) and _CONSTANT.fullmatch(str(member.value)):
+            member.value = _literal(value) or member.value
         elif name[0] != "_" and inspect.isclass(value) and not (member and member.docstring):
             _describe_class_attribute(found, name, value)
         if isinstance(member, griffe.Function):

@@ -98,7 +98,7 @@ class RangeResult:
     Args:
         header: its ``revision`` is the store's current one, also if an older revision was read.
         kvs: the keys that were found, in the requested order; empty with ``count_only``.
-        more: whether the limit left out keys.
+        more: whether the limit left out keys; always False with ``count_only``.
     """
 
     header: Header

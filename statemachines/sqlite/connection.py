@@ -112,7 +112,8 @@ class Cursor:
     """A 7-tuple for each column of the result: its name, and six times None. None if the last
     statement has no result columns."""
     rowcount = -1
-    """How many rows the last INSERT, UPDATE, DELETE or REPLACE changed; otherwise -1."""
+    """How many rows the last statement changed, if it begins with INSERT, UPDATE, DELETE or
+    REPLACE; otherwise -1."""
     lastrowid: int | None = None
     """The rowid of the new row after ``execute`` of an INSERT. Read it before the next
     statement."""

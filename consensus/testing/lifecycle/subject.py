@@ -42,8 +42,8 @@ class Subject:
         earlier: the release before an upgrade; None if histories have no upgrade.
         rolling: whether both releases can run in one group.
         machine: the class of ``latest``.
-        name: identifies the machine in a history: the first former name of the class, or else its
-            name.
+        name: identifies the machine in a history: the name of the class, or the first of its
+            ``former_names``.
         is_plain: whether the class is not a ``MethodMachine``.
         kinds: "command" or "query" by the name of each method that can be called.
         examples: the source of arguments for each method that the test calls.
@@ -95,7 +95,7 @@ class Subject:
         return [name for name in self.examples if self.kinds[name] == kind]
 
     def release(self, earlier: bool) -> Release:
-        """Return the earlier release if it is asked for and exists, or else the latest."""
+        """Return the earlier release if ``earlier`` is true and it exists, or else the latest."""
         return self.earlier if earlier and self.earlier else self.latest
 
     def is_in_earlier(self, method: str, arguments: Mapping[str, Any]) -> bool:

@@ -121,7 +121,8 @@ class Cursor(BaseCursor):
     def executemany(self, sql: str, parameters: Iterable[Parameters]) -> Self:
         """Run one writing statement for each item of ``parameters``, and return this cursor.
 
-        Outside a transaction, all items are applied or none.
+        With ``isolation_level=None`` and no open transaction, all items are applied or none.
+        Otherwise the items before a failing one remain in the transaction.
         """
         self._reset()
         self._receive(self._calls.run(self._session.executemany(sql, parameters)))
