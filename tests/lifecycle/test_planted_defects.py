@@ -10,6 +10,7 @@ import pytest
 from hypothesis import strategies as st
 
 from consensus import ConfigError, Health, MethodMachine, Node, Replica, Stream, command, query
+from consensus.errors import Halted
 from consensus.group import headers
 from consensus.storage.files import RealFile
 from consensus.testing import disks
@@ -17,7 +18,7 @@ from consensus.testing.lifecycle import History, Lifecycle, Setup, Step, Subject
 from consensus.testing.lifecycle.registry import OPERATIONS, Operation
 from consensus.testing.lifecycle.run import Run
 from statemachines import Counter
-from tests.lifecycle.machines import Documents, orders
+from tests.lifecycle.machines import Documents, orders, subjects
 
 pytestmark = pytest.mark.slow
 
@@ -145,6 +146,39 @@ def test_a_discarded_state_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(OPERATIONS, "plant", Operation(rebuild_unasked, 0, lambda choices: {}))
     steps = Step("command", **ADD, timeout_s=30), Step("plant")
     assert verdict(Subject(Counter), *steps) == "discarded state"
+
+
+def lose_removals(run: Run) -> None:
+    """The removals of two of three members have timed out, and neither was made."""
+    run.members["a"].removals = run.members["b"].removals = 1
+
+
+def test_a_member_whose_removal_was_lost_restarts_for_its_rebuild(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def plant(run: Run) -> None:
+        run.members["b"].was_rebuilt = True
+        with pytest.raises(Halted, match="At the next start it is rebuilt"):
+            run.group.replicas["b"].rebuild(60)
+        lose_removals(run)
+
+    monkeypatch.setitem(OPERATIONS, "plant", Operation(plant, 0, lambda choices: {}))
+    (journal,) = (subject for subject in subjects() if subject.is_plain)
+    assert verdict(journal, Step("plant")) == "correct"
+
+
+def test_a_halt_of_a_member_whose_removal_was_lost_is_found(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def halt(node: Node) -> None:
+        node.halt("planted")
+
+    def plant(run: Run) -> None:
+        lose_removals(run)
+        run.group.replicas["a"]._run(halt)
+
+    monkeypatch.setitem(OPERATIONS, "plant", Operation(plant, 0, lambda choices: {}))
+    assert verdict(Subject(Counter), Step("plant")) == "halted member"
 
 
 @pytest.mark.usefixtures("short_patience")

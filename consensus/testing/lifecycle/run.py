@@ -16,7 +16,7 @@ from typing import Any, Final, Self
 
 import attrs
 
-from consensus.errors import ConsensusError, MemberWasRemoved
+from consensus.errors import ConsensusError, MemberWasRemoved, Removed
 from consensus.hosting.replica import Replica
 from consensus.statemachine import StateMachine
 from consensus.testing import disks
@@ -211,7 +211,7 @@ class Run:
         try:
             self.group.start(member.name, machines=self._machines(member), wait=False)
         except ConsensusError as error:
-            if not member.is_leaving:
+            if not (member.has_lost_disk or (member.is_leaving and isinstance(error, Removed))):
                 raise Violation(6, "failed start", f"{member.name}: {error}") from None
 
     def join(self, through: str) -> MemberState:
@@ -306,13 +306,16 @@ class Run:
             raise self.records.violations[0]
         for name, replica in list(self.group.replicas.items()):
             member = self.members[name]
-            if self.group.is_live(name) or member.is_leaving:
+            if self.group.is_live(name) or member.has_lost_disk or member.is_removed:
                 continue
-            halted = replica.status().halted
-            if member.refusal and replica.status().removed:
+            status = replica.status()
+            if status.removed and member.removals:
+                continue
+            if status.removed and member.refusal:
                 raise Violation(4, "refused removal was made", f"{name}: {member.refusal}")
-            if not (self.has_plain_machine and member.was_rebuilt and "rebuil" in halted):
-                raise Violation(2, "halted member", f"{name}: {halted}")
+            # A member whose removal has an unknown outcome may still be a voter.
+            if not (self.has_plain_machine and member.was_rebuilt and "rebuil" in status.halted):
+                raise Violation(2, "halted member", f"{name}: {status.halted}")
             self.group.stop(name)  # such a machine is rebuilt when its program restarts
             self.start(member)
 
