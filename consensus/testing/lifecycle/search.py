@@ -140,6 +140,8 @@ class Lifecycle:
         last: Sequence[Step] = (),
     ) -> Result:
         subjects = [self.subjects[name] for name in setup.machines or self.subjects]
+        for examples in (each for subject in subjects for each in subject.examples.values()):
+            examples.drawn()  # a replay must not draw them while the members run
         run, done, violation = Run(subjects, setup, patience_s, self._options), list[Step](), None
         try:
             with run:
