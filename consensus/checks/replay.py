@@ -16,6 +16,7 @@ from consensus.checks.differences import hash_equally, layouts_of
 from consensus.checks.problems import Problems
 from consensus.checks.programs import Program
 from consensus.checks.reports import StateHashes
+from consensus.storage.durable import write_private
 
 FILE_NAME: Final = "hashes.json"
 
@@ -91,5 +92,5 @@ class ReplayCheck:
         stored = {"index": index, "clock_ms": clock_ms, "hashes": hashes, "classes": self._classes}
         with contextlib.suppress(OSError):
             temporary = self._path.with_name(f"{FILE_NAME}.tmp")
-            temporary.write_text(json.dumps({"format": 1, **stored}))
+            write_private(temporary, json.dumps({"format": 1, **stored}))
             temporary.replace(self._path)

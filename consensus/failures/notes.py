@@ -16,7 +16,7 @@ import attrs
 
 from consensus.errors import ConfigError, StorageError
 from consensus.failures.votes import NO_EFFECT, Verdict
-from consensus.storage.durable import lock_file, replace_text, unlock_file
+from consensus.storage.durable import lock_file, replace_text, unlock_file, write_private
 
 FILE_NAME: Final = "failures.json"
 FORMAT: Final = 1
@@ -111,7 +111,7 @@ def write_applying(directory: Path | None, indexes: range) -> None:
     if directory is not None:
         with contextlib.suppress(OSError):
             if indexes:
-                (directory / APPLYING_FILE_NAME).write_text(json.dumps([indexes[0], indexes[-1]]))
+                write_private(directory / APPLYING_FILE_NAME, json.dumps([indexes[0], indexes[-1]]))
             else:
                 (directory / APPLYING_FILE_NAME).unlink()
 

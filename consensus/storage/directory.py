@@ -84,7 +84,6 @@ class DataDirectory:
                 path / "lock",
                 subject=f"data directory {path}",
                 advice="stop it, or give this member a directory of its own",
-                mode=0o644,
             )
             self._identity = self._load_identity(dict(identity), data)
         except OSError as error:

@@ -83,31 +83,36 @@ def create_private(path: Path) -> BinaryIO:
     return path.open("wb")
 
 
+def write_private(path: Path, text: str) -> None:
+    """Write a small file with ``create_private``, without syncing it."""
+    with create_private(path) as file:
+        file.write(text.encode())
+
+
 def replace_text(path: Path, text: str) -> None:
     """Write a small file durably: after a crash it has either its old or its new contents."""
     temporary = path.with_name(f"{path.name}.tmp")
-    with temporary.open("w") as file:
-        file.write(text)
+    with create_private(temporary) as file:
+        file.write(text.encode())
         file.flush()
         sync_file(file.fileno())
     temporary.replace(path)
     sync_directory(path.parent)
 
 
-def lock_file(path: Path, *, subject: str, advice: str, mode: int = 0o600) -> int:
+def lock_file(path: Path, *, subject: str, advice: str) -> int:
     """Lock a file and write this process's id into it; return the descriptor for ``unlock_file``.
 
     The kernel also releases the lock when the process ends. Forked children do not keep it.
 
     Args:
         subject: what the lock protects, and ``advice``: what to do if it is taken, for the error.
-        mode: permissions of a new file.
 
     Raises:
         StorageError: the lock is taken.
         OSError: the file cannot be used.
     """
-    descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, mode)
+    descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         os.ftruncate(descriptor, 0)

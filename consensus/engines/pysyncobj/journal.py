@@ -23,6 +23,7 @@ from consensus.errors import StorageError
 from consensus.runtime import forksafety
 from consensus.runtime.checksums import crc32c
 from consensus.runtime.logs import get_logger
+from consensus.storage.durable import write_private
 
 log = get_logger(__name__)
 
@@ -256,7 +257,7 @@ class SegmentJournal(Journal):  # type: ignore[misc]
             "commit_index": self._commit_index,
         }
         temporary = self._meta_path.with_suffix(".tmp")
-        temporary.write_text(json.dumps(data))
+        write_private(temporary, json.dumps(data))
         temporary.replace(self._meta_path)
         self._meta_saved = True
 
