@@ -43,6 +43,8 @@ class MemberReport(TypedDict):
     """In checking mode: the latest commands' indexes, with checksums before and after them."""
     unused: NotRequired[dict[str, list[str]]]
     """The attributes of each machine that only a snapshot has, as after a rollback."""
+    skipped: NotRequired[list[str]]
+    """The member's ``skip_calls``. Release 0.2.0 does not report them."""
 
 
 class ReportTable:

@@ -1,7 +1,8 @@
 """Decides whether a command may be logged now.
 
-A command is refused if the program of some member could not apply it. It waits while a machine
-still needs setup commands, such as schema migrations.
+A command is refused if the program of some member could not apply it, unless that program cannot
+load the group's state either. A command waits while a machine still needs setup commands, such as
+schema migrations.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from typing import Any, Final
 
 from consensus.checks.exchange import Exchange
 from consensus.checks.programs import Program, missing_capabilities, missing_part
+from consensus.checks.reports import MemberReport
 from consensus.engine import Engine
 from consensus.errors import ConsensusError, InvalidCommand, ProposalDropped, ReadFailed
 from consensus.group import headers
@@ -52,6 +54,7 @@ class Admission:
 
     def open(self) -> None:
         """Follow the reports of the other members from now on."""
+        self._exchange.table.own["skipped"] = sorted(self._router.skipped)
         self._exchange.listeners.append(self._update)
         self._update()
 
@@ -92,7 +95,11 @@ class Admission:
 
     def _refusals(self, commands: Sequence[bytes]) -> dict[int, ConsensusError]:
         table, refused = self._exchange.table, dict[int, ConsensusError]()
-        programs = {k: each for k, each in table.programs().items() if each != table.own["program"]}
+        programs = {
+            member: report["program"]
+            for member, report in table.others.copy().items()
+            if report["program"] != table.own["program"] and not self._must_halt(report)
+        }
         for place, command in enumerate(commands if programs else ()):
             try:
                 name, call = self._decode(command)
@@ -104,6 +111,23 @@ class Admission:
             except InvalidCommand as error:
                 refused[place] = error
         return refused
+
+    def _must_halt(self, report: MemberReport) -> bool:
+        """Return whether a member lacks a machine or a version that the group's state needs.
+
+        No refusal keeps such a member running. A member that only lacks a command can load a
+        snapshot, whatever calls led to it.
+        """
+        router, program = self._router, report["program"]
+        for name in router.used.copy():
+            if name not in program:
+                if "skipped" in report and name not in report["skipped"]:
+                    return True
+            elif (own := router.versions.get(name)) and program[name].get(
+                "version", 1
+            ) < own.active:
+                return True
+        return False
 
     def _lacks(
         self, programs: dict[str, Program], name: str, call: Call | None

@@ -38,7 +38,8 @@ def prefix_of(name: str) -> bytes:
 def _missing_machine(name: str) -> str:
     """Return the message for a machine that the group has and this program lacks."""
     return (
-        f"the group has a machine {name!r} that this program does not have. Add it, or discard its "
+        f"the group has a machine {name!r} that this program does not have. Check that this "
+        "member runs the group's program. Only if the machine was removed on purpose, discard its "
         f'state with skip_calls=["{name}"] (--skip-call {name}) on every member'
     )
 

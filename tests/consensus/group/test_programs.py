@@ -5,10 +5,11 @@ import enum
 
 import pytest
 
-from consensus import InvalidCommand, MachineSet, MethodMachine, Node, command, proxy
+from consensus import InvalidCommand, MachineSet, MethodMachine, Node, command, migration, proxy
 from consensus.checks.programs import fingerprint
 from consensus.engines.native import NativeEngine
 from consensus.launcher.ports import free_ports
+from consensus.testing import ReplicaGroup
 from consensus.types import Proposal, ProposalId
 from tests.waiting import wait_until
 
@@ -162,3 +163,61 @@ async def test_the_program_of_a_stopped_member_is_remembered(tmp_path):
     async with node("a", New) as a, node("b", New):
         with pytest.raises(InvalidCommand, match="member c has no command"):
             await proxy(a, New, "shop", timeout_s=30).refund.aio()
+
+
+class Stranger(MethodMachine):
+    @command
+    def greet(self):
+        pass
+
+
+class Migrated(New, version=2, renamed_from="Old"):
+    @migration(2)
+    def double(self):
+        self.total *= 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("joiner", "advice"),
+    [
+        ({"other": Stranger}, "Check that this member runs the group's"),
+        ({"shop": Old}, "version 2"),
+    ],
+)
+async def test_a_joiner_that_cannot_load_the_state_blocks_no_command(joiner, advice):
+    with ReplicaGroup({"shop": Migrated, "unused": New}, ports=True) as group:
+        await group.proxy(Migrated, "shop").buy.aio()
+        group.settle()
+        group.join("d", machines=(joiner,), wait=False)
+        await wait_until(lambda: bool(group.replicas["d"].status().halted), 30)
+        assert advice in group.problems()[0]
+
+        async def receive_report(node):
+            table = node.group.monitor.exchange.table
+            table.receive(group.replicas["d"]._started().runner.node.group.monitor._table.message())
+            node.group.monitor.exchange.update()
+
+        group.replicas["a"]._run(receive_report)  # the joiner may halt before it reports
+        await group.proxy(Migrated, "shop", member="a").refund.aio()
+        group.stop("d", crash=True)
+        await group.proxy(New, "unused", member="a").refund.aio()
+
+
+@pytest.mark.parametrize(
+    ("machines", "lack"), [({"shop": Old}, "command shop.refund"), ({"other": Old}, "machine")]
+)
+def test_a_member_that_runs_without_a_used_command_is_protected(frequent_checks, machines, lack):
+    with ReplicaGroup({"shop": New, "other": New}, size=2, skip_calls=["shop", "other"]) as group:
+        shop = group.proxy(New, "shop", member="a")
+        shop.refund()
+        group.settle()
+        group.stop("b")
+        group.start("b", machines=(machines,))
+
+        async def wait_for_report(node):
+            await wait_until(lambda: not node.group.monitor.exchange.uniform, 30)
+
+        group.replicas["a"]._run(wait_for_report)
+        with pytest.raises(InvalidCommand, match=f"member b has no {lack}"):
+            shop.refund()
