@@ -6,7 +6,7 @@ keys: equal states have equal snapshots. A restore fills a second instance in st
 replaces the state with that of the second.
 
 A subclass may add attributes that ``dump`` does not know. Once they have changed, they follow the
-rows in a snapshot, like the state of any other method machine.
+rows in a snapshot, like the state of any other method machine. That includes the ``helpers``.
 """
 
 from __future__ import annotations
@@ -33,16 +33,20 @@ from consensus.machines.codec import (
     hash_steps,
     read_steps,
 )
+from consensus.machines.codec.records import UNSET
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.state import take_attributes
+from consensus.machines.state import attributes_of, take_attributes
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import BytesSnapshot, Hashes, NodeContext, Step, Steps, run_steps
+from statemachines.helpers import Helpers
 
 log = get_logger(__name__)
 
 FORMAT: Final = 1
 """Version of the snapshot format, written in the first line."""
 FORMAT_WITH_ATTRIBUTES: Final = 2
+
+_APPLYING: Final = ("apply", "apply_batch", "apply_steps")
 
 CHUNK_BYTES: Final = 64 * 1024
 """Size of a snapshot's chunks; encoding or loading one takes a few milliseconds."""
@@ -181,7 +185,9 @@ class RowsAdapter(MethodAdapter):
     """The adapter of a ``RowsMachine``. It also stores the attributes that a subclass adds."""
 
     json_only = True  # rows are stored as JSON
+    fails_if_unstorable = False  # release 0.2.0 accepts any value in an added attribute
 
+    _is_copy = False
     _first_text = b""
     _first_hashes: Mapping[str, bytes] | None = None
     """The snapshot and the hashes of the added attributes before the first command."""
@@ -199,24 +205,54 @@ class RowsAdapter(MethodAdapter):
         return None
 
     @functools.cached_property
-    def _omitted(self) -> frozenset[str]:
-        """Added attributes that cannot be stored from the start, such as a lock or a logger."""
-        omitted: set[str] = set()
-        rows = self._row_attributes
-        state = {} if rows is None else super().dump_state()
-        for name in state.keys() - (rows or set()) if isinstance(state, dict) else ():
-            try:
-                check_sample({name: state[name]}, self._state_codec())
-            except TypeError as error:
-                omitted.add(name)
-                log.info(f"{type(self.machine).__name__}.{name} is not stored: {error}")
-        return frozenset(omitted)
+    def _helpers(self) -> Helpers:
+        rows, state = self._row_attributes, self._attributes()
+        values = {}
+        for name in state.keys() - (rows or set()):
+            if reason := self._why_unstorable(name, state[name]):
+                values[name] = state[name]
+                log.info(f"{type(self.machine).__name__}.{name} is not stored: {reason}")
+        commands = [each.name for each in self.table if each.mark.kind == "command"]
+        return Helpers(type(self.machine), [*commands, *_APPLYING], values)
+
+    def _attributes(self) -> dict[str, Any]:
+        state = {} if self._row_attributes is None else super().dump_state()
+        return state if isinstance(state, dict) else {}
+
+    def _why_unstorable(self, name: str, value: Any) -> str:
+        try:
+            check_sample({name: value}, self._state_codec())
+        except TypeError as error:
+            return str(error)
+        return ""
+
+    def _omitted(self, state: Mapping[str, Any]) -> frozenset[str]:
+        """Return the helpers that commands have not changed."""
+        helpers = self._helpers
+        if not self._is_copy:
+            return helpers.names - helpers.changed(state)
+        # The copy has other objects. Its hashes only count if the original can be stored.
+        stored = {k for k in helpers.of_commands if not self._why_unstorable(k, state.get(k))}
+        return helpers.names - stored
 
     def for_copy(self, machine: Any) -> Self:
         adapter = super().for_copy(machine)
         adapter._first_text, adapter._first_hashes = self._first_text, self._first_hashes
-        vars(adapter).update(_row_attributes=self._row_attributes, _omitted=self._omitted)
+        adapter._is_copy = True
+        vars(adapter).update(_row_attributes=self._row_attributes, _helpers=self._helpers)
         return adapter
+
+    def invoke_atomically(
+        self, machine: Any, function: Callable[..., Any], arguments: dict[str, Any]
+    ) -> Any:
+        if machine is not self.machine or self._is_copy or not self._helpers.names:
+            return super().invoke_atomically(machine, function, arguments)
+        unchanged = self._omitted(self._attributes())
+        try:
+            return super().invoke_atomically(machine, function, arguments)
+        except BaseException:
+            self._helpers.accept(self._attributes(), unchanged)  # they are copies now
+            raise
 
     def attach(self, context: NodeContext) -> None:
         is_first = self.context is None
@@ -231,9 +267,9 @@ class RowsAdapter(MethodAdapter):
         """Return the added attributes."""
         if self._row_attributes is None:
             return {}
-        state, others = super().dump_state(), self._row_attributes | self._omitted
-        if not isinstance(state, dict):
+        if not isinstance(state := super().dump_state(), dict):
             return state
+        others = self._row_attributes | self._omitted(state)
         return {name: value for name, value in state.items() if name not in others}
 
     def _state_codec(self) -> ValueCodec:
@@ -279,6 +315,10 @@ class RowsAdapter(MethodAdapter):
 
     def prepare_restore(self, chunks: Iterable[bytes], position: Position) -> Steps[ReplaceState]:
         name, loaded = type(self.machine).__name__, copy.copy(self.machine)
+        if changed := self._helpers.names - self._omitted(self._attributes()):
+            for helper, value in attributes_of(self.create()).items():
+                if helper in changed:  # a snapshot lacks it while it has its first value
+                    object.__setattr__(loaded, helper, value)
         if self._first_text:  # before the rows, from which a subclass may derive attributes
             first = self._state_codec().loads(self._first_text.decode())
             self._load_added(loaded, first, loaded)
@@ -291,14 +331,28 @@ class RowsAdapter(MethodAdapter):
                 state = yield from read_steps(rest, self._state_codec())
             except ValueError:
                 raise ValueError(f"not a snapshot of {name}: it lacks the attributes") from None
-            return lambda: self._load_added(self.machine, state, loaded)
+            return lambda: self._replace(loaded, state)
         if any(rest):
             raise ValueError(f"not a snapshot of {name}: it has too many rows")
-        return lambda: self.change_state(take_attributes, self.machine, loaded)
+        return lambda: self._replace(loaded)
+
+    def _replace(self, loaded: Any, *added: Any) -> None:
+        """Take the state of ``loaded``, and the ``added`` attributes if the snapshot has them."""
+        if added:
+            self._load_added(self.machine, added[0], loaded)
+        else:
+            self.change_state(take_attributes, self.machine, loaded)
+        if not self._is_copy and (names := self._helpers_outside(*added)):
+            self._helpers.accept(self._attributes(), names)
+
+    def _helpers_outside(self, state: Any = None) -> frozenset[str]:
+        """Return the helpers about which a stored state says nothing."""
+        stored = [*state, *state.get(UNSET, ())] if isinstance(state, dict) else []
+        return self._helpers.names.difference(stored)
 
     def _load_added(self, machine: Any, state: Any, others: Any) -> None:
         """Give a machine the added attributes in ``state``, and the rest from ``others``."""
-        names = self._omitted.union(self._row_attributes or vars(others))
+        names = self._helpers_outside(state).union(self._row_attributes or vars(others))
         kept = {name: value for name, value in vars(others).items() if name in names}
         adapter = cast(RowsAdapter, adapter_of(machine))
         adapter.load(state if self.own.load_state else {**kept, **state})

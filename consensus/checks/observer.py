@@ -101,7 +101,8 @@ class MachineObserver(AdapterObserver):
             self._report(UNSTORABLE, unstorable_problem(self._name, reason))
             # A single machine keeps working with its log alone, so only one call of a proxy fails.
             is_of_proxy = call.encode_result and call.encode_exception
-            if self._context.in_set or (is_of_proxy and reason != told):
+            tells = self._context.in_set or (is_of_proxy and reason != told)
+            if tells and self._adapter.fails_if_unstorable:
                 message = f"{method.name} was applied, but the state cannot be stored: {reason}"
                 return failure_result(TypeError(message))
         stats.observe_at = stats.calls + min(stats.calls, _CHECK_CALLS_MAX)

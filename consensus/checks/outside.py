@@ -89,7 +89,7 @@ class OutsideVariables:
         pending = [variable.namespace.get(variable.name)]
         with contextlib.suppress(Exception):
             for value in itertools.islice(pending, _OBJECTS_MAX):  # grows with the objects inside
-                fact, inside = _look_into(value, self._machine)
+                fact, inside = look_into(value, self._machine)
                 facts.append(fact)
                 pending += inside
             return facts
@@ -105,7 +105,7 @@ def _is_own_class(kind: type, machine: type) -> bool:
     )
 
 
-def _look_into(value: Any, machine: type) -> tuple[Any, list[Any]]:
+def look_into(value: Any, machine: type) -> tuple[Any, list[Any]]:
     """Return a fact about an object, and some objects in it. It calls no code of the program."""
     kind = type(value)
     if kind in SCALARS or kind is bytes:

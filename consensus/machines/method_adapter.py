@@ -125,6 +125,8 @@ class MethodAdapter(Adapter):
     """Whether an exception undoes every command, not only those that are declared as atomic."""
     json_only: ClassVar[bool] = False
     """Whether arguments are limited to the types of JSON."""
+    fails_if_unstorable: ClassVar[bool] = True
+    """Whether callers learn that the state cannot be stored. The status always reports it."""
 
     def __init__(self, machine: Any, create: Callable[[], Any]) -> None:
         super().__init__(machine)

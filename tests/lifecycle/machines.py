@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 import json
+import threading
 from dataclasses import dataclass
 from typing import Any
 
@@ -106,17 +107,24 @@ class Documents(MethodMachine):
         return self.documents.get(name)
 
 
+NEVER = object()
+
+
 class CountingQueue(Queue):
-    """A ready-made machine with an attribute of its own."""
+    """A ready-made machine with attributes of its own. Two cannot be stored at first."""
 
     def __init__(self) -> None:
         super().__init__()
         self.notes = 0
+        self.lock = threading.Lock()
+        self.previous: Any = NEVER
 
     @command
-    def note(self) -> int:
-        self.notes += 1
-        return self.notes
+    def note(self) -> tuple[int, int | None]:
+        with self.lock:
+            self.notes += 1
+            previous, self.previous = self.previous, self.notes if self.notes % 3 else NEVER
+        return self.notes, None if previous is NEVER else previous
 
     @query
     def noted(self) -> int:

@@ -1,17 +1,22 @@
 """Subclasses of ready-made machines keep the attributes that they add."""
 
+import functools
+import itertools
 import json
+import logging
 import threading
+from collections import defaultdict
 
 import attrs
 import pytest
 
-from consensus import Entry, Replica, command, migration, query
+from consensus import Entry, Refused, Replica, command, migration, query
 from consensus.backup.show import state_json
 from consensus.machines.adapter import adapter_of
 from consensus.machines.calls import encode_call
 from consensus.machines.codec import NeedsUpgrade
 from consensus.statemachine import NodeContext, digest_steps, run_steps
+from consensus.testing import ReplicaGroup
 from statemachines import Map, Queue
 from tests.interop import free_ports
 from tests.statemachines.driver import Driver, pieces, snapshot_bytes
@@ -160,3 +165,127 @@ def test_a_logged_call_that_release_0_1_0_has_refused_is_refused_again(checked):
     result = adapter.apply(Entry(1, 1, 1000, command))
     assert ("0.1.0 has refused" in str(result)) != checked
     assert adapter.takes_only_calls
+
+
+UNSET = object()
+
+
+class Guarded:
+    def __init__(self):
+        self.lock, self.count = threading.Lock(), 0
+
+
+class Limited(Queue):
+    def __init__(self):
+        super().__init__()
+        self.limit = UNSET
+        self.log, self.format = logging.getLogger("limited"), functools.partial(str)
+        self.cache = {"lock": threading.Lock()}
+
+    @command
+    def set_limit(self, limit: int | None) -> None:
+        self.log.debug(self.format(limit))
+        self.limit = UNSET if limit is None else limit
+
+    @command
+    def delete_limit(self) -> None:
+        del self.limit
+
+    @command(atomic=True)
+    def refuse(self) -> None:
+        self.limit = 1
+        raise Refused("no")
+
+    @query
+    def read(self) -> int | None:
+        return None if self.limit is UNSET else self.limit
+
+
+class LimitedWithHook(Limited):
+    def load_state(self, state):
+        super().load_state(state)
+
+
+class LimitedInSlot(Limited):
+    __slots__ = ("limit",)
+
+
+@pytest.mark.parametrize("kind", [Limited, LimitedWithHook, LimitedInSlot])
+def test_a_helper_is_stored_while_a_command_has_replaced_it(kind):
+    driver, other = Driver(lambda: attached(kind)), attached(kind)
+    empty = snapshot_bytes(other)
+    for limit in 5, None, 6:
+        driver.do("set_limit", limit=limit)
+        other.restore(snapshot_bytes(driver.machine))
+        assert other.read() == limit and hash_of(other) == hash_of(driver.machine)
+        assert (snapshot_bytes(other) == empty) == (limit is None)
+    driver.do("delete_limit")
+    other.restore(snapshot_bytes(driver.machine))
+    assert not hasattr(other, "limit")
+    other.restore(empty)
+    assert other.limit is UNSET and snapshot_bytes(other) == empty
+
+
+def test_helpers_stay_out_after_an_undone_command_and_a_change_by_the_program(caplog):
+    with ReplicaGroup(Limited, size=1) as group:
+        limited = group.proxy(Limited)
+        with pytest.raises(Refused):
+            limited.refuse()
+        limited.set_limit(5)
+        group.restart()
+        assert limited.read() == 5
+    machine = attached(Limited)
+    empty = snapshot_bytes(machine)
+    machine.cache["a"] = 1
+    assert snapshot_bytes(machine) == snapshot_bytes(machine) == empty
+    assert caplog.text.count("Limited.cache has changed") == 1
+
+
+@pytest.mark.parametrize(
+    ("create", "change"),
+    [
+        (lambda: defaultdict(lambda: 0), lambda it: it["a"]),
+        (lambda: [threading.Lock(), *[0] * 999], lambda it: it.__setitem__(500, 1)),
+        (Guarded, lambda it: setattr(it, "count", 1)),
+        (itertools.count, next),
+    ],
+)
+def test_the_log_is_kept_if_a_changed_helper_cannot_be_stored(create, change):
+    class Changing(Queue):
+        def __init__(self):
+            super().__init__()
+            self.helper, self.calls = create(), 0
+
+        @command
+        def change(self) -> int:
+            change(self.helper)
+            self.calls += 1
+            return self.calls
+
+    with ReplicaGroup(Changing, size=1, checking=False) as group:
+        for calls in 1, 2:
+            assert group.proxy(Changing).change() == calls
+            (problem,) = group.problems()
+            assert "cannot be stored, so the log is kept" in problem and "'helper'" in problem
+            group.restart()
+
+
+def test_a_helper_that_is_derived_from_the_rows_does_not_prevent_snapshots():
+    class Seen(Map):
+        def reset(self):
+            super().reset()
+            self.seen = defaultdict(lambda: False)
+
+        @command
+        def touch(self, key: str) -> None:
+            self.put(key, 1)
+            self.seen[key] = True
+
+        def load_row(self, key, row):
+            super().load_row(key, row)
+            self.seen[key] = True
+
+    driver, other = Driver(lambda: attached(Seen)), attached(Seen)
+    driver.do("touch", key="a")
+    other.restore(snapshot_bytes(driver.machine))
+    assert other.seen == {"a": True}
