@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Mapping
 
@@ -97,6 +98,12 @@ def _describe(hashes: Mapping[NodeId, StateHashes], index: int, machine: str, pa
         "state. A rebuild discards a member's state for good: first back up every member, and "
         "decide which state to keep"
     )
+
+
+def differing_part(problem: str) -> str:
+    """Return the part of the state of which a problem says that it differs, or ""."""
+    found = re.match(r"the state differs between members at index \d+: (.+?) on ", problem)
+    return found[1] if found else ""
 
 
 def code_differences(table: ReportTable) -> dict[str, str]:

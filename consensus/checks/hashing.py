@@ -147,12 +147,16 @@ class StateHasher:
 
     def memory_steps(self, names: Collection[str] = ()) -> Steps[StateHashes]:
         """Return the hashes of these machines in memory, or of all. Commands wait meanwhile."""
+        in_memory = [name for name, each in self._adapters.items() if not each.is_durable]
+        return self.current_steps([name for name in in_memory if name in names or not names])
+
+    def current_steps(self, names: Collection[str]) -> Steps[StateHashes]:
+        """Return the hashes of these machines. Commands wait meanwhile."""
         hashes: StateHashes = {}
-        for name, adapter in self._adapters.items():
-            if not adapter.is_durable and (name in names or not names):
-                with contextlib.suppress(Exception):  # ``finish`` reports it
-                    result = yield from adapter.hash_steps()
-                    hashes[name] = _texts((yield from complete_steps(result)))
+        for name in names:
+            with contextlib.suppress(Exception):  # ``finish`` reports it
+                result = yield from self._adapters[name].hash_steps()
+                hashes[name] = _texts((yield from complete_steps(result)))
         return hashes
 
     def close(self) -> None:

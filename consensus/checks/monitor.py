@@ -30,7 +30,7 @@ from consensus.checks.programs import (
     unreadable_attributes,
 )
 from consensus.checks.replay import ReplayCheck
-from consensus.checks.reports import REPORTED_HASHES, ReportTable, StateHashes
+from consensus.checks.reports import REPORTED_HASHES, MemberReport, ReportTable, StateHashes
 from consensus.engine import Engine
 from consensus.errors import InvalidCommand, SnapshotFailed
 from consensus.machines.adapter import Adapter
@@ -220,15 +220,23 @@ class Monitor:
             if own["hashes"] and own["hashes"][-1][0] == hashes[0]:
                 self._report_changes(own["hashes"][-1][1], hashes[1])
             own["hashes"] = [*own["hashes"], hashes][-REPORTED_HASHES:]
-        own["unused"] = {
-            name: self._observers[each].unused
-            for name, each in self._adapters.items()
-            if each in self._observers
-        }
+        own["unused"] = self._unused()
         own["trace"] = [(index, before, after) for index, _, before, after in self._traced]
         own["version"] += 1
         self._has_new_trace = False
         return True
+
+    def _unused(self) -> dict[str, list[str]]:
+        return {
+            name: self._observers[each].unused
+            for name, each in self._adapters.items()
+            if each in self._observers
+        }
+
+    def report_steps(self, index: int) -> Steps[MemberReport]:
+        """Return a report with only the hashes of the current state, which is that of ``index``."""
+        hashes = yield from self.hasher.current_steps(self._adapters)
+        return {**self._table.own, "hashes": [(index, hashes)], "unused": self._unused()}
 
     def _compare(self) -> None:
         table, problems = self._table, self.problems

@@ -17,6 +17,7 @@ import attrs
 
 from consensus.calls.dispatcher import Dispatcher
 from consensus.calls.proxies import Machine, proxy
+from consensus.checks.differences import differing_part
 from consensus.client import SyncClient
 from consensus.engines.native import NativeEngine
 from consensus.errors import ConfigError, OutcomeUnknown, ProposalDropped, ReadFailed, Stopped
@@ -27,6 +28,7 @@ from consensus.runtime.loopthread import LoopThread
 from consensus.statemachine import StateMachine
 from consensus.testing import disks
 from consensus.testing.clock import ManualClock
+from consensus.testing.comparison import state_differences
 from consensus.testing.network import LocalNetwork, LocalPort
 from consensus.testing.route import MajorityRoute
 
@@ -107,8 +109,10 @@ class ReplicaGroup:
         self._timeout_s: float = options.get("timeout_s", TIMEOUT_S)
         self._network = LocalNetwork()
         self._dispatcher: Dispatcher | None = None
-        self._problems: dict[str, bool] = {}
-        """Whether the test has seen each problem."""
+        self._problems: dict[str, str] = {}
+        """The first text of each topic."""
+        self._seen: set[str] = set()
+        """The topics that the test has read."""
 
     def __enter__(self) -> Self:
         with contextlib.ExitStack() as cleanup:
@@ -130,8 +134,10 @@ class ReplicaGroup:
         return self
 
     def __exit__(self, kind: object, *exc_info: object) -> None:
-        self._cleanup.close()
-        unseen = [problem for problem, seen in self._problems.items() if not seen]
+        with self._cleanup:
+            if kind is None:
+                self._compare_states()
+        unseen = [problem for topic, problem in self._problems.items() if topic not in self._seen]
         if unseen and kind is None:
             raise AssertionError("\n".join(["the group has problems:", *unseen]))
 
@@ -357,10 +363,22 @@ class ReplicaGroup:
             self.replicas[name].wait_ready()
 
     def problems(self) -> list[str]:
-        """Return what members have reported so far: halts, different states, broken rules."""
+        """Return what members have reported so far: halts, different states, broken rules.
+
+        It also compares the states of the running members now.
+        """
         self._collect_problems()
-        self._problems = dict.fromkeys(self._problems, True)
-        return list(self._problems)
+        self._compare_states()
+        self._seen.update(self._problems)
+        return list(self._problems.values())
+
+    def _compare_states(self) -> None:
+        live = {name: self.replicas[name] for name in self._intact() if self.is_live(name)}
+        for problem in state_differences(live, self.majority()):
+            self._note(problem)
+
+    def _note(self, problem: str) -> None:
+        self._problems.setdefault(differing_part(problem) or problem, problem)
 
     def _move_calls(self) -> None:
         if self._dispatcher is not None:
@@ -372,7 +390,7 @@ class ReplicaGroup:
                 status = self.replicas[name].status()
                 for problem in filter(None, (*status.problems, status.halted)):
                     if not status.removed:
-                        self._problems.setdefault(problem, False)
+                        self._note(problem)
 
     def _chosen(self, names: tuple[str, ...]) -> tuple[str, ...]:
         for name in names:

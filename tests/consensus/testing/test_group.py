@@ -18,7 +18,7 @@ from consensus import (
 )
 from consensus.pytest_plugin import replica_group as replica_group
 from consensus.testing import ReplicaGroup
-from statemachines import Counter, Locks, hold
+from statemachines import Counter, Locks, SqliteMachine, hold
 from tests.consensus.calls.ledger import Ledger
 
 
@@ -107,3 +107,31 @@ def test_calls_end_with_the_group():
             with_options(counter, timeout_s=0.05).add(1)
     with pytest.raises(Stopped):
         counter.add(1)
+
+
+class Draws(SqliteMachine):
+    migrations = ("CREATE TABLE draws (id)",)
+
+    @command
+    def draw(self) -> None:
+        self.db.execute("INSERT INTO draws VALUES (?)", (uuid.uuid4().hex,))
+
+
+@pytest.mark.parametrize("machine", [Draws, Sample])
+def test_leaving_the_group_compares_the_states(machine):
+    with (
+        pytest.raises(AssertionError, match=f"the state differs .* {machine.__name__}"),
+        ReplicaGroup(machine, checking=False) as group,
+    ):
+        group.proxy(machine).draw()
+
+
+@pytest.mark.parametrize("fault", [ReplicaGroup.stop, ReplicaGroup.partition])
+def test_a_difference_is_reported_once_and_without_an_absent_member(replica_group, fault):
+    group = replica_group(Draws)
+    fault(group, "c")
+    assert group.problems() == []
+    group.proxy(Draws).draw()
+    (problem,) = group.problems()
+    assert "Draws.draws on a is not as on b." in problem
+    group.proxy(Draws).draw()  # the difference at the next index does not fail the test
