@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import re
 from collections import defaultdict, deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from datetime import date, datetime, timedelta
@@ -38,6 +39,7 @@ _ATTRIBUTES_MAX: Final = 256
 _GRAPH_OBJECTS: Final = 500
 _SET_ITEMS: Final = 500
 _CHARACTERS: Final = 256 * 1024
+_SURROGATE_PAIR: Final = re.compile(r"[\ud800-\udbff][\udc00-\udfff]")
 _DEFERRED: Final = SCALARS | {bytes, date, timedelta, Decimal, UUID}
 """Types whose instances cannot change, and can all be encoded."""
 
@@ -123,6 +125,16 @@ def hash_steps(
 
 def _now(data: bytes) -> _Text:
     return lambda: data
+
+
+def _surrogate_pairs(texts: list[str]) -> str:
+    """Return the places of two surrogates in a row, which JSON writes like one character."""
+    joined = " ".join(texts)
+    try:
+        joined.isascii() or joined.encode("utf-32")  # much faster than the search
+    except UnicodeEncodeError:
+        return "".join(f" {found.start()}" for found in _SURROGATE_PAIR.finditer(joined))
+    return ""
 
 
 def _order_bytes(types: list[type], kinds: list[type]) -> bytes:
@@ -256,7 +268,10 @@ class _StateHasher:
             facts = [each.int for each in facts]
         elif kind is datetime:
             facts = [f"{each.isoformat()} {each.fold} {each.tzinfo}" for each in facts]
-        return f"{self._name(kind)}{self._codec.container_text(facts, None, '')}".encode()
+        text = self._codec.container_text(facts, None, "")
+        if kind is str and "\\" in text:
+            text += _surrogate_pairs(facts)
+        return f"{self._name(kind)}{text}".encode()
 
     def _name(self, kind: type) -> str:
         if kind in registry.BY_TYPE:

@@ -135,3 +135,25 @@ def test_a_difference_is_reported_once_and_without_an_absent_member(replica_grou
     (problem,) = group.problems()
     assert "Draws.draws on a is not as on b." in problem
     group.proxy(Draws).draw()  # the difference at the next index does not fail the test
+
+
+class Text(MethodMachine):
+    def __init__(self):
+        self.text = ""
+
+    @command
+    def add(self, text: str) -> None:
+        self.text += text
+
+
+def test_surrogates_that_a_snapshot_has_joined_are_a_difference(replica_group):
+    group = replica_group(Text)
+    for text in "\U0001f600", "\ud83d":
+        group.proxy(Text).add(text)
+    group.settle()
+    group.restart("a")
+    assert group.problems() == []
+    group.proxy(Text).add("\ude00")
+    group.settle()
+    group.restart("a")
+    assert "Text.text on a is not as on b, c" in group.problems()[0]
