@@ -15,7 +15,13 @@ from urllib.parse import urlsplit
 from consensus.errors import ConsensusError, QueueFull
 from consensus.machines.codec.pieces import dumps_in_pieces, is_large, loads_in_pieces
 from consensus.machines.large import LARGE_BYTES, outside_loop
-from consensus.remote.wire import REQUEST_BYTES_MAX, BadRequest, encode_error
+from consensus.remote.wire import (
+    REQUEST_BYTES_MAX,
+    BadRequest,
+    encode_error,
+    encode_failure,
+    raise_if_interrupted,
+)
 from consensus.runtime.logs import get_logger, without_message
 from consensus.runtime.request_limits import TOO_MANY_BYTES, UnfinishedRequest, request_memory
 from consensus.statemachine import T
@@ -122,9 +128,10 @@ class HttpRouter:
         except ConsensusError as error:
             status, fields = encode_error(error)
             return json_response(status, {"error": type(error).__name__, **fields})
-        except Exception as error:  # raised by the machine's query
+        except BaseException as error:  # raised by the machine's query
+            raise_if_interrupted(error)
             log.error("request failed", path=scope["path"], exc_info=without_message(error))
-            return _refusal(HTTPStatus.BAD_REQUEST, f"{type(error).__name__}: {error}")
+            return json_response(HTTPStatus.BAD_REQUEST, encode_failure(error))
 
     async def _post(
         self, route: Route, headers: dict[str, str], body: bytearray

@@ -7,6 +7,7 @@ They exist for overrides that call ``super()``, and for unit tests.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import copy
 import functools
@@ -407,6 +408,8 @@ class MethodAdapter(Adapter):
             return self.run_query(lambda: copy(run()))
         except SystemExit as error:  # it would end the member's event loop
             raise RuntimeError("a query called sys.exit()") from error
+        except (asyncio.CancelledError, GeneratorExit) as error:  # they would end the caller's task
+            raise RuntimeError(f"a query raised {type(error).__name__}") from error
         except InvalidCommand as error:
             return refusal_result(str(error))
         except ConsensusError:

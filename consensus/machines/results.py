@@ -81,12 +81,17 @@ def invalid_call_result(reason: str) -> ErrorResult:
     return result
 
 
+def message_of(error: BaseException) -> str:
+    """Return the text of an exception, which is empty if its ``__str__`` fails."""
+    try:
+        return str(error)
+    except Exception:
+        return ""
+
+
 def failure_result(error: BaseException) -> ErrorResult:
     """Return the result of a command that raised ``error``, without memory addresses."""
-    try:
-        message = _ADDRESS.sub("", str(error))[:MESSAGE_CHARACTERS_MAX]
-    except Exception:  # its __str__ fails
-        message = ""
+    message = _ADDRESS.sub("", message_of(error))[:MESSAGE_CHARACTERS_MAX]
     return ErrorResult({_FAILED: {"error": type(error).__name__, "message": message}})
 
 

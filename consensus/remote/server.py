@@ -181,7 +181,8 @@ class _ServerConnection(FrameProtocol):
             if unread > BUFFER_BYTES_MAX and operation != "propose":
                 raise ReadFailed("this client has not read its earlier responses")
             self.send(encode_frame([number, self._server.clock_ms(), answer, None]))
-        except Exception as error:
+        except BaseException as error:
+            wire.raise_if_interrupted(error)
             self._refuse(number, error)
 
     def _displaced(self) -> None:
@@ -190,7 +191,7 @@ class _ServerConnection(FrameProtocol):
         except (ValueError, TypeError, LookupError, RecursionError):
             self.transport.abort()
 
-    def _refuse(self, number: int, error: Exception) -> None:
+    def _refuse(self, number: int, error: BaseException) -> None:
         self.send(encode_frame([number, self._server.clock_ms(), None, _encode_error(error)]))
 
     def _forget(self, number: int, size: int, task: asyncio.Task[None]) -> None:
@@ -200,8 +201,8 @@ class _ServerConnection(FrameProtocol):
         self._server.proposing.discard(task)
 
 
-def _encode_error(error: Exception) -> dict[str, Any]:
+def _encode_error(error: BaseException) -> dict[str, Any]:
     if not isinstance(error, ConsensusError):  # raised by the machine
         log.error("request failed", exc_info=without_message(error))
-        error = wire.BadRequest(f"{type(error).__name__}: {error}")
+        return wire.encode_failure(error)
     return wire.encode_error(error)[1]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import binascii
 import contextlib
@@ -28,7 +29,13 @@ from consensus.errors import (
 from consensus.machines.calls import encode_call
 from consensus.machines.codec import InvalidValue, ValueCodec
 from consensus.machines.codec.pieces import dumps_in_pieces
-from consensus.machines.results import EncodedResult, ErrorResult, with_traceback
+from consensus.machines.results import (
+    EncodedResult,
+    ErrorResult,
+    failure_result,
+    message_of,
+    with_traceback,
+)
 from consensus.node.node import PROPOSE_TIMEOUT_S
 from consensus.types import (
     AddMember,
@@ -112,17 +119,32 @@ def encode_error(error: ConsensusError) -> tuple[HTTPStatus, dict[str, Any]]:
     """Return the HTTP status and response of an error."""
     for kind, outcome, status in _ERRORS:
         if isinstance(error, kind):
-            response: dict[str, Any] = {"outcome": outcome, "message": str(error)}
+            response: dict[str, Any] = {"outcome": outcome, "message": message_of(error)}
             if isinstance(error, NotLeader):
                 response["leader"] = error.leader
             elif isinstance(error, OutcomeUnknown) and error.committed:
                 response["committed"] = True
             return status, response
-    response = {"outcome": BAD_REQUEST, "message": str(error)}
+    response = {"outcome": BAD_REQUEST, "message": message_of(error)}
     for kind in _BAD_REQUESTS:
         if isinstance(error, kind):
             response["error"] = kind.__name__
     return HTTPStatus.BAD_REQUEST, response
+
+
+def encode_failure(error: BaseException) -> dict[str, Any]:
+    """Return the response to a query whose method has raised ``error``."""
+    message = f"{type(error).__name__}: {message_of(error)}"
+    return {"outcome": BAD_REQUEST, "message": message, **failure_result(error)}
+
+
+def raise_if_interrupted(error: BaseException) -> None:
+    """Raise ``error`` if it ends the task of a request, and thus does not come from a query."""
+    if isinstance(error, GeneratorExit):
+        raise error
+    task = asyncio.current_task()
+    if isinstance(error, asyncio.CancelledError) and task is not None and task.cancelling():
+        raise error
 
 
 def decode_error(response: dict[str, Any]) -> ConsensusError:

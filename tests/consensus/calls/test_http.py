@@ -1,6 +1,7 @@
 """The answers of the HTTP API, and its refusal of web pages."""
 
 import asyncio
+import copy
 import json
 import math
 import socket
@@ -8,13 +9,14 @@ import socket
 import httpx
 import pytest
 
-from consensus import InvalidCommand, SyncClient
+from consensus import InvalidCommand, MethodMachine, ReadFailed, Replica, SyncClient, query
 from consensus.group import headers as call_headers
 from consensus.hosting import routing
 from consensus.launcher.ports import free_addresses
 from consensus.remote import wire
 from consensus.remote.frames import UPGRADE_REQUEST
 from consensus.runtime.addresses import split_address
+from consensus.testing.machines import RecordingMachine
 from tests.consensus.calls.ledger import Ledger
 
 BOOK = {"method": "book", "args": {"account": "a"}}
@@ -132,3 +134,61 @@ def test_the_passes_over_a_large_call_run_outside_the_event_loop(member, http, m
     assert http.post("/propose", json=call).json()["result"] == 1
     assert steps[:2] == ["_parse_object", "decode_command"]
     assert "split" in steps
+
+
+class Textless(Exception):
+    def __str__(self):
+        raise RuntimeError
+
+
+class TextlessReadFailed(Textless, ReadFailed):
+    pass
+
+
+class Faulty(MethodMachine):
+    errors = (
+        KeyError("a"),
+        KeyError(10**5000),
+        Textless(),
+        asyncio.CancelledError(),
+        GeneratorExit(),
+        TextlessReadFailed(),
+    )
+
+    @query
+    def fail(self, number: int) -> None:
+        raise copy.copy(self.errors[number])
+
+
+class PlainFaulty(RecordingMachine):
+    def query(self, request):
+        raise copy.copy(Faulty.errors[json.loads(request)["args"]["number"]])
+
+
+@pytest.mark.parametrize("machine", [Faulty, PlainFaulty])
+def test_every_exception_of_a_query_is_answered(tmp_path, machine):
+    peer, address = free_addresses(2)
+    replica = Replica("a", {"a": peer}, tmp_path, client_address=address)
+    replica.replicate(machine())
+    with (
+        replica,
+        httpx.Client(base_url=f"http://{address}", trust_env=False, timeout=60) as http,
+        SyncClient(address) as client,
+    ):
+
+        def fail(number):
+            return http.post("/query", json={"method": "fail", "args": {"number": number}})
+
+        replica.wait_ready()
+        assert fail(0).json() == {
+            "outcome": "bad_request",
+            "message": "KeyError: 'a'",
+            "failed": {"error": "KeyError", "message": "'a'"},
+        }
+        for number, error in enumerate(Faulty.errors[: 5 if machine is Faulty else 4]):
+            response, name = fail(number), type(error).__name__
+            assert response.status_code == 400
+            assert name in str(response.json()["failed"])
+            with pytest.raises(wire.BadRequest, match=name):
+                client.query(Faulty.encode("fail", number=number), timeout_s=20)
+        assert fail(5).json()["outcome"] == "read_failed"
