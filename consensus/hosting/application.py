@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import attrs
 
-from consensus.backup.entries import LogFilter, LoggedCommand
+from consensus.backup.entries import LogFilter
 from consensus.errors import QueueFull, Stopped
 from consensus.hosting import metrics
 from consensus.hosting.call_routes import CallRoutes
@@ -180,12 +180,22 @@ class ClientApplication(MonitoringApplication):
 
     async def _read_log(self, request: Request) -> Response:
         where = LogFilter(**{name: request.get(name) for name in attrs.fields_dict(LogFilter)})
+        blocks = self._log_blocks(where, _timeout_s(request))
+        return Response(await anext(blocks), rest=blocks)
+
+    async def _log_blocks(self, where: LogFilter, timeout_s: float) -> AsyncGenerator[bytes, None]:
+        """Yield the response of ``/log``, and let the member work between its parts."""
         if self._reading_log.locked():  # the whole log is in memory meanwhile
             raise QueueFull("this member is reading its log for another request")
         async with self._reading_log:
-            entries = await self._operations.read_log(where, _timeout_s(request))
-        start = f'{{"outcome": "{ANSWERED}", "entries": ['
-        return Response(start.encode(), rest=_log_blocks(entries))
+            entries = await self._operations.read_log(where, timeout_s)
+            yield f'{{"outcome": "{ANSWERED}", "entries": ['.encode()
+            for start in range(0, len(entries), LOG_BLOCK_ENTRIES):
+                block = entries[start : start + LOG_BLOCK_ENTRIES]
+                texts = (json.dumps(each.to_json()) for each in block)
+                yield f"{',' if start else ''}{','.join(texts)}".encode()
+                await asyncio.sleep(0)
+        yield b"]}"
 
     async def _snapshot(self, request: Request) -> dict[str, Any]:
         index = await self._operations.save_snapshot(_timeout_s(request))
@@ -214,15 +224,6 @@ class ClientApplication(MonitoringApplication):
             raise BadRequest("'index' must be the index of a command")
         await self._operations.skip_entry(index)
         return {"outcome": CHANGED}
-
-
-async def _log_blocks(entries: list[LoggedCommand]) -> AsyncGenerator[bytes, None]:
-    """Yield the rest of the response of ``/log``, and let the member work between its parts."""
-    for start in range(0, len(entries), LOG_BLOCK_ENTRIES):
-        texts = (json.dumps(each.to_json()) for each in entries[start : start + LOG_BLOCK_ENTRIES])
-        yield f"{',' if start else ''}{','.join(texts)}".encode()
-        await asyncio.sleep(0)
-    yield b"]}"
 
 
 def _timeout_s(request: Request) -> float:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
+import time
 from collections.abc import Sequence
 
 from consensus.errors import ConfigError
@@ -12,9 +13,10 @@ from consensus.hosting.application import ClientApplication, MonitoringApplicati
 from consensus.hosting.exposure import warn_if_unprotected
 from consensus.hosting.runner import Runner
 from consensus.remote.server import CallServer
+from consensus.remote.unread import AnswerBuffer
 from consensus.runtime import forksafety
 from consensus.runtime.addresses import split_address
-from consensus.runtime.http1 import App, Http1Server
+from consensus.runtime.http1 import STOP_TIMEOUT_S, App, Http1Server
 from consensus.runtime.sockets import listen
 
 
@@ -27,6 +29,7 @@ class _HttpPort(Http1Server):
         super().__init__(app, tls=tls)
         self._addresses = addresses
         self._purpose = purpose
+        self._unread: set[AnswerBuffer] = set()
 
     def bind(self) -> None:
         for address in self._addresses:
@@ -40,6 +43,21 @@ class _HttpPort(Http1Server):
                 ) from None
             self.sockets.append(bound)
             forksafety.close_in_children(bound.fileno())
+
+    def protocol(self) -> asyncio.Protocol:
+        return AnswerBuffer(self._first_protocol(), self._unread)
+
+    def _first_protocol(self) -> asyncio.Protocol:
+        return super().protocol()
+
+    async def stop(self, timeout_s: float = STOP_TIMEOUT_S) -> None:
+        ends_s = time.monotonic() + timeout_s
+        await super().stop(timeout_s)
+        while self._unread and time.monotonic() < ends_s:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+        for connection in tuple(self._unread):
+            connection.abort()
+        await asyncio.sleep(0)
 
 
 class MetricsPort(_HttpPort):
@@ -66,5 +84,5 @@ class ClientPort(_HttpPort):
     async def drain(self, timeout_s: float) -> None:
         await asyncio.gather(self._calls.close(timeout_s), super().drain(timeout_s))
 
-    def protocol(self) -> asyncio.Protocol:
-        return self._calls.protocol(super().protocol)
+    def _first_protocol(self) -> asyncio.Protocol:
+        return self._calls.protocol(super()._first_protocol)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import difflib
 import ipaddress
 import json
@@ -15,7 +14,9 @@ from urllib.parse import urlsplit
 from consensus.errors import ConsensusError, QueueFull
 from consensus.machines.codec.pieces import dumps_in_pieces, is_large, loads_in_pieces
 from consensus.machines.large import LARGE_BYTES, outside_loop
+from consensus.remote.unread import admit_answer
 from consensus.remote.wire import (
+    ANSWERED,
     REQUEST_BYTES_MAX,
     BadRequest,
     encode_error,
@@ -28,8 +29,6 @@ from consensus.statemachine import T
 
 log = get_logger(__name__)
 
-STALLED_S: Final = 60.0
-"""Seconds after which a long response ends if its client does not read."""
 _ENCODER: Final = json.JSONEncoder()
 
 Receive = Callable[[], Awaitable[MutableMapping[str, Any]]]
@@ -124,7 +123,10 @@ class HttpRouter:
                 answer = await self._post(route, headers, body)
             if isinstance(answer, Response):
                 return answer
-            return await outside_loop(is_large(answer), json_response, HTTPStatus.OK, answer)
+            response = await outside_loop(is_large(answer), json_response, HTTPStatus.OK, answer)
+            if answer.get("outcome") == ANSWERED:
+                admit_answer(len(response.body))
+            return response
         except ConsensusError as error:
             status, fields = encode_error(error)
             return json_response(status, {"error": type(error).__name__, **fields})
@@ -188,13 +190,11 @@ async def _stream(blocks: AsyncGenerator[bytes, None], receive: Receive, send: S
     """Send the rest of a body. If it is left incomplete, the server closes the connection."""
     disconnected = asyncio.ensure_future(receive())
     try:
-        with contextlib.suppress(TimeoutError):
-            async for block in blocks:
-                if disconnected.done():
-                    return
-                async with asyncio.timeout(STALLED_S):
-                    await send({"type": "http.response.body", "body": block, "more_body": True})
-            await send({"type": "http.response.body", "body": b""})
+        async for block in blocks:
+            if disconnected.done():
+                return
+            await send({"type": "http.response.body", "body": block, "more_body": True})
+        await send({"type": "http.response.body", "body": b""})
     except ConsensusError as error:
         log.error("a response could not be completed", error=str(error))
     finally:

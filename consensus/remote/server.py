@@ -15,6 +15,7 @@ from consensus.calls.retries import ATTEMPT_S_MAX
 from consensus.errors import ConsensusError, QueueFull, ReadFailed, Stopped
 from consensus.remote import wire
 from consensus.remote.frames import UPGRADE_REQUEST, UPGRADE_RESPONSE, FrameProtocol, encode_frame
+from consensus.remote.unread import PIECE_BYTES, admit_answer
 from consensus.runtime.logs import get_logger, without_message
 from consensus.runtime.request_limits import TOO_MANY_BYTES, UnfinishedRequest, request_memory
 from consensus.types import Consistency
@@ -180,7 +181,12 @@ class _ServerConnection(FrameProtocol):
             unread = len(self.unsent) + self.transport.get_write_buffer_size()
             if unread > BUFFER_BYTES_MAX and operation != "propose":
                 raise ReadFailed("this client has not read its earlier responses")
-            self.send(encode_frame([number, self._server.clock_ms(), answer, None]))
+            frame = encode_frame([number, self._server.clock_ms(), answer, None])
+            if operation != "propose":
+                admit_answer(len(frame))
+            self.send(frame)
+            if len(self.unsent) > PIECE_BYTES:  # it counts before the next answer is admitted
+                self.flush()
         except BaseException as error:
             wire.raise_if_interrupted(error)
             self._refuse(number, error)

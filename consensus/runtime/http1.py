@@ -102,6 +102,8 @@ class _Http1Connection(H11Protocol):
     _header_lines = 0
     _parse_after_response = False
     """Whether ``_unparsed`` begins with the next request."""
+    _is_response_unread = False
+    """Whether the next request waits until the client has read the last response."""
     _refused = False
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
@@ -177,7 +179,15 @@ class _Http1Connection(H11Protocol):
         self.transport.resume_reading()
         super().handle_websocket_upgrade(event)
 
+    def resume_writing(self) -> None:
+        super().resume_writing()
+        if self._is_response_unread:
+            self.on_response_complete()
+
     def on_response_complete(self) -> None:
+        self._is_response_unread = self.flow.write_paused
+        if self._is_response_unread:
+            return
         super().on_response_complete()
         if self._parse_after_response:
             self._parse_after_response = False

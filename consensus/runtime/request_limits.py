@@ -15,20 +15,25 @@ UNANSWERED_BYTES_MAX: Final = 128 << 20
 SMALL_BYTES: Final = 16 << 10
 """An unfinished request up to this size is not counted, so large ones cannot displace it."""
 PRECEDENCE_S: Final = 10.0
-"""Seconds in which an unfinished request has precedence over later ones."""
+"""Seconds in which an unfinished request has precedence over later ones, and in which a client that
+reads nothing keeps memory that other answers need."""
 STALLED_S: Final = 60.0
-"""A request ends if it grows by less than ``SMALL_BYTES`` in so many seconds."""
+"""A request ends if it grows by less than ``SMALL_BYTES`` in so many seconds, and a connection
+ends if its client reads nothing of an answer."""
 
 TOO_MANY_BYTES: Final = "this member holds too many bytes of requests: try again later"
 
 
 class RequestMemory:
-    """The bytes of the requests in one event loop."""
+    """The bytes of the requests and answers in one event loop."""
 
     def __init__(self) -> None:
         self.unanswered_bytes = self.unfinished_bytes = 0
         self.unfinished: dict[UnfinishedRequest, float] = {}
         """The counted requests with the time when each became large, the oldest first."""
+        self.unread_bytes = 0
+        self.unread: dict[asyncio.WriteTransport, int] = {}
+        """The bytes of answers that wait for each client, the longest without progress first."""
 
     def reserve(self, size: int) -> bool:
         """Count a complete request until ``release``; return False if there is no room."""
