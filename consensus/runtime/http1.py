@@ -118,6 +118,7 @@ class _Http1Connection(H11Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._header.finish()
+        self._unset_keepalive_if_required()  # uvicorn keeps this timer after a reset
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import socket
+import weakref
 from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
 
 from consensus.runtime.http1 import HEADER_BYTES_MAX, HEADER_LINES_MAX, Http1Server
+from consensus.transport.liveness import reset
+from tests.waiting import wait_until
 
 CHUNKS = 20_000
 
@@ -127,3 +131,22 @@ async def test_requests_that_come_at_once_are_answered_in_order(address: tuple[s
     found = await answers(address, b"".join([*requests, head(b"", b"/last")]))
     assert [int(part.split()[0]) for part in found.split(b"\r\n\r\n/")[1:-1]] == list(range(20))
     assert found.endswith(b"/last 20")
+
+
+async def test_a_connection_that_is_reset_is_freed() -> None:
+    async def app(scope: Any, receive: Any, send: Any) -> None:
+        await send({"type": "http.response.start", "status": 204, "headers": []})
+        await send({"type": "http.response.body"})
+
+    listening = socket.create_server(("127.0.0.1", 0))
+    server = Http1Server(app, [listening])
+    await server.start()
+    try:
+        reader, writer = await asyncio.open_connection(*listening.getsockname())
+        writer.write(head(b"", connection=b"keep-alive"))
+        await reader.readuntil(b"\r\n\r\n")
+        (connection,) = map(weakref.ref, server._state.connections)
+        reset(writer.transport)
+        await wait_until(lambda: gc.collect() >= 0 and connection() is None, 20)
+    finally:
+        await server.stop(1)
