@@ -53,6 +53,8 @@ QUESTION: Final = b"\xffRYp"
 """Asks the leader for the index about which members are voting, or 0. A vote may follow."""
 ASK_TIMEOUT_S: Final = 3.0
 ASK_INTERVAL_S: Final = 0.5
+STALLED_S: Final = 2.0
+"""A member with a state asks after so long without a new command."""
 
 
 class Pause(Future[None]):
@@ -99,7 +101,7 @@ class Resolver:
         self._stored_index = stored_index
         self.pause_at = pause_at
         self.delivered_index = 0
-        """The index of the last command that the engine has delivered."""
+        """The index of the last command that the engine has delivered, also in a snapshot."""
         self._notes = Notes()
         self._ballots: dict[int, Ballot] = {}
         self._files = ThreadPool("notes", 1)
@@ -136,10 +138,9 @@ class Resolver:
         if unknown or (limit is not None and not is_held):
             yield from self._store(limit if is_held else None)
 
-    def start(self, at_start: EngineStatus) -> None:
+    def start(self, at_start: EngineStatus, *, expects_votes: bool) -> None:
         """Begin the background work, after the engine has started."""
-        if not self._engine.has_state:
-            self._spawn("join", partial(self._vote_while_empty, at_start))
+        self._spawn("behind", partial(self._vote_while_behind, at_start, expects_votes))
 
     def close_steps(self) -> Steps[None]:
         """Note that the rest of the log was not applied. No command may be applied afterwards."""
@@ -193,6 +194,7 @@ class Resolver:
         self.marked.update((vote.index, at_index))
         if self._wait is not None and vote.index == self._wait.index and self._verdict(vote.index):
             self._wake()
+        self._answer_while_paused()
 
     def hold(self, index: int) -> Pause | None:
         """Return a pause if the marked command at ``index`` must not run before a verdict."""
@@ -280,6 +282,7 @@ class Resolver:
 
     def restored_steps(self, index: int) -> Steps[None]:
         """End a pause, because a snapshot up to ``index`` has replaced the state."""
+        self.delivered_index = max(self.delivered_index, index)
         self.marked = {each for each in self.marked if each > index}
         notes = self._notes.by_index
         if self._start_term < math.inf and (self._wait or self._notes.applied_max is not None):
@@ -358,8 +361,15 @@ class Resolver:
         self._wait = wait
         self._spawn("act", partial(self._act, wait))
         if wait.needs_state:
-            self._spawn("abstain", self._abstain_while_behind)
+            self._spawn("abstain", self._abstain_while_paused)
+        self._answer_while_paused()
         return wait.changed
+
+    def _answer_while_paused(self) -> None:
+        """Answer the votes about earlier commands, because ``vote_steps`` does not reach them."""
+        for index in self._ballots if self._wait else ():
+            if index < self.paused_index and self._verdict(index) is None:
+                self._spawn(("answer", index), partial(self._answer, index))
 
     def _wake(self) -> None:
         if self._wait is not None and not self._wait.changed.done():
@@ -421,7 +431,7 @@ class Resolver:
                 await self._vote(index, Outcome.APPLIED)
             await asyncio.sleep(RETRY_S)
 
-    async def _abstain_while_behind(self) -> None:
+    async def _abstain_while_paused(self) -> None:
         """Abstain about later commands. The members that have the state may be paused at one."""
         while (wait := self._wait) is not None and wait.needs_state:
             for index, ballot in self._ballots.items():
@@ -432,23 +442,30 @@ class Resolver:
                     break
             await asyncio.sleep(RETRY_S)
 
-    async def _vote_while_empty(self, at_start: EngineStatus) -> None:
-        """Vote where the leader is paused. It sends this member no state before the verdict."""
+    async def _vote_while_behind(self, at_start: EngineStatus, expects_votes: bool) -> None:
+        """Vote where the leader is paused. It sends this member no snapshot before the verdict."""
         limit = at_start.log_index if self._notes.applied_max is None else self._notes.applied_max
-        voted: set[int] = {0}
-        while True:
-            await asyncio.sleep(ASK_INTERVAL_S)
+        limit = int(min(limit, self._applied_max))
+        engine, voted = self._engine, {0}
+        while expects_votes or not engine.has_state:
+            before = self.delivered_index
+            await asyncio.sleep(STALLED_S if engine.has_state else ASK_INTERVAL_S)
             with contextlib.suppress(ConsensusError, ValueError):
-                if self._engine.has_state:
-                    return
-                index = int(await self._engine.ask_leader(QUESTION, ASK_TIMEOUT_S))
-                if index in voted or self._engine.has_state:
+                if engine.has_state and not (expects_votes and self._may_be_behind(before)):
+                    continue
+                index = int(await engine.ask_leader(QUESTION, ASK_TIMEOUT_S))
+                if index in voted or index <= self.delivered_index:
                     continue
                 if index > limit or self._awaits_verdict(index):
                     await self._abstain(index)
                 else:
                     await self._vote_through_leader(index, Outcome.UNSURE)
                 voted.add(index)
+
+    def _may_be_behind(self, earlier_index: int) -> bool:
+        """Return whether no command has followed ``earlier_index``, and the leader can say why."""
+        is_follower = self._engine.status().leader not in (None, self._engine.node_id)
+        return self.delivered_index == earlier_index and is_follower and self._all_can_vote()
 
     async def _abstain(self, index: int) -> None:
         """Promise not to apply a command before its verdict, which this member has not reached."""
@@ -460,7 +477,7 @@ class Resolver:
             await self._vote_through_leader(index, Outcome.ABSTAINED)
 
     async def _vote_through_leader(self, index: int, outcome: Outcome) -> None:
-        """Let the leader propose a vote, because a member without a state cannot."""
+        """Let the leader propose a vote, because a member that waits for a snapshot cannot."""
         vote = Vote(index, self._engine.node_id, outcome)
         await self._engine.ask_leader(QUESTION + vote.encode(), ASK_TIMEOUT_S)
 

@@ -15,6 +15,7 @@ from consensus.node.node import Node
 PREFIX: Final = b"host "
 POLL_S: Final = 0.02
 ATTEMPT_S: Final = 2.0
+APPLY_S: Final = 1.0
 CATCH_UP_S: Final = 0.2
 """Seconds in which a healthy voter receives the committed entries."""
 
@@ -52,6 +53,10 @@ class LeaderService:
 
     async def _allow_rebuild(self, name: str) -> str:
         node = self._node()
+        try:  # only the member that asks may have applied the latest commands
+            await node.read_index(APPLY_S)
+        except errors.ReadFailed as error:
+            return f"the leader does not have the latest state: {error}"
         others = await _current_voters(node) - {name}
         if 2 * len(others) <= len(_voters(node)):
             missing = ", ".join(sorted(_voters(node) - others - {name}))

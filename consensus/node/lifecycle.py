@@ -164,7 +164,7 @@ class NodeLifecycle:
         if self._running and group.is_compared:
             self._timekeeper.start(self._task_failed, self.timers.run)
         with contextlib.suppress(ConsensusError):  # the node has halted
-            self._resolver.start(self._applier.engine_started())
+            self._resolver.start(self._applier.engine_started(), expects_votes=group.is_compared)
             await self._applier.wait_delivered()
 
     def _open_storage(self) -> None:

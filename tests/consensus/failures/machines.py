@@ -41,6 +41,12 @@ class Shelf(MethodMachine):
         return len(self.items)
 
     @command
+    def add_except_on(self, item: str, members: str) -> None:
+        if self.member in members:
+            raise MemoryError
+        self.items.append(item)
+
+    @command
     def end_process(self) -> None:
         os._exit(17)
 

@@ -1,12 +1,14 @@
 """The members decide together about an error that may depend on the member."""
 
 import asyncio
+import random
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from consensus import (
     CommandFailed,
+    GroupUnhealthy,
     InvalidCommand,
     Node,
     ProposalDropped,
@@ -176,3 +178,52 @@ def test_failures_of_concurrent_calls_in_several_machines(members):
     expected = sorted(f"{name}{number}" for name in "abc" for number in range(4))
     assert sorted(item for item in shelves[0] if isinstance(item, str)) == expected
     assert [sorted(group.all[name][1].read()) for name in "abc"] == [expected] * 3
+
+
+def fail_together(group, weak):
+    """Send calls at once, each of which fails on some members; return the items that remain."""
+
+    async def calls():
+        shelf = with_options(group.proxies["a"], timeout_s=60)
+        waiting = [shelf.add_except_on.aio(str(item), each) for item, each in enumerate(weak)]
+        return await asyncio.gather(*waiting, return_exceptions=True)
+
+    outcomes = asyncio.run(calls())
+    assert all(each is None or isinstance(each, MemoryError) for each in outcomes), outcomes
+    return [str(item) for item, outcome in enumerate(outcomes) if outcome is None]
+
+
+@slow
+@pytest.mark.parametrize("weak", [["c", "abc"], ["bc", "a"], ["a", "b", "c"], ["ab", "bc", "ac"]])
+def test_a_paused_member_answers_the_vote_about_an_earlier_command(members, weak):
+    group = members(Shelf)
+    items = fail_together(group, weak)
+    assert items[0] == "0"
+    assert group.states() == [items] * 3
+
+
+@slow
+@pytest.mark.parametrize("seed", range(3))
+def test_any_members_fail_at_any_of_several_commands(members, seed):
+    group = members(Shelf)
+    weak = random.Random(seed).choices(["", "a", "b", "c", "ab", "ac", "bc", "abc"], k=8)
+    items = fail_together(group, weak)
+    assert group.states() == [items] * 3
+
+
+@slow
+def test_the_only_member_that_has_applied_a_command_is_not_rebuilt(members, monkeypatch):
+    async def lost(self, index):
+        pass
+
+    group = members(Shelf)
+    group["a"].transfer_leadership("b")
+    with monkeypatch.context() as patch:
+        patch.setattr("consensus.failures.resolver.Resolver._answer", lost)
+        group.proxies["a"].add_except_on("acknowledged", "bc")
+        group.wait_paused(1, names="bc")
+        with pytest.raises(GroupUnhealthy, match="leader does not have the latest state"):
+            group["a"].rebuild(2)
+    group.stop("b")
+    group.start("b")  # repeats its vote
+    assert group.states() == [["acknowledged"]] * 3
