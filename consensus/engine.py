@@ -98,6 +98,14 @@ class EngineHost(Protocol):
     def position(self) -> Position:
         """Return the position of the state on disk (see ``StateMachine.position``)."""
 
+    def damage(self) -> str:
+        """Return how a state that was on disk was lost, or "". A host may omit this method.
+
+        An engine then takes the state of another member if it can, and does not deliver the
+        commands of the lost state again.
+        """
+        return ""
+
     def discard(self, reason: str) -> None:
         """Discard the state on disk, because it belongs to another log."""
 

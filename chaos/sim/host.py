@@ -74,6 +74,9 @@ class SimulatedHost:
     def position(self) -> Position:
         return self._flushed if self._durable else Position()
 
+    def damage(self) -> str:
+        return ""
+
     def discard(self, reason: str) -> None:
         self.commands, self.applied = [], Position()
         self._flushed, self._flushed_count = Position(), 0

@@ -142,6 +142,9 @@ class DurableGroupMachine(GroupMachine):
             self._position, self._required = checkpoint.position, dict(checkpoint.required)
         elif checkpoint is not None:
             log.error("a machine has lost data that it had on disk", directory=str(directory))
+            self.damage = f"a machine in {directory / MACHINES_DIRECTORY} has lost its data"
+        elif (directory / CHECKPOINT_FILE).exists():
+            self.damage = f"{directory / CHECKPOINT_FILE} is damaged"
         self._applied = self._position
         self._ahead = {name: at for name, at in stored.items() if at.index > self._position.index}
 
@@ -230,6 +233,7 @@ class DurableGroupMachine(GroupMachine):
         self._replacements += 1
         self._remove_checkpoint()
         super().discard()
+        self.damage = ""
         self._applied = Position()
         self._required, self._ahead, self._waiting = {}, {}, None
 

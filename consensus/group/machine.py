@@ -80,6 +80,8 @@ class GroupMachine(StateMachine):
     """
 
     part_entries = PART_ENTRIES
+    damage = ""
+    """See ``EngineHost.damage``."""
 
     def __init__(
         self, router: Router, monitor: Monitor, resolver: Resolver, replaced: Callable[[], None]

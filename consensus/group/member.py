@@ -323,7 +323,8 @@ class GroupMember:
         ``finish_commands`` returns when this member acknowledges no further command.
         """
         # After a replay with changed code, the log is the only way back to the right state.
-        saves = self.deduplicates and self._failure is None and not self.monitor.replayed_changes
+        saves = self._failure is None and not self.monitor.replayed_changes
+        saves = saves and (self.deduplicates or not self.adapter.is_durable)
         self.fail(Stopped("the node was stopped"))
         try:
             if saves and self._between_batches and self._engine.data_directory is not None:

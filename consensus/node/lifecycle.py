@@ -176,8 +176,8 @@ class NodeLifecycle:
     async def stop(self) -> None:
         """Stop the engine, fail all pending calls and close the machine. Safe to call twice.
 
-        A ``MethodMachine`` or ``MachineSet`` is saved first, so that the next start, perhaps of a
-        new release, applies no command again.
+        The state is saved first, so that the next start, perhaps of a new release, applies no
+        command again. That of a plain ``StateMachine`` is saved only with ``compare=True``.
         """
         if self._stopped:
             return
@@ -369,6 +369,11 @@ class NodeLifecycle:
         """Return the position up to which the machine's state is on disk."""
         self._open_storage()
         return self.group.machine.position()
+
+    def damage(self) -> str:
+        """Return how a state that the machine had on disk was lost, or ""."""
+        self._open_storage()
+        return self.group.machine.damage
 
     def discard(self, reason: str) -> None:
         """Discard the machine's state, which belongs to another log."""

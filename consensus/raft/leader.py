@@ -157,6 +157,8 @@ def reconnected(state: RaftState, peer: NodeId) -> None:
     progress = state.progress.get(peer)
     if progress is not None:
         progress.reconnected()
+        # The first leader starts at index 1, so that a founder that starts late rejects nothing.
+        progress.needs_state = state.sends_state and progress.next_index == 1
         replication.schedule_append(state, progress, even_empty=True)
 
 

@@ -284,6 +284,17 @@ class Journal(StateMachine):
         self.data = data
 
 
+def ledger(release: int) -> type[Journal]:
+    """Return a release of a plain state machine. The second stores each command twice."""
+
+    class Ledger(Journal):
+        def apply(self, entry: Entry) -> int:
+            self.data += entry.command * release
+            return len(self.data)
+
+    return Ledger
+
+
 def _statements(*statements: str) -> st.SearchStrategy[dict[str, Any]]:
     values = st.lists(
         st.integers(0, 5) | st.sampled_from([2**63, 1.5, "a"]), min_size=1, max_size=1
@@ -299,6 +310,7 @@ def subjects() -> list[Subject]:
     """Return all machines with the strategies of their arguments."""
     amounts, data = st.integers(1, 2), st.sampled_from([b"a", b"b", b"\xff\0"])
     entries = st.builds(Deposit, amounts) | st.builds(Withdrawal, amounts)
+    plain = {"apply": data, "query": data}
     sql = {
         **{name: None for name in dir(Database) if Database.kind(name)},
         "execute": _statements(
@@ -321,5 +333,6 @@ def subjects() -> list[Subject]:
         Subject(sales(2), earlier=sales(1)),
         Subject(Notes),
         Subject(Database, arguments=sql),
-        Subject(Journal, arguments={"apply": data, "query": data}),
+        Subject(Journal, arguments=plain),
+        Subject(ledger(2), earlier=ledger(1), rolling=False, arguments=plain),
     ]

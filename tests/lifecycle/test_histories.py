@@ -60,6 +60,25 @@ def test_a_random_history(name: str) -> None:
                 Step("join", through=1),
             ],
         ),
+        *(
+            History(
+                Setup(machines, earlier=True),
+                [call("Orders", "place"), Step("upgrade_group"), Step("damage_state")],
+            )
+            for machines in [("Orders",), ("Orders", "Database")]
+        ),
+        History(
+            Setup(("Ledger",), earlier=True),
+            [call("Ledger", "apply", data=b"a"), Step("upgrade_group")],
+        ),
+        History(
+            Setup(("Documents",), snapshot_entries=3),
+            [
+                Step("stop", member=2, stay_down=True),
+                *(call("Documents", "store", name="a", value=number) for number in range(20)),
+                call("Documents", "parse", name="", text="[" * 50_000),
+            ],
+        ),
     ],
     ids=[
         "huge integer",
@@ -68,6 +87,10 @@ def test_a_random_history(name: str) -> None:
         "lost founder",
         "join beside a lost founder",
         "new code on empty members",
+        "new code and a damaged snapshot",
+        "new code and a damaged checkpoint",
+        "new code of a plain machine",
+        "vote without a member that needs a snapshot",
     ],
 )
 def test_a_shrunk_history(history: History) -> None:

@@ -163,7 +163,7 @@ def test_a_member_whose_removal_was_lost_restarts_for_its_rebuild(
         lose_removals(run)
 
     monkeypatch.setitem(OPERATIONS, "plant", Operation(plant, 0, lambda choices: {}))
-    (journal,) = (subject for subject in subjects() if subject.is_plain)
+    journal = next(subject for subject in subjects() if subject.is_plain)
     assert verdict(journal, Step("plant")) == "correct"
 
 

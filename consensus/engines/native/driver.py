@@ -36,7 +36,6 @@ from consensus.raft.invariants import check
 from consensus.raft.messages import (
     AnyMessage,
     AppendEntries,
-    AppendEntriesResponse,
     EntryKind,
     InstallSnapshot,
     LogEntry,
@@ -116,6 +115,7 @@ class Driver:
         """The last tick in which a request came while entries were not applied."""
         self._index_map = start.index_map
         self._position = start.position
+        self.core.sends_state = config.sends_state and start.position.index > 0
         self._snapshot_bytes = 0
         self._processing = False
         # A leader remembers the numbers of forwarded proposals, also across this member's restart.
@@ -162,8 +162,6 @@ class Driver:
     def receive(self, message: AnyMessage) -> None:
         if isinstance(message, (Propose, ReadIndex)):
             self._note_request()
-        elif isinstance(message, AppendEntriesResponse) and not message.success:
-            self.core.sends_state = self._config.sends_state and self._position.index > 0
         if isinstance(message, Propose):
             self._batcher.add_forwarded(message)
         elif isinstance(message, RequestState):
@@ -513,6 +511,7 @@ class Driver:
             newest = batch[-1]
             clock_ms = max(self._position.clock_ms, *[max(item.clocks_ms) for item in batch])
             self._position = Position(newest.last_index, newest.term, clock_ms)
+            self.core.sends_state = self._config.sends_state
         if last.index > self.core.applied_index:  # not if it is repeated after a requested state
             self.core.applied(last.index)
         self.pending.resolve_applied(last.index, last.term)
@@ -571,7 +570,7 @@ class Driver:
     def _restore_steps(self, steps: Iterator[Step], position: Position) -> Iterator[Step]:
         """Restore the state machine, then apply the entries that were committed meanwhile."""
         yield from steps
-        self._position = position
+        self._position, self.core.sends_state = position, self._config.sends_state
         while self._unapplied and not self._host.is_halted():
             commands = count = 0
             while count < len(self._unapplied) and commands < HELD_APPLIED:

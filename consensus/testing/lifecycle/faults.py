@@ -1,9 +1,10 @@
-"""The operations of hosts and networks: stops, crashes, power loss, lost disks and partitions."""
+"""The operations of hosts and networks: stops, crashes, power loss, disk faults and partitions."""
 
 from __future__ import annotations
 
 from typing import Final
 
+from consensus.group.durable import CHECKPOINT_FILE
 from consensus.testing import disks
 from consensus.testing.lifecycle.registry import Choices, operation
 from consensus.testing.lifecycle.run import MemberState, Run, Skip
@@ -102,6 +103,27 @@ def lose_disk(run: Run, member: int = 0) -> None:
     run.group.lose_disk(chosen.name)
     run.start(chosen)
     run.faults[chosen.name] = "lose_disk"
+
+
+@operation(1, member=Choices.member)
+def damage_state(run: Run, member: int = 0) -> None:
+    """Stop a member, change a byte of its snapshots and its checkpoint, and start it again.
+
+    Two other members must have their state. So changes of the members end first.
+    """
+    if sum(not each.is_leaving for each in run.members.values()) < 3:
+        raise Skip
+    if run.is_changing or any(each.is_leaving for each in run.members.values()):
+        run.settle()
+    chosen = run.member(member)
+    directory = run.replica(chosen).directory
+    run.group.stop(chosen.name)
+    for path in [*directory.glob("snap/*.snap"), *directory.glob(CHECKPOINT_FILE)]:
+        data = bytearray(path.read_bytes())
+        data[-1] ^= 1
+        path.write_bytes(data)
+    chosen.was_rebuilt = run.is_changing = True
+    run.start(chosen)
 
 
 @operation(1.5, seconds=[1, 2, 5])

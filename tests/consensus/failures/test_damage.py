@@ -1,15 +1,17 @@
-"""A member keeps the files of a state that it discards."""
+"""A member keeps the files of a state that it discards, and takes the state of the others."""
 
 import json
+from pathlib import Path
 
 import pytest
 
-from consensus import Position, StateMachine
+from consensus import Position, StateMachine, command
 from consensus.errors import DataDamaged
 from consensus.group import discarded
 from consensus.machines.adapter import adapter_of
 from consensus.statemachine import BytesSnapshot
-from tests.consensus.failures.machines import Table
+from tests.consensus.failures.conftest import Members
+from tests.consensus.failures.machines import Shelf, Table
 from tests.waiting import wait_until_sync
 
 slow = pytest.mark.slow
@@ -117,3 +119,68 @@ def test_members_that_are_all_damaged_name_the_damage_the_files_and_the_remedy(m
     group.stop()
     group.start("a", force_new_cluster=True)
     assert group.states() == [["only copy"]]
+
+
+def changed(machine):
+    """Return a release of a machine whose command ``add`` has another effect."""
+
+    @command
+    def add(self, item: str) -> None:
+        machine.add(self, item.upper())
+
+    return type(machine.__name__, (machine,), {"add": add, "__module__": machine.__module__})
+
+
+def damage_beginning(path):
+    path.write_bytes(b"damaged!" * 4 + path.read_bytes()[32:])
+
+
+@slow
+@pytest.mark.parametrize(
+    ("machine", "pattern", "damage"),
+    [
+        (Table, "machines/Table/state-*", Path.unlink),
+        (Table, "machines/Table/state-*.sqlite", damage_beginning),
+        (Table, "checkpoint", damage_beginning),
+        (Shelf, "snap/*.snap", damage_beginning),
+    ],
+)
+def test_a_member_that_has_lost_a_state_does_not_replay_its_log(members, machine, pattern, damage):
+    group = members(machine)
+    group.proxies["a"].add("old")
+    assert group.states() == [["old"]] * 3
+    group.stop()
+    paths = list((group.directory / "a").glob(pattern))
+    assert paths
+    for path in paths:
+        damage(path)
+    group.machines = [changed(machine)]
+    group.start("a")  # discards the damaged files, which the next start does not find
+    assert "waits for that of an intact member" in " ".join(group["a"].status().problems)
+    group.stop()
+    group.start()
+    group.proxies["a"].add("new")
+    assert [each.read() for each in group.proxies.values()] == [["old", "NEW"]] * 3
+
+
+@slow
+def test_the_only_member_replays_its_log_after_it_has_lost_a_state(members):
+    group = members(Table, names="a")
+    group.proxies["a"].add("old")
+    group.stop()
+    damage_beginning(group.directory / "a/checkpoint")
+    group.start()
+    assert group.states() == [["old"]]
+
+
+@slow
+def test_a_founder_that_starts_late_takes_the_state(tmp_path):
+    group = Members(tmp_path, [Shelf], "abc")
+    try:
+        group.start("b", "a")
+        group.proxies["a"].add("old")
+        group.machines = [changed(Shelf)]
+        group.start("c")
+        assert group.proxies["c"].read() == ["old"]
+    finally:
+        group.stop()

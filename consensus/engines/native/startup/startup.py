@@ -1,14 +1,13 @@
 """Start-up: decides where the log and the state machine of a member continue.
 
 A durable state machine continues if the log confirms its position (see ``Engine.start``). Otherwise
-it is rebuilt from the newest snapshot and the log. A member without a usable state keeps its log
-and its vote, and asks the leader for its state. A damaged log is restored from the other members
-(see ``repair``).
+it is rebuilt from the newest snapshot and the log. A member that has lost a state keeps its log and
+its vote, and asks the leader for its state. It applies its log again only if it cannot ask. A
+damaged log is restored from the other members (see ``repair``).
 """
 
 from __future__ import annotations
 
-import contextlib
 import random
 from collections.abc import Iterator
 from itertools import chain
@@ -78,6 +77,9 @@ class StartUp:
         others = voters - {config.core.node_id}
         if rebuild_reason == REBUILD_REQUESTED and not others and not config.force_new_cluster:
             rebuild_reason = ""  # the others were removed meanwhile, and no damage is known
+        can_ask = bool(others) and others.issubset(storage.state_sources)
+        self._avoids_replay = can_ask and config.sends_state and not config.force_new_cluster
+        self._set_rebuild_reason = storage.set_rebuild_reason
         try:
             if rebuild_reason and not config.force_new_cluster:
                 raise _StateMissing(rebuild_reason)
@@ -88,10 +90,10 @@ class StartUp:
             if config.force_new_cluster:
                 raise
             self.damage = f"{self.damage}; {error}" if self.damage else str(error)
-            can_ask = others and others.issubset(storage.state_sources)
             if can_ask and isinstance(error, _StateMissing) and recovered.base.configuration:
                 base = self._await_state(recovered, str(error))
             else:
+                self._avoids_replay = False
                 recovered = empty_log(wal, recovered, bootstrap, config.core.node_id, error)
                 if rebuild_reason:
                     host.discard(rebuild_reason)
@@ -161,12 +163,16 @@ class StartUp:
         position = self._host.position()
         stored, unusable = self._settle_log(recovered)
         base = recovered.base
+        if lost := getattr(self._host, "damage", str)():  # a host need not have the method
+            self._state_lost(lost)
         if position.index and not self._confirmed(position, recovered):
             self._check_end(position, recovered)
-            self._host.discard(
+            reason = (
                 f"the state machine has applied index {position.index} of term {position.term}, "
                 f"which this log (from {base.index} to {recovered.last_index}) does not confirm"
             )
+            self._state_lost(reason)
+            self._host.discard(reason)
             position = Position()
         if position.index < base.command_index:
             if stored is None or stored.raft.index < base.index:
@@ -180,11 +186,21 @@ class StartUp:
                 raise _StateMissing(str(damage)) from damage
             position = self._begin_restore(stored)
         elif not position.index and stored is not None and stored.preferred:
-            with contextlib.suppress(DataDamaged):  # the log is complete, and is applied instead
+            try:
                 self._snapshots.verify(stored.raft)
                 position = self._begin_restore(stored)
+            except DataDamaged as damage:
+                self._state_lost(str(damage))
+        elif not position.index and unusable:
+            self._state_lost(f"the newest snapshot cannot be used{unusable}")
         self.position = position
         return SnapshotMeta(base.index, base.term, Configuration.decode(base.configuration))
+
+    def _state_lost(self, reason: str) -> None:
+        """Prefer the leader's state to a replay, which would run old commands with today's code."""
+        if self._avoids_replay:
+            self._set_rebuild_reason(reason)  # the next start may no longer see the damage
+            raise _StateMissing(reason)
 
     def _settle_log(self, recovered: RecoveredLog) -> tuple[StoredMeta | None, str]:
         """Let the log continue from the newest snapshot, and set the index map.
