@@ -216,6 +216,8 @@ def plain_reason(details: str) -> str:
             "it accepts connections, but does not answer (a starting member waits for a majority "
             "of its cluster)"
         )
+    if "Timeout occurred" in details:
+        return "connection timed out"
     if "http1.x server" in details:
         return "it does not accept HTTP/2 without TLS (use https://)"
     if "TSI_DATA_CORRUPTED" in details or "Secure read failed" in details:  # by gRPC's release
