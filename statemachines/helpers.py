@@ -1,7 +1,8 @@
 """The helpers of a ready-made machine: added attributes that cannot be stored from the start.
 
-A lock or a logger is not a part of the state. An attribute that commands change is, whatever its
-first value was.
+A lock or a logger is not a part of the state. An attribute that commands change is, if it can then
+be stored or is a collection. Other objects that change may be caches or metrics, so they only cause
+a warning.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import zlib
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from itertools import chain, islice
 from typing import Any, Final, NamedTuple
 
@@ -49,26 +50,32 @@ class Helpers:
         self.of_commands = used - _names_in(kind, ["load_head", "load_row"]) if used else used
         """The helpers that commands may use, without those that a restore derives from the rows."""
         self._first: dict[str, _Content] = {}
+        self._reported: set[str] = set()
         self.accept(values, self.names)
 
     def accept(self, state: Mapping[str, Any], names: Collection[str]) -> None:
         """Take the present values of these helpers as their first values."""
         self._first |= {name: self._content(name, state.get(name)) for name in names}
 
-    def changed(self, state: Mapping[str, Any]) -> set[str]:
-        """Return the helpers that commands use and that have changed. Warn about others once."""
+    def changed(self, state: Mapping[str, Any], can_store: Callable[[str], bool]) -> set[str]:
+        """Return the helpers that now belong to the state. Warn once about other changed ones."""
         changed = {
             name
             for name, first in self._first.items()
             if name not in state or self._content(name, state[name]).facts != first.facts
         }
-        for name in changed - self.of_commands:
-            del self._first[name]
+        data = {
+            name
+            for name in changed & self.of_commands
+            if isinstance(state.get(name), tuple(BASE_CONTAINERS)) or can_store(name)
+        }
+        for name in changed - data - self._reported:
+            self._reported.add(name)
             log.warning(
                 f"{self._kind.__name__}.{name} has changed, but is not stored, so a restart loses "
                 "the change. Unless it is a cache, give it a supported value in __init__"
             )
-        return changed & self.of_commands
+        return data
 
     def _content(self, name: str, value: Any) -> _Content:
         facts, objects, seen = list[Any](), [value], set[int]()

@@ -227,13 +227,16 @@ class RowsAdapter(MethodAdapter):
         return ""
 
     def _omitted(self, state: Mapping[str, Any]) -> frozenset[str]:
-        """Return the helpers that commands have not changed."""
+        """Return the helpers that do not belong to the state."""
         helpers = self._helpers
+
+        def can_store(name: str) -> bool:
+            return not self._why_unstorable(name, state.get(name))
+
         if not self._is_copy:
-            return helpers.names - helpers.changed(state)
+            return helpers.names - helpers.changed(state, can_store)
         # The copy has other objects. Its hashes only count if the original can be stored.
-        stored = {k for k in helpers.of_commands if not self._why_unstorable(k, state.get(k))}
-        return helpers.names - stored
+        return helpers.names - {name for name in helpers.of_commands if can_store(name)}
 
     def for_copy(self, machine: Any) -> Self:
         adapter = super().for_copy(machine)

@@ -246,11 +246,9 @@ def test_helpers_stay_out_after_an_undone_command_and_a_change_by_the_program(ca
     [
         (lambda: defaultdict(lambda: 0), lambda it: it["a"]),
         (lambda: [threading.Lock(), *[0] * 999], lambda it: it.__setitem__(500, 1)),
-        (Guarded, lambda it: setattr(it, "count", 1)),
-        (itertools.count, next),
     ],
 )
-def test_the_log_is_kept_if_a_changed_helper_cannot_be_stored(create, change):
+def test_the_log_is_kept_if_a_changed_collection_cannot_be_stored(create, change):
     class Changing(Queue):
         def __init__(self):
             super().__init__()
@@ -268,6 +266,26 @@ def test_the_log_is_kept_if_a_changed_helper_cannot_be_stored(create, change):
             (problem,) = group.problems()
             assert "cannot be stored, so the log is kept" in problem and "'helper'" in problem
             group.restart()
+
+
+@pytest.mark.parametrize(
+    ("create", "change"), [(Guarded, lambda it: setattr(it, "count", 1)), (itertools.count, next)]
+)
+def test_another_changed_helper_causes_a_warning_and_prevents_no_snapshot(create, change, caplog):
+    class Measured(Queue):
+        def __init__(self):
+            super().__init__()
+            self.metrics = create()
+
+        @command
+        def change(self) -> None:
+            change(self.metrics)
+
+    driver = Driver(lambda: attached(Measured))
+    empty = snapshot_bytes(driver.machine)
+    driver.do("change")
+    assert snapshot_bytes(driver.machine) == snapshot_bytes(driver.machine) == empty
+    assert caplog.text.count("Measured.metrics has changed") == 1
 
 
 def test_a_helper_that_is_derived_from_the_rows_does_not_prevent_snapshots():
