@@ -31,7 +31,7 @@ def undecided(
 
 def needs_state(index: int, cause: str, obstacle: str) -> str:
     """Return the problem of a member whose state is not that of its group."""
-    waits = f"It cannot take it: {obstacle}" if obstacle else "It waits for a member that has it"
+    waits = f"It cannot take it: {obstacle}" if obstacle else "It waits for a voter that has it"
     return (
         f"this member is paused at index {index} after {cause}, and needs the state of the other "
         f"members. {waits}. If the host is the cause, as with too little memory, correct it and "
