@@ -98,11 +98,11 @@ class EngineHost(Protocol):
     def position(self) -> Position:
         """Return the position of the state on disk (see ``StateMachine.position``)."""
 
-    def damage(self) -> str:
-        """Return how a state that was on disk was lost, or "". A host may omit this method.
+    def damage(self, after_index: int) -> str:
+        """Return how a state on disk that may be later than ``after_index`` was lost, or "".
 
         An engine then takes the state of another member if it can, and does not deliver the
-        commands of the lost state again.
+        commands of the lost state again. A host may omit this method.
         """
         return ""
 

@@ -74,7 +74,7 @@ class SimulatedHost:
     def position(self) -> Position:
         return self._flushed if self._durable else Position()
 
-    def damage(self) -> str:
+    def damage(self, after_index: int) -> str:
         return ""
 
     def discard(self, reason: str) -> None:

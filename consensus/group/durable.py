@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import json
+import sys
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, wait
 from pathlib import Path
@@ -142,9 +143,10 @@ class DurableGroupMachine(GroupMachine):
             self._position, self._required = checkpoint.position, dict(checkpoint.required)
         elif checkpoint is not None:
             log.error("a machine has lost data that it had on disk", directory=str(directory))
-            self.damage = f"a machine in {directory / MACHINES_DIRECTORY} has lost its data"
+            reason = f"a machine in {directory / MACHINES_DIRECTORY} has lost its data"
+            self.lost_state = checkpoint.position.index, reason
         elif (directory / CHECKPOINT_FILE).exists():
-            self.damage = f"{directory / CHECKPOINT_FILE} is damaged"
+            self.lost_state = sys.maxsize, f"{directory / CHECKPOINT_FILE} is damaged"
         self._applied = self._position
         self._ahead = {name: at for name, at in stored.items() if at.index > self._position.index}
 
@@ -233,7 +235,7 @@ class DurableGroupMachine(GroupMachine):
         self._replacements += 1
         self._remove_checkpoint()
         super().discard()
-        self.damage = ""
+        self.lost_state = 0, ""
         self._applied = Position()
         self._required, self._ahead, self._waiting = {}, {}, None
 

@@ -80,8 +80,8 @@ class GroupMachine(StateMachine):
     """
 
     part_entries = PART_ENTRIES
-    damage = ""
-    """See ``EngineHost.damage``."""
+    lost_state = 0, ""
+    """The highest index that a state on disk may have had when it was lost, and the reason."""
 
     def __init__(
         self, router: Router, monitor: Monitor, resolver: Resolver, replaced: Callable[[], None]

@@ -27,7 +27,7 @@ from consensus.errors import (
 )
 from consensus.failures.resolver import Resolver
 from consensus.group.admission import Admission
-from consensus.group.durable import DurableGroupMachine, machine_directory
+from consensus.group.durable import MACHINES_DIRECTORY, DurableGroupMachine, machine_directory
 from consensus.group.events import Event, position_after
 from consensus.group.machine import GroupMachine, PlainGroupMachine
 from consensus.machines.adapter import Adapter, adapter_of
@@ -205,6 +205,7 @@ class GroupMember:
             self.admission.open()
             adapters = self._router.adapters.values()
             self.large_checks.is_allowed = not any(each.own.prepare_command for each in adapters)
+            self._check_removed_storage()
         elif not self.adapter.is_durable:
             record.check(self.adapter.identity())
         if self.is_compared:
@@ -212,6 +213,18 @@ class GroupMember:
         self.machine = self._new_machine()
         for name, adapter in self._router.adapters.items():
             self._attach(name, adapter)
+
+    def _check_removed_storage(self) -> None:
+        directory = self._engine.data_directory
+        removed = self._record.commands.keys() & self._context.skipped_calls
+        if not directory or self.adapter.is_durable:
+            return
+        if any((directory / MACHINES_DIRECTORY / name).is_dir() for name in removed):
+            log.warning(
+                "this program has no machine on disk any more, so it does not read the checkpoint. "
+                "The member applies its log again, or takes the state of another member. If no "
+                "member has a state, start the former program and restart one member at a time"
+            )
 
     def _new_machine(self) -> GroupMachine:
         kind = DurableGroupMachine if self.adapter.is_durable else GroupMachine

@@ -370,10 +370,11 @@ class NodeLifecycle:
         self._open_storage()
         return self.group.machine.position()
 
-    def damage(self) -> str:
-        """Return how a state that the machine had on disk was lost, or ""."""
+    def damage(self, after_index: int) -> str:
+        """Return how a state on disk that may be later than ``after_index`` was lost, or ""."""
         self._open_storage()
-        return self.group.machine.damage
+        lost_index, reason = self.group.machine.lost_state
+        return reason if lost_index > after_index else ""
 
     def discard(self, reason: str) -> None:
         """Discard the machine's state, which belongs to another log."""

@@ -1,6 +1,7 @@
 """A member keeps the files of a state that it discards, and takes the state of the others."""
 
 import json
+import shutil
 from pathlib import Path
 
 import pytest
@@ -184,3 +185,20 @@ def test_a_founder_that_starts_late_takes_the_state(tmp_path):
         assert group.proxies["c"].read() == ["old"]
     finally:
         group.stop()
+
+
+@slow
+@pytest.mark.parametrize("deletes_files", [False, True])
+def test_a_checkpoint_that_a_snapshot_covers_is_no_lost_state(members, deletes_files, caplog):
+    group = members(Shelf, Table, snapshot_entries=5)
+    group.all["a"][1].add("row")
+    for machines, options in ([Shelf], {"skip_calls": ["Table"]}), ([Shelf, Table], {}):
+        group.stop()
+        for name in "abc" if deletes_files else "":
+            shutil.rmtree(group.directory / name / "machines", ignore_errors=True)
+        group.machines = machines
+        group.start(**options)
+        for _ in range(30):
+            count = group.proxies["a"].add("item")
+    assert count == 60
+    assert deletes_files or caplog.text.count("no machine on disk any more") == 3

@@ -163,7 +163,8 @@ class StartUp:
         position = self._host.position()
         stored, unusable = self._settle_log(recovered)
         base = recovered.base
-        if lost := getattr(self._host, "damage", str)():  # a host need not have the method
+        saved_index = stored.command_index if stored else 0
+        if hasattr(self._host, "damage") and (lost := self._host.damage(saved_index)):
             self._state_lost(lost)
         if position.index and not self._confirmed(position, recovered):
             self._check_end(position, recovered)
@@ -171,7 +172,8 @@ class StartUp:
                 f"the state machine has applied index {position.index} of term {position.term}, "
                 f"which this log (from {base.index} to {recovered.last_index}) does not confirm"
             )
-            self._state_lost(reason)
+            if position.index > saved_index:
+                self._state_lost(reason)
             self._host.discard(reason)
             position = Position()
         if position.index < base.command_index:
