@@ -172,6 +172,8 @@ def test_a_plain_machine(member, tmp_path, engine):
     with replica:
         for command in (b"[1", b"]", b"x"):
             tape.propose(command)
+        if engine == "pysyncobj":  # a clean stop replaces its log with a snapshot
+            replica._started().read(lambda runner: runner.node.halt("the test has crashed it"))
     before, machine = files_of(tmp_path), f"{Tape.__module__}:Tape"
     shown = run("state", "--data-dir", tmp_path / "a", "--machine", machine, "--index", 2).stdout
     assert json.loads(shown)["machines"] == {"Tape": [1]}
