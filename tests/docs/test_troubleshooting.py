@@ -20,7 +20,7 @@ UNRELATED = re.compile(
 REPORTS = re.compile(r"\b_?report\(|problems\.replace\(|def \w*problems?\(|\bproblems = \(")
 TEXT_CHARS_MIN = 25
 PARTS = (
-    *("If the host is the cause", "It waits for a member", "To continue without the command"),
+    *("If the host is the cause", "It waits for a", "To continue without the command"),
     *("To find the index", "To read or back up", "the members have not voted yet"),
     *(" Otherwise call correct_time", "not all members run", "the leader has not heard from"),
     *("…. Correct the script", "….… of a new machine has", "… functions and collations"),
