@@ -42,6 +42,7 @@ __all__ = [
     "group_id",
     "now",
     "random",
+    "release",
     "schedule",
     "testing",
     "time",
@@ -176,6 +177,16 @@ def version() -> int:
     """
     adapter = running_call("context.version()").machine._raftyard_adapter
     return int(adapter.versions.active)
+
+
+def release() -> tuple[int, int]:
+    """Return the release of Raftyard that the group has activated, such as ``(0, 4)``.
+
+    A group activates a release with its first command after all members run that release. Until
+    then, commands give the results of the release before. In a command, this is the release at the
+    command's place in the log.
+    """
+    return running_call("context.release()").time.release
 
 
 def emit(event: Any) -> None:

@@ -21,6 +21,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 import attrs
 
+from consensus.runtime.releases import NEWEST_RELEASE, Release
 from consensus.types import Entry, Position
 
 SNAPSHOT_CHUNK_BYTES_MAX: Final = 256 * 1024
@@ -134,11 +135,13 @@ class GroupTime:
         offset_ms: ``context.now()`` minus ``Entry.clock_ms``.
         group_id: see ``context.group_id``.
         has_timers: False if the group does not run the timers of the machine.
+        release: see ``context.release``.
     """
 
     offset_ms: int = 0
     group_id: str = ""
     has_timers: bool = True
+    release: Release = NEWEST_RELEASE
 
 
 @attrs.frozen(slots=True)

@@ -5,6 +5,8 @@ from __future__ import annotations
 from contextvars import ContextVar
 from typing import Any, Final
 
+from consensus.runtime.releases import NEWEST_RELEASE, Release
+
 
 class TableUser:
     """A command, or a query unless ``may_change``."""
@@ -21,3 +23,9 @@ class TableUser:
 CURRENT: Final[ContextVar[Any]] = ContextVar("running call", default=None)
 WATCHED: Final[ContextVar[list[TableUser] | None]] = ContextVar("watched queries", default=None)
 """Set by a watch, to receive the queries that its task runs."""
+
+
+def active_release() -> Release:
+    """Return the release whose results the running call must give; the newest without a call."""
+    running = CURRENT.get()
+    return NEWEST_RELEASE if running is None else running.time.release

@@ -4,6 +4,15 @@ from __future__ import annotations
 
 import functools
 import re
+from typing import Final
+
+Release = tuple[int, int]
+"""The first two numbers of a release. Releases that share them apply a log alike."""
+
+RELEASE_0_3: Final[Release] = (0, 3)
+"""Active in a group until its log activates a later release."""
+RELEASE_0_4: Final[Release] = (0, 4)
+NEWEST_RELEASE: Final = RELEASE_0_4
 
 
 @functools.lru_cache(maxsize=64)
