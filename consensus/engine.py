@@ -36,6 +36,9 @@ three members would elect another leader."""
 COMMAND_BYTES_LIMIT: Final = 128 * 1024 * 1024
 """Highest limit that an engine accepts, half of what a log record or a message can hold."""
 
+ELECTION_TIMEOUT_S: Final = 1.0
+"""The default election timeout."""
+
 REBUILD_REQUESTED: Final = "A rebuild of this member was requested."
 """The reason for a rebuild that an operator has begun without known damage."""
 
@@ -175,6 +178,20 @@ class Engine(abc.ABC):
     def command_bytes_max(self) -> int:
         """Length of the longest command; ``Node.propose`` refuses longer ones."""
         return COMMAND_BYTES_MAX
+
+    @property
+    def election_timeout_s(self) -> float:
+        """The shortest election timeout. A round trip between members takes less time."""
+        return ELECTION_TIMEOUT_S
+
+    def scaled_timeout_s(self, default_s: float) -> float:
+        """Return the timeout for an exchange with other members that has no caller's timeout.
+
+        Args:
+            default_s: the timeout that suits the default election timeout. It grows in proportion
+                to a longer election timeout, and is never shortened.
+        """
+        return default_s * max(1.0, self.election_timeout_s / ELECTION_TIMEOUT_S)
 
     @abc.abstractmethod
     async def start(self, host: EngineHost) -> None:

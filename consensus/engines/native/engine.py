@@ -74,6 +74,10 @@ class NativeEngine(Engine):
         return self._config.command_bytes_max
 
     @property
+    def election_timeout_s(self) -> float:
+        return self._config.transport.election_timeout_s
+
+    @property
     def member(self) -> RunningMember:
         """The parts of the started member, for the owner of its ``MemberPolicy``."""
         if self._member is None:

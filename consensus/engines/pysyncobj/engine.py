@@ -152,6 +152,10 @@ class PySyncObjEngine(Engine):
     def command_bytes_max(self) -> int:
         return COMMAND_BYTES_MAX
 
+    @property
+    def election_timeout_s(self) -> float:
+        return self._config.election_s
+
     # -- starting and stopping ----------------------------------------------------------------
 
     async def start(self, host: EngineHost) -> None:
