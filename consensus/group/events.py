@@ -15,8 +15,10 @@ import attrs
 
 from consensus.errors import EventsCompacted
 from consensus.group.consumers import CONSUMERS_MAX, ConsumerState, decode_command
+from consensus.group.names import current_name
 from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
 from consensus.machines.results import refusal_result
+from consensus.machines.router import Router
 from consensus.machines.running import COMMAND_EVENTS_MAX
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import StateSnapshot, Steps
@@ -94,15 +96,22 @@ class _History:
 
 
 class EventHistory:
-    """Encoded events by machine."""
+    """Encoded events by machine. ``router`` knows the former names of machines."""
 
-    def __init__(self) -> None:
+    def __init__(self, router: Router | None = None) -> None:
+        self._router = router or Router()
         self._start = 0
         """The events up to this position are unknown; snapshots of release 0.2.0 can set it."""
         self._machines: defaultdict[str, _History] = defaultdict(_History)
 
     def __bool__(self) -> bool:
         return bool(self._machines)
+
+    def _name(self, stored: str) -> str:
+        """Return the name of the history for a machine's name in the log."""
+        if stored in self._machines:
+            return stored
+        return current_name(self._router, stored) or stored
 
     def add(self, machine: str, index: int, texts: Sequence[str], group: str = "") -> None:
         """Add the events of the command at ``index``; ``group`` is the group's identity there."""
@@ -115,7 +124,7 @@ class EventHistory:
     def apply(self, entry: Entry, group: str = "") -> Any:
         """Apply a command of a consumer. Returns its position; None if it has another owner."""
         call = decode_command(entry.command)
-        machine, name = call.arguments["machine"], call.arguments["name"]
+        machine, name = self._name(call.arguments["machine"]), call.arguments["name"]
         history = self._machines[machine]
         state = history.consumers.get(name)
         if call.method == "remove":
@@ -150,6 +159,14 @@ class EventHistory:
     def consumers(self, machine: str) -> dict[str, ConsumerState]:
         """Return the consumers of a machine by name."""
         return dict((self._machines.get(machine) or _History()).consumers)
+
+    def unhandled(self) -> Iterator[tuple[str, list[str], Event]]:
+        """Yield each event that named consumers have not handled, after its machine and them."""
+        for machine, history in self._machines.items():
+            states = history.consumers.items()
+            for event in history.events if states else ():
+                if waiting := [name for name, each in states if each.position < event[0]]:
+                    yield machine, waiting, event
 
     def count_after(self, machine: str, position: int) -> int:
         """Return how many of the events that are kept follow a position."""
@@ -209,7 +226,12 @@ class EventHistory:
 
     def load_steps(self, chunks: Iterable[bytes]) -> Steps[None]:
         """Fill a new history from a snapshot."""
-        return read_lines(chunks, self._load)
+        yield from read_lines(chunks, self._load)
+        for stored in list(self._machines):
+            # Release 0.3.0 began a second history under the new name; that one continues.
+            name = current_name(self._router, stored)
+            if name and name not in self._machines:
+                self._machines[name] = self._machines.pop(stored)
 
     def _load(
         self,

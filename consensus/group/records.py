@@ -20,10 +20,12 @@ import attrs
 
 from consensus.errors import InvalidCommand
 from consensus.group import headers
+from consensus.group.names import former_name
 from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
 from consensus.machines.calls import decode_call
 from consensus.machines.codec import SCALARS, ValueCodec, dumps_scalar
 from consensus.machines.results import ErrorResult, dump_result, refusal_result, unknown_result
+from consensus.machines.router import Router
 from consensus.statemachine import StateSnapshot, Steps
 
 # These four are part of the log's meaning: all members of all releases must have the same.
@@ -50,9 +52,13 @@ class _CallerRecord:
 
 
 class CallRecords:
-    """The calls with a header that were applied, and their results by index."""
+    """The calls with a header that were applied, and their results by index.
 
-    def __init__(self) -> None:
+    ``router`` knows the former names of machines.
+    """
+
+    def __init__(self, router: Router | None = None) -> None:
+        self._router = router or Router()
         self._callers: OrderedDict[bytes, _CallerRecord] = OrderedDict()
         self._last_caller = b""
         self._numbered = 0
@@ -127,6 +133,8 @@ class CallRecords:
         key = headers.KEYED.unpack(header)[1].hex()
         checksum, types = _checksums(machine, command)
         if key in self._keys:
+            if self._keys[key][2] != checksum:  # the machine may have got a name since
+                checksum, _ = _checksums(former_name(self._router, machine), command)
             if self._keys[key][2] != checksum or self._type_checksums.get(key, types) != types:
                 return refusal_result("the idempotency key was used for another call")
             return self._keys[key][0]

@@ -11,14 +11,19 @@ The leader changes it with calls of the machine ``$time``, which the group appli
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
+from consensus.group import names
 from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
-from consensus.machines.calls import encode_call
+from consensus.machines.calls import decode_call, encode_call
 from consensus.machines.router import Router, prefix_of
 from consensus.machines.timers import Timer, Timers
+from consensus.runtime.logs import get_logger
 from consensus.statemachine import GroupTime, StateSnapshot, Steps
+from consensus.types import Entry
+
+log = get_logger(__name__)
 
 TIME: Final = "$time"
 """The name of that machine, and of its section in snapshots."""
@@ -36,6 +41,10 @@ class Schedule:
         self._router = router
         self.time = time
         self.timers: dict[str, Timers] = {}
+        self._periodic = 0, "", 0
+        """The index at which a periodic timer has run last, its machine, and its new number."""
+        self.frozen: tuple[int, dict[str, list[Timer]]] | None = None
+        """An index and the timers at that index, until the comparison takes them."""
 
     def __bool__(self) -> bool:
         return bool(self.timers or self.time.offset_ms or self.time.group_id)
@@ -48,13 +57,46 @@ class Schedule:
 
     def current_name(self, machine: str) -> str:
         """Return the name of a machine that may have been the only one; "" if it is skipped."""
-        router = self._router
-        if machine in router.adapters:
-            return machine
-        if machine == router.former_name:
-            return router.default()
-        names = (name for name, each in router.adapters.items() if each.default_name == machine)
-        return "" if machine in router.skipped else next(names, "")
+        return names.current_name(self._router, machine)
+
+    def apply_changes(self, machine: str, index: int, texts: Sequence[str]) -> None:
+        """Apply the changes that the command of ``machine`` at ``index`` has made."""
+        for text in texts:
+            self.change(machine, text)
+
+    def pending_calls(self) -> Iterator[tuple[str, bytes]]:
+        """Yield the machine and the call of each pending timer, as a command is logged."""
+        for name, timers in self.timers.items():
+            for timer in timers.pending.values():
+                yield name, timer.call.encode()
+
+    def take(self, entry: Entry) -> tuple[str, list[Entry]] | None:
+        """Return the machine and the call of the timer that an entry runs, if it is still due."""
+        call = decode_call(entry.command)
+        name = self.current_name(call.arguments["machine"]) if call.method == "run" else ""
+        timers = self.timers.get(name)
+        timer = timers and timers.take(call.arguments["timer"], entry.clock_ms, self.time.offset_ms)
+        if not (timers and timer):
+            return None
+        if timer.every_ms:
+            self._periodic = entry.index, name, timers.changes
+        return name, [entry._replace(command=timer.call.encode())]
+
+    def command_failed(self, index: int, *, is_skipped: bool) -> None:
+        """End the periodic timer, if any, whose command at ``index`` has failed by a vote."""
+        run_index, name, number = self._periodic
+        if run_index == index:
+            self.timers[name].remove(number)  # it would stop the group in each period
+            log.error("a periodic timer has ended with a failed or skipped command", index=index)
+
+    def effect(self, machine: str) -> int | None:
+        """Return what the timers of a machine add to the effect of a failed command."""
+        timers = self.timers.get(machine)
+        return timers.changes if timers else None
+
+    def freeze(self, index: int) -> None:
+        """Keep the timers for the comparison with other members; ``index`` is the applied one."""
+        self.frozen = index, {name: [*each.pending.values()] for name, each in self.timers.items()}
 
     def next_ms(self) -> int | None:
         """Return the ``Entry.clock_ms`` at which the first timer is due."""
@@ -117,5 +159,5 @@ class Schedule:
 
     def replace(self, loaded: Schedule) -> None:
         """Take the state of another schedule. The machines keep their reference to ``time``."""
-        self.timers = loaded.timers
+        self.timers, self._periodic, self.frozen = loaded.timers, (0, "", 0), None
         self.time.offset_ms, self.time.group_id = loaded.time.offset_ms, loaded.time.group_id
