@@ -75,6 +75,13 @@ class StorageError(ConsensusError):
     """A data directory cannot be used: locked, damaged, unreadable, or of another group."""
 
 
+class IncompatibleProgram(StorageError):
+    """A program cannot use the data that are stored for it. The message names the remedies.
+
+    The data are unchanged, and the former program can still use them.
+    """
+
+
 class DataDamaged(StorageError):
     """Data that were synced to disk are missing or damaged. They are never repaired silently."""
 

@@ -102,7 +102,10 @@ class Monitor:
             self._previous = self._table.load(directory)
             self.replay.load(directory, program)
         self.changed_commands = set(changed_commands(self._previous, program))
-        self.problems.replace("class", dict(changed_classes(self._previous, program)))
+        for name, adapter in self._adapters.items():
+            adapter.description = program[name]
+        changes = changed_classes(self._previous, program)
+        self.problems.warn("class", {change: str(change) for _, change in changes})
         for warning in (
             *changed_attributes(self._previous, program),
             *unreadable_attributes(self._previous, self._adapters),

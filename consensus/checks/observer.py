@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from consensus.checks import checking
 from consensus.checks.outside import OutsideVariables
-from consensus.checks.problems import ReportProblem
+from consensus.checks.problems import WARNING, ReportProblem
 from consensus.errors import SnapshotFailed
 from consensus.machines.calls import Call
 from consensus.machines.codec import NeedsUpgrade, snapshot_error
@@ -169,11 +169,12 @@ class MachineObserver(AdapterObserver):
         )
         self._report("lost slots", problem if lost else "")
         self.unused, missing = renamed_attributes(self._adapter.machine, state)
-        unused, new = ", ".join(self.unused), ", ".join(missing)
+        unused = ", ".join(name for name in self.unused if name not in self._adapter.table.dropped)
+        new = ", ".join(missing)
         problem = (
-            f"the snapshot of {self._name} has {unused}, which the class does not use, and lacks "
-            f"{new}, which now have their initial values. If an attribute was renamed, move its "
-            "data in load_state"
+            f"{WARNING}the snapshot of {self._name} has {unused}, which the class does not use, "
+            f"and lacks {new}, which now have their initial values. If an attribute was renamed, "
+            "declare it in __renamed_fields__"
         )
         self._report("renamed attributes", problem if unused and new else "")
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Final
+from typing import Any, Final
 
 from consensus.runtime.logs import get_logger
 
@@ -25,7 +25,7 @@ class Problems:
 
     def texts(self) -> tuple[str, ...]:
         return tuple(
-            WARNING + text if topic.startswith(self.uncertain) else text
+            WARNING + text.removeprefix(WARNING) if topic.startswith(self.uncertain) else text
             for topic, text in self._texts.items()
         )
 
@@ -34,9 +34,13 @@ class Problems:
         if not problem:
             self._texts.pop(topic, None)
         elif topic not in self._texts:
-            log.warning(problem)
+            log.warning(problem.removeprefix(WARNING))
         if problem:
             self._texts[topic] = problem
+
+    def warn(self, kind: str, warnings: Mapping[Any, str]) -> None:
+        """Set all problems of one kind to warnings, by their topics."""
+        self.replace(kind, {str(topic): WARNING + text for topic, text in warnings.items()})
 
     def replace(self, kind: str, problems: Mapping[str, str]) -> None:
         """Set all problems of one kind, by their topics."""

@@ -1,4 +1,8 @@
-"""What the program of each member can apply, so that no call is logged that stops a member."""
+"""The description of a program: its machines with their commands, classes and attributes.
+
+Members report it to each other, so that no call is logged that stops a member. Snapshots carry it,
+so that a later program can tell what has changed. It is no part of the state or of its hashes.
+"""
 
 from __future__ import annotations
 
@@ -6,8 +10,11 @@ import contextlib
 from collections.abc import Iterator, Mapping
 from typing import Final, NotRequired, TypedDict
 
+from consensus import __version__
+from consensus.checks.findings import Change
 from consensus.checks.shapes import (
     Shape,
+    annotated_types,
     changed_initial_values,
     changed_meaning,
     initial_values,
@@ -16,10 +23,12 @@ from consensus.checks.shapes import (
 )
 from consensus.machines.adapter import Adapter
 from consensus.machines.calls import Call
+from consensus.machines.codec.records import UNCHANGED, UNSET
 from consensus.machines.durable import DurableAdapter
 from consensus.machines.fingerprints import fingerprint, has_changed
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.signatures import Method, matches_types
+from consensus.machines.state import attribute_names
 from consensus.machines.versions import PREFIX
 
 FORMAT: Final = 2
@@ -33,6 +42,8 @@ class CommandDescription(TypedDict):
     """None if it has ``**kwargs``."""
     required: list[list[str]]
     types: dict[str, list[str]]
+    """The types that are checked."""
+    annotations: NotRequired[dict[str, list[str]]]
     code: str
 
 
@@ -48,6 +59,10 @@ class MachineDescription(TypedDict):
     version: NotRequired[int]
     initial: NotRequired[dict[str, str]]
     """See ``initial_values``."""
+    release: NotRequired[str]
+    """The release of Raftyard. Release 0.3.0 has neither this key nor the following ones."""
+    attributes: NotRequired[list[str]]
+    dropped: NotRequired[list[str]]
 
 
 Program = dict[str, MachineDescription]
@@ -75,7 +90,7 @@ def _describe_machine(adapter: Adapter) -> MachineDescription:
     }
     for version in range(2, adapter.versions.declared + 1):
         commands[f"{PREFIX}{version}"]["code"] = adapter.versions.code(version)
-    classes = shapes_of(adapter.table.codec.classes)
+    classes = shapes_of(adapter.table.codec)
     if adapter.initial_values is None:
         state = {} if adapter.is_durable or adapter.own.dump_state else adapter.dump_state()
         codec = adapter.table.codec.for_state_of(adapter.machine)
@@ -84,6 +99,11 @@ def _describe_machine(adapter: Adapter) -> MachineDescription:
         "commands": commands,
         "classes": classes,
         "initial": adapter.initial_values,
+        "release": __version__,
+        "attributes": sorted(
+            {*attribute_names(kind), *adapter.initial_values} - {UNSET, UNCHANGED}
+        ),
+        "dropped": sorted(adapter.table.dropped),
         "format": FORMAT,
         "version": adapter.versions.declared,
         "code": fingerprint(kind, "__init__"),
@@ -99,7 +119,9 @@ def _describe_machine(adapter: Adapter) -> MachineDescription:
 def _describe_command(machine: type, method: Method) -> CommandDescription:
     current = {**{name: name for name in method.by_name}, **method.mark.former_arguments}
     takes_any = any(each.kind is each.VAR_KEYWORD for each in method.signature.parameters.values())
+    annotated = annotated_types(method.function)
     return {
+        "annotations": {k: annotated[each] for k, each in current.items() if each in annotated},
         "arguments": None if takes_any else sorted(current),
         "required": [
             sorted(name for name in current if current[name] == each)
@@ -146,13 +168,14 @@ def missing_capabilities(programs: Mapping[str, Program], name: str) -> Iterator
         yield from ((member, each) for each in sorted(set().union(*owned.values()) - own))
 
 
-def changed_classes(before: Program, after: Program) -> Iterator[tuple[str, str]]:
-    """Yield the name of each class whose stored values mean something else now, and a problem."""
+def changed_classes(before: Program, after: Program) -> Iterator[tuple[str, Change]]:
+    """Yield the name of each class whose stored values mean something else now, and the change."""
     for machine in sorted(before.keys() & after.keys()):
         old, new = before[machine]["classes"], after[machine]["classes"]
+        dropped = [*before[machine].get("dropped", ()), *after[machine].get("dropped", ())]
         for name in sorted(old.keys() & new.keys()):
-            if problem := changed_meaning(name, old[name], new[name]):
-                yield name, problem
+            if change := changed_meaning(name, old[name], new[name], dropped):
+                yield name, change
 
 
 def changed_attributes(before: Program, after: Program) -> Iterator[str]:

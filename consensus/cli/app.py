@@ -15,6 +15,7 @@ import click
 
 from consensus import __version__
 from consensus.cli import inspection, operations
+from consensus.cli.check import check
 from consensus.cli.common import EXIT_UNKNOWN, fail, timeout_s, with_client
 from consensus.cli.members import member
 from consensus.cli.serve import serve
@@ -154,7 +155,7 @@ def query(
 
 
 operations.backup.add_command(inspection.extract)
-for command in (serve, member, inspection.show_log, inspection.state, *operations.COMMANDS):
+for command in (serve, check, member, inspection.show_log, inspection.state, *operations.COMMANDS):
     main.add_command(command)
 
 

@@ -7,17 +7,22 @@ import contextlib
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
+from pathlib import Path
 from typing import Final, Protocol
 
 import attrs
 
 from consensus.calls.links import NodeLink
+from consensus.checks.findings import Findings
 from consensus.engine import Engine
 from consensus.engines.native import NativeEngine
 from consensus.errors import ConfigError, ConsensusError, Halted, ReadFailed, Stopped, StorageError
 from consensus.failures import messages
 from consensus.group import discarded
+from consensus.group.compatibility import PENDING_TIMERS
 from consensus.group.durable import MACHINES_DIRECTORY
+from consensus.group.pending_calls import PendingCallWatch
+from consensus.hosting.compatibility import check_backup, check_start
 from consensus.hosting.leader import POLL_S, LeaderService
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_machine import MethodMachine
@@ -28,6 +33,7 @@ from consensus.runtime.logs import get_logger
 from consensus.runtime.steps import wait_step
 from consensus.runtime.supervisor import TaskSupervisor, Work
 from consensus.statemachine import StateMachine
+from consensus.storage.directory import stored_identity
 from consensus.types import NodeStatus, Role
 
 log = get_logger(__name__)
@@ -46,6 +52,8 @@ class EngineProvider:
     """
 
     can_restart = False
+    backup: Path | None = None
+    """What ``prepare`` restores into a directory without data."""
 
     def __init__(self, engine: Engine, create: Callable[[], Engine] | None = None) -> None:
         self.engine = engine
@@ -112,6 +120,8 @@ class Runner:
     ) -> None:
         self._machine = machine
         self._provider = provider
+        self._skip_calls = skip_calls
+        self._pause_at = pause_at
         self._new_node: Callable[..., Node] = partial(
             Node,
             machine,
@@ -141,7 +151,9 @@ class Runner:
     @classmethod
     def of(cls, node: Node) -> Runner:
         """Return the runner of an existing node."""
-        return cls(node.machine, EngineProvider(node.engine), node=node)
+        skip_calls, pause_at = sorted(node.group._context.skipped_calls), node._resolver.pause_at
+        provider = EngineProvider(node.engine)
+        return cls(node.machine, provider, skip_calls=skip_calls, pause_at=pause_at, node=node)
 
     @property
     def node(self) -> Node:
@@ -263,10 +275,22 @@ class Runner:
             port.bind()
         for name, work in self.background.items():
             self.tasks.start(name, work)
+        findings = self._check_program()
         await self._start_node()
+        if findings is not None:  # they replace what the monitor has found without the data
+            self.node.group.monitor.problems.warn("class", findings.warnings(PENDING_TIMERS))
         for port in self.ports:
             await port.start()
         self._supervising = asyncio.create_task(self._supervise())
+
+    def _check_program(self) -> Findings | None:
+        """Raise ``IncompatibleProgram`` if the machines cannot use the data of the first start."""
+        directory, backup = self._provider.engine.data_directory, self._provider.backup
+        if directory is None:
+            return None
+        if backup is not None and backup.is_file() and stored_identity(directory) is None:
+            return check_backup(self._machine, backup, self._skip_calls)
+        return check_start(self._machine, directory, self._skip_calls, self._pause_at)
 
     async def _start_node(self, **options: int) -> None:
         engine = await self._provider.prepare()
@@ -278,6 +302,9 @@ class Runner:
             if not node.is_halted():
                 await self._provider.started(node, self._node_tasks)
                 self._node_tasks.start("timers", partial(propose_due_commands, node))
+                if node.group.deduplicates:
+                    watch = PendingCallWatch(node.group.machine, node.group.monitor)
+                    self._node_tasks.start("pending calls", watch.run)
         except BaseException:
             await self._node_tasks.stop()
             await node.stop()

@@ -130,6 +130,8 @@ class Adapter(StateMachine):
         """Whether that node has started and not ended."""
         self.initial_values: dict[str, str] | None = None
         """Noted by the first node. Later ones, as in a rebuild, get a machine that was used."""
+        self.description: Mapping[str, Any] | None = None
+        """What snapshots say about the machine's class. Set by its node."""
         self._initial_state: list[bytes] | None = None
 
     def bind_overrides(self, names: Iterable[str]) -> dict[str, Any]:

@@ -25,15 +25,15 @@ FILE_NAME: Final = "machine.json"
 
 
 class MachineRecord:
-    """The record in a data directory; without a directory it is empty.
+    """The record in a data directory; without a directory it has the ``content`` of a backup.
 
     Raises:
         StorageError: the file cannot be read.
     """
 
-    def __init__(self, directory: Path | None) -> None:
+    def __init__(self, directory: Path | None, content: dict[str, Any] | None = None) -> None:
         self._directory = directory
-        self._found = {} if directory is None else _read(directory / FILE_NAME)
+        self._found = (content or {}) if directory is None else _read(directory / FILE_NAME)
         self.machine: str = self._found.get("machine", "")
         self.commands: Mapping[str, Sequence[str]] = self._found.get("commands", {})
         self.unnamed: str = self._found.get("unnamed", "")
@@ -54,8 +54,9 @@ class MachineRecord:
             return
         missing = sorted(self.commands.keys() - identity.commands.keys())
         lacks = f" (which has no {', '.join(missing)})" if missing else ""
+        holder = f"data directory {self._directory}" if self._directory else "the backup"
         raise StorageError(
-            f"data directory {self._directory} holds the state of the machine {name}, not of "
+            f"{holder} holds the state of the machine {name}, not of "
             f"{identity.name}{lacks}. Give this member a directory of its own. If the class {name} "
             f'was renamed, declare it as a class argument: renamed_from="{name}"'
         )

@@ -8,6 +8,7 @@ writes one layout and reads both, so a program can add machines to its first one
 from __future__ import annotations
 
 import contextlib
+import json
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final
@@ -20,8 +21,11 @@ from consensus.machines.machine_record import MachineRecord
 from consensus.machines.results import refusal_result
 from consensus.machines.unknown_calls import UnknownCall
 from consensus.machines.versions import Versions
-from consensus.statemachine import MachineIdentity, StateSnapshot, Steps
+from consensus.statemachine import BytesSnapshot, MachineIdentity, StateSnapshot, Steps
 from consensus.types import Entry, Position
+
+PROGRAM: Final = "$program"
+"""The section of a snapshot that describes its writer's machines. Release 0.3.0 ignores it."""
 
 _LARGE_CALL_BYTES: Final = 100_000
 _PLAIN_METHOD_AT_END: Final = re.compile(rb',"method":"\w+"\}\Z')
@@ -35,11 +39,12 @@ def prefix_of(name: str) -> bytes:
     return f"{name} ".encode()
 
 
-def _missing_machine(name: str) -> str:
+def missing_machine(name: str) -> str:
     """Return the message for a machine that the group has and this program lacks."""
     return (
         f"the group has a machine {name!r} that this program does not have. Check that this "
-        "member runs the group's program. Only if the machine was removed on purpose, discard its "
+        f'member runs the group\'s program. A renamed machine keeps name="{name}". Only if the '
+        "machine was removed on purpose, discard its "
         f'state with skip_calls=["{name}"] (--skip-call {name}) on every member'
     )
 
@@ -62,6 +67,8 @@ class Router:
         """Those of the method machines, once they belong to a node."""
         self.used: set[str] = set()
         """Machines that have applied a command. A member may lack the others."""
+        self.restored_program: dict[str, Any] = {}
+        """The description in the snapshot that was loaded last."""
 
     def open(self, record: MachineRecord, skipped: frozenset[str]) -> None:
         """Match the machines with the record of the data directory, which may have either layout.
@@ -106,7 +113,7 @@ class Router:
                         f'Use another name, or declare renamed_from="{classes[-1]}" in the class'
                     )
             elif name not in self.skipped:
-                raise StorageError(_missing_machine(name))
+                raise StorageError(missing_machine(name))
 
     def write_record(self, record: MachineRecord) -> None:
         """Record the machines. The record of a set keeps its form if only one machine is left."""
@@ -203,7 +210,7 @@ class Router:
             return (yield from self.adapters[name].apply_steps(entries))
         if name in self.skipped:
             return [refusal_result(f"skipped: there is no machine {name!r}")] * len(entries)
-        raise UnknownCall(_missing_machine(name))
+        raise UnknownCall(missing_machine(name))
 
     def snapshot(
         self, extra: Mapping[str, StateSnapshot] | None = None, omitted: Collection[str] = ()
@@ -212,12 +219,22 @@ class Router:
         if self.single and not extra:
             return self.adapters[self.unnamed].snapshot()
         sections = dict(extra or {})
+        if extra and (program := self._program()):
+            sections[PROGRAM] = BytesSnapshot(json.dumps(program).encode())
         with contextlib.ExitStack() as on_error:
             for name in sorted(self.adapters.keys() - omitted):
                 sections[name] = self.adapters[name].snapshot()
                 on_error.callback(sections[name].release)
             on_error.pop_all()
         return FramedSnapshot(sections, self.used)
+
+    def _program(self) -> dict[str, Any]:
+        """Return the descriptions of the machines, unless a member would refuse their section."""
+        return {
+            name: each.description
+            for name, each in self.adapters.items()
+            if each.description and each.context and each.context.members_are_current()
+        }
 
     def prepare_restore(
         self,
@@ -226,24 +243,27 @@ class Router:
         extra: Mapping[str, SectionReader] | None = None,
     ) -> Steps[ReplaceState]:
         """Read a snapshot in steps; return the function that replaces all states in one step."""
-        prepared, used = [], set()
+        prepared, used, program = [], set(), dict[str, Any]()
         for section in read_sections(chunks):
             name = self.current_name(section.name)
-            if name in self.adapters:
+            if name == PROGRAM:
+                described = json.loads(b"".join(section.chunks))
+                program = {self.current_name(key): each for key, each in described.items()}
+            elif name in self.adapters:
                 steps = self.adapters[name].prepare_restore(section.chunks, position)
                 prepared.append((yield from steps))
                 used |= {name} if section.used else set()
             elif extra and name in extra:
                 yield from extra[name](section.chunks)
             elif section.used and name not in self.skipped:
-                raise UnknownCall(_missing_machine(name))
+                raise UnknownCall(missing_machine(name))
             for _ in section.chunks:
                 yield None
 
         def replace_states() -> None:
             for replace_state in prepared:
                 replace_state()
-            self.used = used
+            self.used, self.restored_program = used, program
 
         return replace_states
 

@@ -19,6 +19,7 @@ from consensus.errors import InvalidCommand
 from consensus.machines.calls import Call, decode_call, encode_call
 from consensus.machines.codec import ClassTable, InvalidValue, Level, ValueCodec
 from consensus.machines.codec.sharing import is_mutable
+from consensus.machines.dropped import dropped_names
 
 MARK: Final = "_raftyard_method"
 """Attribute of a decorated method that holds its ``MethodMark``."""
@@ -71,6 +72,8 @@ class Method:
     """``function`` without the check for direct calls, unless another decorator wraps that."""
     atomic: bool
     codec: ValueCodec
+    dropped_arguments: frozenset[str]
+    """Logged calls may have these arguments, which are ignored."""
     _defaults: dict[str, str | None] = attrs.field(factory=dict, init=False, eq=False)
 
     @classmethod
@@ -101,6 +104,10 @@ class Method:
             hints = {}
         json_types = {each: _json_types(hints.get(each)) for each in signature.parameters}
         parameters = list(signature.parameters.values())[1:]
+        parts = (each.partition(".") for each in dropped_names(owner))
+        dropped = [
+            each for command, _, each in parts if each and command in (name, *mark.former_names)
+        ]
         return cls(
             name,
             mark,
@@ -119,6 +126,7 @@ class Method:
             body=body if decorated is function else function,
             atomic=mark.is_atomic(owner),
             codec=codec,
+            dropped_arguments=frozenset(dropped) - signature.parameters.keys(),
         )
 
     @property
@@ -236,6 +244,7 @@ class MethodTable:
 
     def __init__(self, machine: type, *, json_only: bool = False) -> None:
         self.machine = machine
+        self.dropped = dropped_names(machine)
         classes = ClassTable(machine)
         self.codec = ValueCodec(classes)
         self._strict_codec = ValueCodec(classes, strict=True)
@@ -327,6 +336,10 @@ class MethodTable:
                 raise InvalidCommand(_NOT_JSON)
             codec = self.codec if call.checked else self._strict_codec
             arguments = call.decode_values(codec) if call.tagged_text else call.arguments
+            if method.dropped_arguments and call.checked:
+                arguments = {
+                    k: v for k, v in arguments.items() if k not in method.dropped_arguments
+                }
             if call.defaults:
                 arguments = method.with_defaults(arguments, call.defaults)
             arguments = method.current_arguments(arguments, call.defaults or ())

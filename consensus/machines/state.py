@@ -7,6 +7,7 @@
   while it differs from its first value.
 - Attributes that a new machine has and this one lacks are listed under ``__unset__``. Other missing
   attributes are those of a later release, and get the values of a new machine.
+- An attribute in ``__renamed_fields__`` is stored under its oldest name.
 """
 
 from __future__ import annotations
@@ -30,6 +31,8 @@ from consensus.machines.codec.records import (
     fields_of,
     slots_of,
     stored_attributes,
+    with_present_names,
+    with_stored_names,
 )
 from consensus.machines.codec.sharing import is_mutable, may_be_shared
 
@@ -84,6 +87,12 @@ def _find_places(kind: type) -> _Places:
                 in_class[name] = value
         elif name in usage.assigned or is_mutable(value, codec):
             in_class[name] = value
+    for former, present in getattr(kind, "__renamed_fields__", {}).items():
+        if former in declared:
+            raise TypeError(
+                f"{kind.__name__}.__renamed_fields__ maps former names to present ones, and "
+                f"{{{former!r}: {present!r}}} does not"
+            )
     declared = {name for name in declared if not name.startswith(_NOT_STATE)}
     return _Places(slots, declared, copied, _copy_supported(in_class), iterators)
 
@@ -116,7 +125,7 @@ def get_state(machine: Any) -> dict[str, Any]:
             with contextlib.suppress(TypeError):  # a constant need not be storable
                 codec.dumps(own[name])
                 state.setdefault(UNCHANGED, {})[name] = own[name]
-    return {**places.iterators, **state}
+    return with_stored_names(type(machine), {**places.iterators, **state})
 
 
 def set_state(machine: Any, state: Mapping[str, Any], fresh_machine: Any) -> None:
@@ -127,7 +136,8 @@ def set_state(machine: Any, state: Mapping[str, Any], fresh_machine: Any) -> Non
         state: the state, which the machine owns afterwards.
         fresh_machine: a new machine, which supplies the attributes that the state does not mention.
     """
-    kind, stored = type(machine), dict(state)
+    kind, defaults = type(machine), _own_attributes(fresh_machine)
+    stored = _with_present_names(kind, state, defaults)
     places, unset = _places_of(kind), stored.pop(UNSET, ())
     for name, value in stored.pop(UNCHANGED, {}).items():
         if name in places.copied and is_same(value, getattr(kind, name)):
@@ -139,7 +149,6 @@ def set_state(machine: Any, state: Mapping[str, Any], fresh_machine: Any) -> Non
             _set_in_class(kind, name, stored.pop(name))  # an earlier release used it through self
         elif not is_same(getattr(kind, name), first):
             _set_in_class(kind, name, _copy_supported(first))
-    defaults = _own_attributes(fresh_machine)
     _note_initial_names(machine, defaults)
     attributes = {name.removeprefix(_CLASS_PREFIX): value for name, value in stored.items()}
     for name, value in defaults.items():
@@ -147,6 +156,20 @@ def set_state(machine: Any, state: Mapping[str, Any], fresh_machine: Any) -> Non
             attributes.setdefault(name, value)
     _replace_attributes(machine, attributes)
     _copy_class_attributes(machine)
+
+
+def _with_present_names(
+    kind: type, state: Mapping[str, Any], initial: dict[str, Any]
+) -> dict[str, Any]:
+    defaults = {name: functools.partial(initial.get, name) for name in initial}
+    return with_present_names(dict(state), getattr(kind, "__renamed_fields__", {}), defaults)
+
+
+def attribute_names(kind: type) -> list[str]:
+    """Return the stored names of the attributes that a machine's class shows."""
+    places = _places_of(kind)
+    names = dict.fromkeys([*places.declared, *places.copied, *places.in_class])
+    return list(with_stored_names(kind, names))
 
 
 def attributes_of(machine: Any) -> dict[str, Any]:
@@ -173,7 +196,7 @@ def renamed_attributes(machine: Any, state: Any) -> tuple[list[str], list[str]]:
     if not isinstance(state, dict):
         return [], []
     kind = type(machine)
-    places = _places_of(kind)
+    places, state = _places_of(kind), _with_present_names(kind, state, {})
     initial = places.declared.union(_initial_names.get(id(machine), ()))
     used = {*initial, *usage_of(kind).named, *dir(kind), UNSET, UNCHANGED}
     unused = [name for name in state if name.removeprefix(_CLASS_PREFIX) not in used]
@@ -185,9 +208,10 @@ def lost_slots(machine: Any, state: Any) -> list[str]:
     """Return the machine's slots if ``state`` is from a release that did not store slots."""
     places = _places_of(type(machine))
     slots = places.declared.intersection(places.slots)
-    if not isinstance(state, dict) or not slots.isdisjoint([*state, *state.get(UNSET, ())]):
+    if not isinstance(state, dict):
         return []
-    return sorted(slots)
+    state = _with_present_names(type(machine), state, {})
+    return sorted(slots) if slots.isdisjoint([*state, *state.get(UNSET, ())]) else []
 
 
 def copy_state(machine: Any, receiver: Any = None) -> StateCopy:

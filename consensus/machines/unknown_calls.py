@@ -37,7 +37,7 @@ def refuse_logged_call(
     Raises:
         UnknownCall: the members applied this call when it was logged.
     """
-    if call.method in context.skipped_calls:
+    if call.method in context.skipped_calls or call.method in methods.dropped:
         log.warning("skipped a logged call", call=call.method, reason=reason)
         return refusal_result(f"skipped: {reason}")
     if call.checked and call.method.startswith(PREFIX):

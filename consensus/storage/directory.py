@@ -59,6 +59,22 @@ def stored_group(path: Path) -> StoredGroup | None:
         return None  # DataDirectory reports the reason
 
 
+class StoredIdentity(NamedTuple):
+    """The member of a data directory; see ``DataDirectory.rebuild_reason``."""
+
+    member: str
+    rebuild_reason: str
+
+
+def stored_identity(path: Path) -> StoredIdentity | None:
+    """Read a directory's member without its lock; None if it has none that can be read."""
+    try:
+        found = json.loads((path / IDENTITY).read_text())
+        return StoredIdentity(str(found["member"]), str(found.get(_REBUILD_REASON, "")))
+    except (OSError, ValueError, KeyError, TypeError):
+        return None  # DataDirectory reports the reason
+
+
 class DataDirectory:
     """A data directory, locked until ``close``. The ``set_`` methods store their value durably.
 

@@ -26,6 +26,7 @@ else:  # a failed assertion shows what it compared, as in a test module
     )
 
 from consensus.testing.clock import HostClocks, ManualClock
+from consensus.testing.compatibility import check_release
 from consensus.testing.engines import EngineContract, EngineGroup
 from consensus.testing.group import ReplicaGroup
 from consensus.testing.machines import BreakableMachine, RecordingMachine
@@ -42,4 +43,5 @@ __all__ = [
     "RecordingMachine",
     "ReplicaGroup",
     "StateMachineContract",
+    "check_release",
 ]

@@ -227,13 +227,35 @@ def _renamed(content: dict[str, Any], names: Mapping[str, str]) -> dict[str, Any
     return renamed
 
 
+def with_stored_names(kind: type, content: dict[str, Any]) -> dict[str, Any]:
+    """Return the attributes of a machine under their oldest names."""
+    renamed = getattr(kind, "__renamed_fields__", {})
+    return _renamed(content, {present: former for former, present in reversed(renamed.items())})
+
+
+def with_present_names(
+    content: dict[str, Any], names: Mapping[str, str], defaults: Mapping[str, Default]
+) -> dict[str, Any]:
+    """Return a stored content under its present names.
+
+    A release that renamed a field without declaring it has stored both names. The former name then
+    has the value, unless a command has replaced the default of the present name.
+    """
+    for former, present in names.items():
+        default = defaults.get(present)
+        if former in content and present in content and default and content[present] == default():
+            content = {name: value for name, value in content.items() if name != present}
+    return _renamed(content, names)
+
+
 def instance_of(kind: Any, content: dict[str, Any]) -> Any:
     """Return the record for a result of ``content_of``. Fields that are new get their defaults."""
     if not issubclass(kind, tuple) and not hasattr(kind, "__struct_fields__"):
         # Converters and __post_init__ have run when the original was created.
         return fill(object.__new__(kind), content)
     layout = layout_of(kind)
-    content = _renamed(content, layout.present_names) if layout.present_names else content
+    if layout.present_names:
+        content = with_present_names(content, layout.present_names, layout.fields)
     given = {name: content.pop(name) for name in layout.fields if name in content}
     if issubclass(kind, tuple):
         record = kind(**given)
@@ -268,7 +290,8 @@ def fill(record: Any, content: dict[str, Any]) -> Any:
     """Give an empty record its content, and return it."""
     kind = type(record)
     layout = layout_of(kind)
-    content = _renamed(content, layout.present_names) if layout.present_names else content
+    if layout.present_names:
+        content = with_present_names(content, layout.present_names, layout.fields)
     unset = content.pop(UNSET, ())
     if layout.is_model:
         models.take_bookkeeping(record, content)

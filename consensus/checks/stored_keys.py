@@ -1,0 +1,75 @@
+"""Finds the keys of pending timers that a new program would spell differently.
+
+Such a key is stored without its classes: a named tuple by the positions of its fields, a member of
+an enumeration by its value. A command could no longer cancel or replace the timer.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Collection, Iterator, Mapping
+from typing import Final
+
+from consensus.checks.findings import Change, Severity, or_drop
+from consensus.checks.shapes import Shape
+
+_TOKEN: Final = re.compile(r'"(?:[^"\\]|\\.)*"|[()]|[^(),]+')
+
+
+class ChangedKeys:
+    """The changes between two programs' classes that concern keys."""
+
+    def __init__(
+        self, former: Mapping[str, Shape], present: Mapping[str, Shape], dropped: Collection[str]
+    ) -> None:
+        self._values: dict[str, Change] = {}
+        self._tuples: list[tuple[list[list[str]], Change, Severity]] = []
+        for name in sorted(former.keys() & present.keys()):
+            before, after = former[name], present[name]
+            if name in dropped:
+                continue
+            for member, value in before.get("members", {}).items():
+                is_dropped = f"{name}.{member}" in dropped
+                if after.get("members", {}).get(member, value) != value and not is_dropped:
+                    self._values[json.dumps(value)] = Change(
+                        f"{name}.{member} has another value, so a key with it finds no timer",
+                        f"Give it its former value, {or_drop(f'{name}.{member}')}",
+                    )
+            if after.get("is_tuple"):
+                self._add_tuple(name, before, after)
+
+    def _add_tuple(self, name: str, before: Shape, after: Shape) -> None:
+        old, new = before.get("fields", []), after.get("fields", [])
+        is_reordered = [each for each in old if each in new] != [k for k in new if k in old]
+        if is_reordered or len(old) != len(new):
+            change = Change(
+                f"{name} had the fields ({', '.join(old)}), so a key of that class finds no timer",
+                f"Keep the fields in that order, {or_drop(name)}",
+            )
+            types = [before.get("types", {}).get(field, []) for field in old]
+            severity = Severity.HARMFUL if is_reordered else Severity.WARNING
+            self._tuples.append((types, change, severity))
+
+    def changes_of(self, key: str) -> Iterator[tuple[Change, Severity]]:
+        """Yield the changes that may concern a result of ``key_text``."""
+        tuples: list[list[str]] = [[]]
+        for token in _TOKEN.findall(key) if self._values or self._tuples else ():
+            if token == ")":
+                items = tuples.pop()
+                for types, change, severity in self._tuples:
+                    if len(items) == len(types) and all(map(_may_be, items, types)):
+                        yield change, severity
+                continue
+            tuples[-1].append(token)
+            if token == "(":
+                tuples.append([])
+            elif token in self._values:
+                yield self._values[token], Severity.HARMFUL
+
+
+def _may_be(token: str, types: list[str]) -> bool:
+    """Return whether an item of a key can have one of the types, as far as its text tells."""
+    if types == ["str"]:
+        return token.startswith('"')
+    return types != ["int"] or token.lstrip("-").isdigit()

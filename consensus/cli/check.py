@@ -1,0 +1,70 @@
+"""``raftyard check``: whether a program can use the data of a group."""
+
+from __future__ import annotations
+
+import sys
+import tempfile
+from pathlib import Path
+from typing import Final
+
+import click
+
+from consensus.cli.common import EXIT_FAILED, fail
+from consensus.cli.flags import read_secret
+from consensus.cli.inspection import _load
+from consensus.errors import ConsensusError, IncompatibleProgram
+from consensus.hosting.compatibility import check_against
+
+EXIT_NOT_CHECKED: Final = 2
+
+
+@click.command()
+@click.argument("machines", metavar="[NAME=]MODULE:MACHINE...", nargs=-1, required=True)
+@click.option(
+    "--against",
+    metavar="BACKUP|DIRECTORY|ADDRESS",
+    required=True,
+    help="A backup, a member's data directory, or client addresses separated by commas.",
+)
+@click.option("--skip-call", "skip_calls", metavar="NAME", multiple=True, help="See `serve`.")
+@click.option("--strict", is_flag=True, help="Also fail for a warning.")
+@click.option("--timeout", default=30.0, show_default=True, help="Seconds to wait for a group.")
+@click.option(
+    "--secret-file",
+    metavar="PATH",
+    envvar="RAFTYARD_SECRET_FILE",
+    help="File with the group's secret.  [default: the value of RAFTYARD_SECRET]",
+)
+@click.option("--cacert", metavar="PATH", envvar="RAFTYARD_CACERT", help="CA of the members.")
+@click.option("--cert", metavar="PATH", envvar="RAFTYARD_CERT", help="This client's certificate.")
+@click.option("--key", metavar="PATH", envvar="RAFTYARD_KEY", help="Private key of --cert.")
+def check(
+    machines: tuple[str, ...],
+    against: str,
+    skip_calls: tuple[str, ...],
+    strict: bool,
+    timeout: float,
+    secret_file: str | None,
+    **files: str | None,
+) -> None:
+    """Check that a program can use stored data, as a member does at its start. Nothing is changed.
+
+    Exits with 0 if members would start, with 1 if they would refuse, and with 2 if the program or
+    the data cannot be read.
+    """
+    try:
+        secret = read_secret(secret_file) if secret_file or not any(files.values()) else None
+        with tempfile.TemporaryDirectory(prefix="raftyard-") as temporary:
+            machine = _load(machines, Path(temporary))
+            warnings = check_against(
+                machine, against, skip_calls, secret=secret, operation_timeout_s=timeout, **files
+            )
+    except IncompatibleProgram as error:
+        fail(error)
+    except ConsensusError as error:
+        fail(f"not checked: {error}", EXIT_NOT_CHECKED)
+    for warning in warnings:
+        click.echo(f"warning: {warning}", err=True)
+    if warnings and strict:
+        sys.exit(EXIT_FAILED)
+    click.echo(f"members would start with the data in {against}")

@@ -1,0 +1,332 @@
+"""Checks that a program can use everything that is stored for it, and changes nothing.
+
+Stored data name parts of the program in attributes, rows, keys of tables, pending timers, events,
+consumers, results of keyed calls, and the log after the snapshot. All values are decoded by one
+``Inspector``, and all calls are resolved by the machine's own table of methods.
+
+A fatal change is always refused. A harmful change is refused if the data have a description and the
+program is new to the member. Otherwise it is a warning: without a description an earlier release of
+Raftyard has accepted such a program, and a member that has run with a program must be able to start
+with it again, whatever other members have sent it meanwhile.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from functools import partial
+from typing import Final
+
+import attrs
+
+from consensus.checks.findings import Change, Findings, Severity, or_drop
+from consensus.checks.programs import (
+    MachineDescription,
+    Program,
+    changed_classes,
+    describe_program,
+)
+from consensus.checks.shapes import replacement
+from consensus.checks.stored_keys import ChangedKeys
+from consensus.checks.stored_values import Inspector, changed_type
+from consensus.errors import IncompatibleProgram, InvalidCommand, StorageError
+from consensus.group import headers
+from consensus.group.consumers import CONSUMERS
+from consensus.group.events import EventHistory
+from consensus.group.records import CallRecords
+from consensus.group.schedule import TIME, Schedule
+from consensus.group.snapshots import CALLS, EVENTS, VERSIONS, read_lines
+from consensus.machines.adapter import Adapter
+from consensus.machines.calls import Call, decode_call
+from consensus.machines.codec import read_steps
+from consensus.machines.codec.levels import TAG
+from consensus.machines.frames import read_sections
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.router import PROGRAM, Router, missing_machine
+from consensus.machines.state import renamed_attributes
+from consensus.machines.stored_rows import classes_to_decode, replace_groups
+from consensus.machines.versions import PREFIX, missing_version
+from consensus.statemachine import GroupTime, run_steps
+from consensus.types import Entry
+
+PENDING_TIMERS: Final = "pending timers"
+
+
+@attrs.frozen(kw_only=True)
+class StoredData:
+    """What a member would load and apply.
+
+    Args:
+        snapshot: the chunks of its snapshot or checkpoint, if it has one.
+        entries: the commands after the snapshot that the member would run.
+        last_program: the program of the member's last run, as far as it is known.
+        last_skipped: the ``skip_calls`` of that run.
+        is_paused: the member stops before some command, so it runs no timer.
+    """
+
+    snapshot: Iterable[bytes] | None = None
+    entries: Sequence[Entry] = ()
+    last_program: Program = attrs.Factory(dict)
+    last_skipped: Collection[str] = ()
+    is_paused: bool = False
+
+
+def unresolved_call(adapter: MethodAdapter, call: Call, skipped: Collection[str]) -> Change | None:
+    """Return why a machine would halt at a logged call, or None."""
+    table = adapter.table
+    try:
+        table.resolve(call, "command")
+    except InvalidCommand as error:
+        if call.method in skipped or call.method in table.dropped or not call.checked:
+            return None
+        reason = str(error)
+    else:
+        return None
+    machine, method = table.machine.__name__, table.get(call.method)
+    if method is None or method.mark.kind != "command":
+        return Change(
+            f"{machine} has no command {call.method!r}",
+            f'Keep it, declare @command(renamed_from="{call.method}"), {or_drop(call.method)}',
+        )
+    unknown = [name for name in call.arguments if name not in method.all_arguments]
+    if unknown := [name for name in unknown if name not in method.dropped_arguments]:
+        return Change(
+            f"{machine}.{method.name} has no argument {unknown[0]!r}",
+            f'Declare @command(renamed_arguments={{"{unknown[0]}": "new_name"}}), '
+            f"{or_drop(f'{method.name}.{unknown[0]}')}",
+        )
+    return Change(
+        reason, "Give a new argument a default, and let an annotation accept the former type too"
+    )
+
+
+def _has_json_state(adapter: Adapter) -> bool:
+    """Return whether a machine's snapshot is in the format of the codec."""
+    own = adapter.own
+    is_plain = type(adapter).prepare_restore is MethodAdapter.prepare_restore
+    return is_plain and not (adapter.is_durable or own.snapshot or own.restore or own.restore_steps)
+
+
+class CompatibilityCheck:
+    """One check of the machines of an open router against stored data."""
+
+    def __init__(self, router: Router, stored: StoredData) -> None:
+        self._router = router
+        self._stored = stored
+        self._program = describe_program(router.adapters)
+        self._adapters = {
+            name: each for name, each in router.adapters.items() if isinstance(each, MethodAdapter)
+        }
+        self._last = self._by_current_names(stored.last_program)
+        self._described: Program = {}
+        """The description in the snapshot."""
+        self._is_new = self._last != self._program or not router.skipped >= {*stored.last_skipped}
+        self._records = CallRecords(router)
+        self._events = EventHistory(router)
+        self._schedule = Schedule(router, GroupTime())
+        self.findings = Findings()
+
+    def run(self) -> Findings:
+        """Return the findings; raise ``IncompatibleProgram`` for an unknown version."""
+        if self._stored.snapshot is not None:
+            self._check_snapshot(self._stored.snapshot)
+        self._check_log()
+        for name in self._adapters:
+            self._check_timers(name)
+        if self._is_new or self._described != self._program:
+            self._check_events()
+            self._check_results()
+        for name, adapter in self._adapters.items():
+            if not _has_json_state(adapter) and name in self._last:
+                for _, change in changed_classes({name: self._last[name]}, self._program):
+                    self.findings.add(change, "")
+        return self.findings
+
+    def _by_current_names(self, program: Program) -> Program:
+        return {self._router.current_name(name): each for name, each in program.items()}
+
+    def _former(self, name: str) -> MachineDescription | None:
+        """Return the description of the machine that has written the snapshot."""
+        return self._described.get(name) or self._last.get(name)
+
+    def _add(
+        self, place: str, is_described: bool, change: Change, severity: Severity = Severity.HARMFUL
+    ) -> None:
+        is_harmful = severity is Severity.HARMFUL and is_described and self._is_new
+        self.findings.add(change, place, refuses=is_harmful or severity is Severity.FATAL)
+
+    def _inspector(
+        self, name: str, place: str, if_undecodable: Severity, *, in_log: bool = False
+    ) -> _Place:
+        former = (self._last.get(name) if in_log else None) or self._former(name)
+        is_described = bool(former and "release" in former) if in_log else name in self._described
+        add = partial(self._add, place, is_described)
+        return _Place(self._adapters[name], former, self._program[name], add, if_undecodable)
+
+    def _check_snapshot(self, chunks: Iterable[bytes]) -> None:
+        readers = {
+            CALLS: self._records.load_steps,
+            EVENTS: self._events.load_steps,
+            TIME: self._schedule.load_steps,
+            VERSIONS: lambda lines: read_lines(lines, self._check_version),
+        }
+        for section in read_sections(chunks):
+            name = self._router.current_name(section.name)
+            if name == PROGRAM:
+                self._described = self._by_current_names(json.loads(b"".join(section.chunks)))
+            elif name in readers:
+                run_steps(readers[name](section.chunks))
+            elif name in self._adapters and _has_json_state(self._adapters[name]):
+                self._check_state(name, section.chunks)
+            elif section.used and name not in {*self._router.adapters, *self._router.skipped}:
+                self._add("the snapshot", True, _lacks_machine(name), Severity.FATAL)
+
+    def _check_version(self, stored_name: str, version: int) -> None:
+        if adapter := self._adapters.get(self._router.current_name(stored_name)):
+            try:
+                adapter.versions.check(version)
+            except StorageError as error:
+                raise IncompatibleProgram(str(error)) from None
+
+    def _check_state(self, name: str, chunks: Iterable[bytes]) -> None:
+        adapter, former, present = self._adapters[name], self._former(name), self._program[name]
+        classes = classes_to_decode(self._described.get(name), present)
+        if classes is not None:
+            if not classes and former and former["attributes"] == present["attributes"]:
+                return
+            chunks = replace_groups(chunks, classes, lambda keys, rows: "[]")
+        place = self._inspector(name, f"the state of {name}", Severity.FATAL)
+        state = run_steps(read_steps(chunks, place.values.for_state_of(adapter.machine)))
+        if not former or adapter.own.dump_state or adapter.own.load_state:
+            return
+        before = former.get("attributes") or list(former.get("initial", ()))
+        unused = renamed_attributes(adapter.machine, state)[0]
+        removed = [each for each in unused if each in before and each not in present["dropped"]]
+        known = {*before, *former.get("dropped", ()), *(state or ())}
+        added = [each for each in present["attributes"] if each not in known]
+        if removed and added:
+            # A new version may delete the attributes that an earlier migration has converted.
+            is_same_version = former.get("version") == present["version"]
+            change = replacement(type(adapter.machine).__name__, removed, added, is_machine=True)
+            place.add(change, Severity.HARMFUL if is_same_version else Severity.WARNING)
+
+    def _check_log(self) -> None:
+        # A machine on disk does not run the commands again that it has stored already.
+        places = {
+            name: self._inspector(
+                name,
+                "the log",
+                Severity.HARMFUL if adapter.is_durable else Severity.FATAL,
+                in_log=True,
+            )
+            for name, adapter in self._adapters.items()
+        }
+        for entry, name, command in self._logged_commands():
+            if name == CONSUMERS:  # it may pass events of the snapshot
+                self._events.apply(entry._replace(command=command), self._schedule.time.group_id)
+            elif name in places:
+                places[name].check_call(command, self._router.skipped)
+
+    def _logged_commands(self) -> Iterator[tuple[Entry, str, bytes]]:
+        for entry in self._stored.entries:
+            try:
+                command = headers.split(entry.command)[1]
+            except InvalidCommand:  # an entry of the framework
+                continue
+            yield entry, *self._router.route_logged(command)
+
+    def _check_timers(self, name: str) -> None:
+        former, present = self._former(name), self._program[name]
+        severity = Severity.WARNING if self._stored.is_paused else Severity.HARMFUL
+        place = self._inspector(name, PENDING_TIMERS, severity)
+        for machine, call in self._schedule.pending_calls():
+            if machine == name:
+                place.check_call(call, self._router.skipped)
+        if former and name in self._schedule.timers:
+            keys = ChangedKeys(former["classes"], present["classes"], present["dropped"])
+            for timer in self._schedule.timers[name].pending.values():
+                for change, severity in keys.changes_of(timer.key):
+                    self._add("keys of timers", name in self._described, change, severity)
+
+    def _check_events(self) -> None:
+        places: dict[tuple[str, ...], _Place] = {}
+        for name, consumers, (_, text) in self._events.unhandled():
+            if name in self._adapters and TAG.search(text):
+                if (key := (name, *consumers)) not in places:
+                    place = f"events that wait for {' and '.join(map(repr, consumers))}"
+                    places[key] = self._inspector(name, place, Severity.HARMFUL)
+                places[key].values.loads(text)
+
+    def _check_results(self) -> None:
+        """A record does not name its machine, so a result is of the first that had its classes."""
+        place = "results of calls with an idempotency key"
+        places = {name: self._inspector(name, place, Severity.WARNING) for name in self._adapters}
+        for text in self._records.keyed_results():
+            classes = {tag.partition(" ")[2] for tag in TAG.findall(text)} - {""}
+            for name in places if classes and not text.startswith("!") else ():
+                if (former := self._former(name)) and classes <= former["classes"].keys():
+                    places[name].values.loads(text)
+                    break
+
+
+def _lacks_machine(name: str) -> Change:
+    text, _, remedy = missing_machine(name).partition(". ")
+    return Change(text, remedy)
+
+
+class _Place:
+    """Checks the values and calls of one machine in one place.
+
+    Args:
+        add: receives each change with its severity.
+        if_unusable: the severity of a value or call that the program cannot use.
+    """
+
+    def __init__(
+        self,
+        adapter: MethodAdapter,
+        former: MachineDescription | None,
+        present: MachineDescription,
+        add: Callable[[Change, Severity], None],
+        if_unusable: Severity,
+    ) -> None:
+        self._adapter = adapter
+        self._former_commands = (former and former["commands"]) or {}
+        self._commands = present["commands"] or {}
+        self._add = add
+        self._if_unusable = if_unusable
+        self.values = Inspector(adapter.table.codec.classes, former, present, self.add)
+
+    def add(self, change: Change, severity: Severity) -> None:
+        self._add(change, self._if_unusable if severity is Severity.FATAL else severity)
+
+    def check_call(self, command: bytes, skipped: Collection[str]) -> None:
+        """Check a call as it is logged."""
+        table, call = self._adapter.table, None
+        with contextlib.suppress(InvalidCommand):
+            call = decode_call(command)
+        if not (call and call.checked and self._adapter.takes_only_calls):
+            return
+        if call.method.startswith(PREFIX) and not table.get(call.method):
+            version = call.method.removeprefix(PREFIX)
+            raise IncompatibleProgram(missing_version(table.machine.__name__, version))
+        change = unresolved_call(self._adapter, call, skipped)
+        if not change and (call.method in skipped or call.method in table.dropped):
+            return
+        failures, arguments = self.values.failures, call.arguments
+        if call.tagged_text:
+            arguments = self.values.loads(call.tagged_text)["values"]
+        if self.values.failures > failures:  # which explains the change better
+            return
+        if change:
+            self.add(change, Severity.FATAL)
+        elif former := self._former_commands.get(call.method):
+            before, after = (
+                former.get("annotations", {}),
+                self._commands[call.method]["annotations"],
+            )
+            for name, value in arguments.items() if before != after else ():
+                subject = f"the argument {name!r} of {call.method}"
+                if change := changed_type(subject, value, before.get(name), after.get(name)):
+                    self.add(change, Severity.WARNING)

@@ -1,0 +1,96 @@
+"""Reports stored data that a running member receives, and that some member's program cannot use.
+
+The check at a start cannot see the timers that are set afterwards, or a snapshot of another member.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import Final
+
+import attrs
+
+from consensus.checks.findings import Change, Findings
+from consensus.checks.monitor import Monitor
+from consensus.checks.programs import Program, changed_classes, missing_part
+from consensus.errors import InvalidCommand
+from consensus.group.compatibility import PENDING_TIMERS, unresolved_call
+from consensus.group.machine import GroupMachine
+from consensus.machines.calls import Call, decode_call
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.types import NodeId
+
+INTERVAL_S: Final = 0.5
+STEP_CALLS: Final = 50
+PAUSE_S: Final = 0.01
+"""A search pauses after each step, so that many timers take a small share of the time."""
+
+_REMEDY: Final = (
+    "That program cannot run these timers. Before they are due, give all members one program that "
+    "accepts the former and the new calls"
+)
+
+
+class PendingCallWatch:
+    """Resolves the calls of pending timers with the program of each member."""
+
+    def __init__(self, machine: GroupMachine, monitor: Monitor) -> None:
+        self._router = machine._router
+        self._machine = machine
+        self._monitor = monitor
+        self._table = monitor.exchange.table
+
+    async def run(self) -> None:
+        """Keep the warnings up to date, until cancelled.
+
+        A member's own commands set only timers that it can run. So with equal programs, a search
+        is needed only for timers from before the start, or from a snapshot.
+        """
+        machine, problems = self._machine, self._monitor.problems
+        restored_index, searched_index, others = machine.restored_index, -1, dict[str, Program]()
+        warnings: dict[Change, str] = {}
+        while True:
+            own = self._table.own["program"]
+            if machine.restored_index != restored_index:
+                restored_index, searched_index = machine.restored_index, -1
+                changes = changed_classes(self._router.restored_program, own)
+                texts = {each: f"in a snapshot of another member, {each}" for _, each in changes}
+                problems.warn("snapshot", texts)
+            differing = {k: each for k, each in self._table.programs().items() if each != own}
+            may_change = warnings or others or searched_index < self._monitor.replay.log_index
+            if differing != others or (may_change and machine.applied_index != searched_index):
+                searched_index, others = machine.applied_index, differing
+                warnings = await self._search(others)
+                problems.warn(PENDING_TIMERS, warnings)
+            await asyncio.sleep(INTERVAL_S)
+
+    async def _search(self, others: dict[NodeId, Program]) -> dict[Change, str]:
+        findings = Findings()
+        for number, (name, command) in enumerate(list(self._machine.schedule.pending_calls()), 1):
+            if not number % STEP_CALLS:
+                await asyncio.sleep(PAUSE_S)
+            adapter, call = self._router.adapters.get(name), decode_call(command)
+            if not isinstance(adapter, MethodAdapter):
+                continue
+            if change := unresolved_call(adapter, call, self._router.skipped):
+                findings.add(change, PENDING_TIMERS)
+            elif others:
+                with contextlib.suppress(InvalidCommand):  # of a command that is skipped
+                    if call.tagged_text:
+                        call.arguments = call.decode_values(adapter.table.codec)
+                for member, program in others.items():
+                    if lack := self._lack(member, program, name, call):
+                        text = f"the program of member {member} {lack}"
+                        findings.add(Change(text, _REMEDY), PENDING_TIMERS)
+        return findings.warnings()
+
+    def _lack(self, member: NodeId, program: Program, name: str, call: Call) -> str:
+        report = self._table.others.get(member)
+        if name not in program or report is None:  # it may know the machine by another name
+            return ""
+        dropped = {*report.get("skipped", ()), *program[name].get("dropped", ())}
+        if call.method in dropped:
+            return ""
+        kept = {k: v for k, v in call.arguments.items() if f"{call.method}.{k}" not in dropped}
+        return missing_part(program, name, attrs.evolve(call, arguments=kept))

@@ -1,0 +1,167 @@
+"""Checks a program against a data directory, a backup or a running group. It only reads them."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+import tempfile
+from collections.abc import Collection, Iterator
+from pathlib import Path
+from typing import Any, Final
+
+import attrs
+
+from consensus.backup.file import open_backup, storage_errors
+from consensus.backup.history import StoredHistory, StoredState, read_history
+from consensus.checks import reports
+from consensus.checks.findings import Findings
+from consensus.errors import IncompatibleProgram, StorageError, Unsupported
+from consensus.failures.notes import Notes
+from consensus.failures.votes import Outcome
+from consensus.group.compatibility import CompatibilityCheck, StoredData
+from consensus.group.durable import read_checkpoint
+from consensus.group.member import _takes_calls
+from consensus.machines.adapter import adapter_of
+from consensus.machines.machine_record import MachineRecord
+from consensus.machines.machine_set import MachineSet
+from consensus.machines.router import Router
+from consensus.remote.client import SyncClient
+from consensus.statemachine import StateMachine
+from consensus.storage.directory import stored_identity
+
+REFUSALS_MAX: Final = 5
+"""An error names so many changes."""
+
+_ADDRESS: Final = re.compile(r"://|:\d+$")
+
+
+def check_against(
+    machine: StateMachine, against: Path | str, skip_calls: Collection[str], **options: Any
+) -> list[str]:
+    """Return the warnings for a backup, a directory, or a group with these client ``options``.
+
+    Raises:
+        IncompatibleProgram: a member would refuse to start.
+        ConsensusError: the data cannot be read.
+    """
+    path = Path(against)
+    if path.is_dir():
+        findings = _check_directory(machine, path, skip_calls, 0)
+    elif isinstance(against, Path) or path.exists() or not _ADDRESS.search(against):
+        findings = check_backup(machine, path, skip_calls)
+    else:
+        with tempfile.TemporaryDirectory(prefix="raftyard-") as temporary:
+            with SyncClient(against, **options) as client:
+                client.backup(path := Path(temporary, "group.backup"))
+            findings = check_backup(machine, path, skip_calls, f"the group at {against}")
+    return list(findings.warnings().values())
+
+
+def check_backup(
+    machine: StateMachine, path: Path, skip_calls: Collection[str], source: str = ""
+) -> Findings:
+    """Check a program against a backup, which errors call ``source``; see ``check_against``."""
+    with open_backup(path) as backup:
+        record, stored = (
+            MachineRecord(None, backup.info.machine),
+            StoredData(snapshot=backup.chunks()),
+        )
+        return _check(machine, source or path, record, stored, skip_calls)
+
+
+def check_start(
+    machine: StateMachine, directory: Path, skip_calls: Collection[str], pause_at: int
+) -> Findings | None:
+    """Check the program of a member that starts; return None if it has no usable data.
+
+    The engine reports data that cannot be read, or repairs them from the other members.
+
+    Raises:
+        IncompatibleProgram: the member must not start.
+    """
+    identity = stored_identity(directory)
+    if identity is None or identity.rebuild_reason:
+        return None
+    try:
+        return _check_directory(machine, directory, skip_calls, pause_at)
+    except IncompatibleProgram:
+        raise
+    except (StorageError, Unsupported):
+        return None
+
+
+def _check_directory(
+    machine: StateMachine, directory: Path, skip_calls: Collection[str], pause_at: int
+) -> Findings:
+    history = read_history(directory)
+    with storage_errors(f"cannot read the data directory {directory}"):
+        stored = _with_last_run(_stored_data(machine, history, pause_at), directory)
+        return _check(machine, directory, MachineRecord(directory), stored, skip_calls)
+
+
+def _stored_data(machine: StateMachine, history: StoredHistory, pause_at: int) -> StoredData:
+    """Return the newest state in a directory, and the commands that a member would apply to it."""
+    directory, states = history.directory, list(history.snapshots)
+    if adapter_of(machine).is_durable and (checkpoint := read_checkpoint(directory)):
+        states.append(StoredState(checkpoint.position, checkpoint.chunks.__iter__))
+    state = max(states, key=lambda each: each.position.index, default=None)
+    first = state.position.index + 1 if state else 1
+    skipped = {k for k, each in history.verdicts().items() if each.outcome is Outcome.SKIPPED}
+    skipped |= {index for index, note in Notes.read(directory).by_index.items() if note.skips}
+    end = pause_at if pause_at >= first else history.last_index + 1
+    entries = [e for e in history.entries if first <= e.index < end and e.index not in skipped]
+    if state is None and history.base_index:  # the member takes the state of the others
+        entries = []
+    return StoredData(
+        snapshot=state.chunks() if state else None, entries=entries, is_paused=pause_at >= first
+    )
+
+
+def _with_last_run(stored: StoredData, directory: Path) -> StoredData:
+    identity = stored_identity(directory)
+    with contextlib.suppress(OSError, ValueError, KeyError, TypeError):
+        table = json.loads((directory / reports.FILE_NAME).read_bytes())
+        own = table["reports"][identity and identity.member]
+        return attrs.evolve(
+            stored, last_program=own["program"], last_skipped=own.get("skipped", ())
+        )
+    return stored
+
+
+def _check(
+    machine: StateMachine,
+    path: Path | str,
+    record: MachineRecord,
+    stored: StoredData,
+    skip_calls: Collection[str],
+) -> Findings:
+    adapter = adapter_of(machine)
+    if not _takes_calls(adapter):  # only the machine knows what its bytes mean
+        if not adapter.is_durable and not record.names_of(adapter.identity()):
+            with _as_refusal():
+                record.check(adapter.identity())
+        return Findings()
+    router = Router(None if isinstance(machine, MachineSet) else adapter)
+    if isinstance(machine, MachineSet):
+        router.adapters.update(machine.router.adapters)
+    with _as_refusal():
+        router.open(record, frozenset(skip_calls))
+    try:
+        findings = CompatibilityCheck(router, stored).run()
+    except ValueError as error:
+        raise StorageError(f"the snapshot in {path} cannot be read: {error}") from None
+    if refusals := findings.refusals():
+        if len(refusals) > REFUSALS_MAX:
+            refusals[REFUSALS_MAX:] = [f"and {len(refusals) - REFUSALS_MAX} more"]
+        first = f"this program cannot use the data in {path}. Nothing was changed."
+        raise IncompatibleProgram("\n- ".join([first, *refusals]))
+    return findings
+
+
+@contextlib.contextmanager
+def _as_refusal() -> Iterator[None]:
+    try:
+        yield
+    except StorageError as error:
+        raise IncompatibleProgram(str(error)) from None

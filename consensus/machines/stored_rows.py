@@ -1,0 +1,93 @@
+"""Passes over the rows of a snapshot whose classes have not changed since it was written.
+
+A member encodes the rows of every changed class again when it loads a snapshot. So all its rows
+have the form of its own program, wherever they came from, and the description that it writes into a
+snapshot is true for each row. A reader with an equal description of a class can keep the texts.
+"""
+
+from __future__ import annotations
+
+import codecs
+import json
+import re
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from typing import Any, Final
+
+from consensus.machines.codec.references import tag_start
+from consensus.machines.codec.table import GROUP_CHARACTERS
+
+_START: Final = f"{tag_start('rows')}["
+_scan: Final = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
+
+ReplaceGroup = Callable[[list[str], list[str]], str]
+"""Returns what is read in place of a group, from the texts of its keys and of its rows."""
+
+
+def classes_to_decode(
+    stored: Mapping[str, Any] | None, own: Mapping[str, Any] | None
+) -> set[str] | None:
+    """Return the classes whose stored values may be read differently now; None for all values.
+
+    Args:
+        stored, own: the descriptions of one machine in a snapshot and in this program.
+    """
+    if not stored or not own or stored.get("release") != own["release"]:
+        return None
+    return {
+        name
+        for name, shape in stored["classes"].items()
+        if shape != own["classes"].get(name) or shape.get("runs_own_code")
+    }
+
+
+def as_texts(keys: list[str], rows: list[str]) -> str:
+    """Return the group that the codec reads without decoding its rows."""
+    return f"{tag_start('texts')}{json.dumps([keys, rows])}}}"
+
+
+def replace_groups(
+    chunks: Iterable[bytes], classes: Collection[str], replace: ReplaceGroup
+) -> Iterator[bytes]:
+    """Yield a machine's snapshot, and replace each group of rows that has none of the classes."""
+    # A class is named at the end of a tag or of a factory, perhaps with type arguments.
+    names = re.compile(rf' (?:{"|".join(map(re.escape, classes))})["\[]') if classes else None
+    pieces = codecs.iterdecode(chunks, "utf-8")
+    text, wanted, has_ended = "", 2 * GROUP_CHARACTERS, False
+    while text or not has_ended:
+        parts, length = [text], len(text)
+        while length < wanted and not has_ended:
+            parts.append(next(pieces, ""))
+            length, has_ended = length + len(parts[-1]), not parts[-1]
+        text, wanted = "".join(parts), 2 * GROUP_CHARACTERS
+        start = text.find(_START)  # not inside a string, in which its quotes would be escaped
+        if start < 0:
+            end = len(text) if has_ended else len(text) - len(_START)
+        elif group := _split_group(text, start + len(_START)):
+            keys, rows, end = group
+            if not (names and names.search(text, start, end)):
+                yield (text[:start] + replace(keys, rows)).encode()
+                text = text[end:]
+                continue
+        elif has_ended:
+            end = len(text)  # the reader reports the error
+        else:
+            wanted = 2 * len(text)
+            continue
+        yield text[:end].encode()
+        text = text[end:]
+
+
+def _split_group(text: str, at: int) -> tuple[list[str], list[str], int] | None:
+    """Return the texts of the pairs from ``at`` on, and the group's end; None if it has none."""
+    keys, rows = [], []
+    try:
+        while True:
+            comma = _scan(text, at + 1)[1]
+            end = _scan(text, comma + 1)[1]
+            keys.append(text[at + 1 : comma])
+            rows.append(text[comma + 1 : end])
+            at = end + 2
+            if text[end + 1] != ",":
+                return (keys, rows, at + 1) if text.startswith("]]}", end) else None
+    except (StopIteration, ValueError, IndexError):
+        return None
