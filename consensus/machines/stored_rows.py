@@ -49,8 +49,10 @@ def replace_groups(
     chunks: Iterable[bytes], classes: Collection[str], replace: ReplaceGroup
 ) -> Iterator[bytes]:
     """Yield a machine's snapshot, and replace each group of rows that has none of the classes."""
-    # A class is named at the end of a tag or of a factory, perhaps with type arguments.
-    names = re.compile(rf' (?:{"|".join(map(re.escape, classes))})["\[]') if classes else None
+    # A class is named at the end of a tag or of a factory, perhaps with type arguments. A row with
+    # references is always decoded, because its table must know that it has such rows.
+    patterns = [rf' {re.escape(name)}["\[]' for name in classes]
+    needs_decoding = re.compile("|".join([*patterns, re.escape(tag_start("graph"))])).search
     pieces = codecs.iterdecode(chunks, "utf-8")
     text, wanted, has_ended = "", 2 * GROUP_CHARACTERS, False
     while text or not has_ended:
@@ -64,7 +66,7 @@ def replace_groups(
             end = len(text) if has_ended else len(text) - len(_START)
         elif group := _split_group(text, start + len(_START)):
             keys, rows, end = group
-            if not (names and names.search(text, start, end)):
+            if not needs_decoding(text, start, end):
                 yield (text[:start] + replace(keys, rows)).encode()
                 text = text[end:]
                 continue

@@ -1,0 +1,340 @@
+"""A member checks at its start that its program can use the stored data."""
+
+import importlib.util
+import itertools
+import sys
+import textwrap
+
+import pytest
+from click.testing import CliRunner
+
+from consensus import MachineSet, Replica, with_options
+from consensus.cli.app import main
+from consensus.errors import IncompatibleProgram
+from consensus.launcher.ports import ReservedPorts
+from consensus.machines.codec import ValueCodec
+from consensus.machines.router import Router
+from consensus.testing import ReplicaGroup, check_release
+from statemachines import SqliteMachine, subscribe
+from tests.waiting import wait_until
+
+SHOP = """
+import enum
+from dataclasses import dataclass
+from typing import NamedTuple
+from consensus import MethodMachine, Table, command, context, query
+
+class Color(enum.Enum):
+    RED = 1
+    GREEN = 2
+
+class Key(NamedTuple):
+    number: int
+    customer: str
+
+@dataclass
+class Person:
+    mail: str = ""
+
+class Shop(MethodMachine):
+    def __init__(self):
+        self.visits = 0
+        self.items = []
+        self.rows = Table()
+
+    @command
+    def keep(self, value):
+        self.visits += 1
+        self.items.append(value)
+
+    @command
+    def put(self, key, row):
+        self.rows[key] = row
+
+    @command
+    def emit(self, event):
+        context.emit(event)
+
+    @command
+    def echo(self, value):
+        return value
+
+    @command
+    def order(self, user, key=None):
+        context.schedule(self.remind, user, after=1e6, key=key)
+
+    @command
+    def remind(self, user: str):
+        pass
+
+    @query
+    def read(self):
+        return self.visits, self.items, [self.rows[key] for key in self.rows]
+"""
+RENAMED_FIELD = ("mail: str", "email: str")
+NEW_ARGUMENT = ("user: str)", "user: str, language: str)")
+_numbers = itertools.count()
+
+
+def declare(text):
+    return "class Shop(MethodMachine):", f"class Shop(MethodMachine):\n    {text}"
+
+
+@pytest.fixture
+def release(tmp_path, monkeypatch):
+    """Return a function that imports the shop with replacements of its text."""
+    monkeypatch.syspath_prepend(tmp_path)
+
+    def load(*replacements):
+        source, name = textwrap.dedent(SHOP), f"shop_release_{next(_numbers)}"
+        for old, new in replacements:
+            assert old in source
+            source = source.replace(old, new)
+        (path := tmp_path / f"{name}.py").write_text(source)
+        spec = importlib.util.spec_from_file_location(name, path)
+        monkeypatch.setitem(sys.modules, name, module := importlib.util.module_from_spec(spec))
+        spec.loader.exec_module(module)
+        return module
+
+    return load
+
+
+@pytest.fixture
+def member(tmp_path):
+    """Return a function that stops the only member, starts it with a program and returns a proxy."""
+    with ReservedPorts() as ports:
+        address = f"127.0.0.1:{ports.take()}"
+
+        def start(module, directory=tmp_path / "data", **options):
+            start.stop()
+            start.replica = replica = Replica("a", {"a": address}, directory, **options)
+            shop = replica.replicate(module.Shop())
+            replica.start()
+            replica.wait_ready()
+            return shop
+
+        start.replica, start.directory = None, tmp_path / "data"
+        start.stop = lambda: start.replica and start.replica.stop()
+        yield start
+        start.stop()
+
+
+def files_in(directory):
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+def assert_refused(member, module, *texts, **options):
+    member.stop()
+    before = files_in(member.directory)
+    with pytest.raises(IncompatibleProgram) as refusal:
+        member(module, **options)
+    for text in texts:
+        assert text in str(refusal.value)
+    assert files_in(member.directory) == before
+
+
+@pytest.mark.parametrize("engine", ["native", pytest.param("pysyncobj", marks=pytest.mark.slow)])
+def test_a_renamed_field_needs_a_declaration(member, release, engine):
+    first = release()
+    shop = member(first, engine=engine)
+    shop.keep(first.Person("ann@"))
+    shop.put(1, first.Person("bob@"))
+    texts = "Person had mail", "2 in the state of Shop", '{"mail": "email"}'
+    assert_refused(member, release(RENAMED_FIELD), *texts, engine=engine)
+    declared = release(("mail: str", '__renamed_fields__ = {"mail": "email"}\n    email: str'))
+    people = [declared.Person("ann@")], [declared.Person("bob@")]
+    assert member(declared, engine=engine).read() == (1, *people)
+    assert not member.replica.status().problems
+
+
+def test_a_change_that_concerns_no_stored_value_is_accepted(member, release):
+    member(release()).keep(1)
+    member(release(RENAMED_FIELD, NEW_ARGUMENT, ("RED = 1", "RED = 3")))
+    assert not member.replica.status().problems
+
+
+def test_a_dropped_field_is_no_rename_and_can_return(member, release):
+    slots = ("@dataclass", "@dataclass(slots=True)")
+    first = release(slots)
+    member(first).keep(first.Person("ann@"))
+    second = release(slots, RENAMED_FIELD, declare('__dropped__ = ["Person.mail"]'))
+    member(second).keep(1)
+    assert member(first).read()[1] == [first.Person(""), 1]
+
+
+def test_a_renamed_attribute_keeps_its_value_through_a_rollback(member, release):
+    first, renamed = release(), ("self.visits", "self.calls")
+    member(first).keep(1)
+    assert_refused(member, release(renamed), "Shop had visits, and now has calls")
+    member(release(renamed, declare('__renamed_fields__ = {"visits": "calls"}'))).keep(2)
+    assert member(first).read()[0] == 2
+
+
+@pytest.mark.parametrize(
+    ("changes", "text", "remedy"),
+    [
+        ([NEW_ARGUMENT], "'language'", ("language: str", "language: str = 'en'")),
+        ([("user: str)", "user: int)")], "must be int", ("user: int", "user: int | str")),
+        ([("user: str)", ")")], "no argument 'user'", declare('__dropped__ = ["remind.user"]')),
+        ([("remind", "notify")], "no command 'remind'", declare('__dropped__ = ["remind"]')),
+    ],
+)
+def test_a_pending_timer_must_match_its_command(member, release, changes, text, remedy):
+    member(release()).order("ann")
+    assert_refused(member, release(*changes), text, "1 in pending timers")
+    member(release(*changes, remedy))
+    assert member.replica.health().healthy
+
+
+def test_skipped_calls_and_a_pause_are_honoured(member, release):
+    member(release()).order("ann")
+    member.stop()
+    without = release(("remind", "notify"))
+    assert check_release(without.Shop(), member.directory, skip_calls=["remind"]) == []
+    member(without, pause_at=1000)
+    wait_until(lambda: "pending timers" in "".join(member.replica.status().problems))
+
+
+def test_the_key_of_a_timer_keeps_its_spelling(member, release):
+    first = release()
+    member(first).order("ann", first.Key(1, "ann"))
+    swapped = ("number: int\n    customer: str", "customer: str\n    number: int")
+    assert_refused(member, release(swapped), "Key had the fields (number, customer)", "keys of")
+
+
+def test_a_stored_member_of_an_enumeration_keeps_its_meaning(member, release):
+    first = release()
+    member(first).put(1, first.Color.RED)
+    swapped = ("RED = 1\n    GREEN = 2", "GREEN = 1\n    RED = 2")
+    assert_refused(member, release(swapped), "a stored Color.RED would mean Color.GREEN")
+    assert_refused(member, release(("RED = 1", "")), "which RED had")
+    assert check_release(release(("RED", "CRIMSON")).Shop(), member.directory) == []
+    assert member(release(("RED = 1", ""), declare('__dropped__ = ["Color.RED"]'))).read()[2] == [
+        None
+    ]
+
+
+def test_keys_must_stay_distinct(member, release):
+    first = release()
+    shop = member(first)
+    shop.put(first.Key(1, "ann"), 1)
+    shop.put(first.Key(1, "bob"), 2)
+    assert_refused(member, release(("    customer: str\n", "")), "only in the removed field Key.cu")
+
+
+def test_another_type_of_a_field_is_a_warning(member, release):
+    first = release()
+    member(first).keep(first.Person("ann@"))
+    member(release(("mail: str", "mail: bytes")))
+    (problem,) = member.replica.status().problems
+    assert problem.startswith("warning: Person.mail is declared as bytes")
+    assert member.replica.health().healthy
+
+
+def test_only_unhandled_events_count(member, release):
+    first, renamed = release(), release(("class Person", "class Customer"))
+    shop = member(first)
+    shop.emit(first.Person("ann@"))
+    member.replica.backup(without_consumer := member.directory.with_name("backup"))
+    assert check_release(renamed.Shop(), without_consumer) == []
+    with subscribe(shop, "mailer") as events:
+        next(iter(events))
+    shop.emit(first.Person("bob@"))
+    assert_refused(member, renamed, "the class Person is missing", "events that wait for 'mailer'")
+
+
+def test_a_keyed_result_that_cannot_be_decoded_is_a_warning(member, release):
+    first = release()
+    with_options(member(first), idempotency_key="k").echo(first.Person("ann@"))
+    assert_refused(member, release(RENAMED_FIELD), "1 in results of calls")
+    (warning,) = check_release(release(("class Person", "class Customer")).Shop(), member.directory)
+    assert "the class Person is missing" in warning
+
+
+def test_the_log_after_the_snapshot_is_checked(member, release):
+    first = release()
+    member(first).keep(first.Person("ann@"))
+    directory = member.directory  # the member runs, so it has no snapshot yet
+    with pytest.raises(IncompatibleProgram, match=r"Person had mail.*1 in the log"):
+        check_release(release(RENAMED_FIELD).Shop(), directory)
+    with pytest.raises(IncompatibleProgram, match="no command 'keep'"):
+        check_release(release(("def keep", "def store")).Shop(), directory)
+
+
+def test_data_without_a_description_get_a_warning(member, release, monkeypatch):
+    first = release()
+    with monkeypatch.context() as patch:
+        patch.setattr(Router, "_program", lambda self: {})
+        member(first).keep(first.Person("ann@"))
+        member.stop()
+    member(release(RENAMED_FIELD)).keep(1)
+    assert "Person had mail" in member.replica.status().problems[0]
+    assert member.replica.health().healthy
+    declared = release(("mail: str", '__renamed_fields__ = {"mail": "email"}\n    email: str'))
+    assert member(declared).read()[1][0] == declared.Person("ann@")
+
+
+def test_a_refused_restore_writes_nothing(member, release, tmp_path):
+    member(release()).order("ann")
+    member.replica.backup(backup := tmp_path / "backup")
+    with pytest.raises(IncompatibleProgram, match="pending timers"):
+        member(release(NEW_ARGUMENT), tmp_path / "restored", restore=backup)
+    assert not (tmp_path / "restored").exists()
+
+
+def test_the_checkpoint_beside_a_machine_on_disk_is_checked(release, tmp_path):
+    def machines(module):
+        return MachineSet(shop=module.Shop(), db=SqliteMachine())
+
+    first = release()
+    with ReservedPorts() as ports:
+        replica = Replica("a", {"a": f"127.0.0.1:{ports.take()}"}, tmp_path / "data")
+        shop = replica.replicate(first.Shop(), "shop")
+        replica.replicate(SqliteMachine(), "db")
+        with replica:
+            shop.keep(first.Person("ann@"))
+    assert check_release(machines(first), tmp_path / "data") == []
+    with pytest.raises(IncompatibleProgram, match="1 in the state of shop"):
+        check_release(machines(release(RENAMED_FIELD)), tmp_path / "data")
+
+
+def test_the_command_has_exit_codes(member, release, tmp_path):
+    def check(module, against, *options):
+        arguments = ["check", f"{module.__name__}:Shop", "--against", str(against), *options]
+        return CliRunner().invoke(main, arguments)
+
+    first = release()
+    with ReservedPorts() as ports:
+        address = f"127.0.0.1:{ports.take()}"
+        member(first, client_address=address).keep(first.Person("ann@"))
+        member.replica.backup(tmp_path / "backup")
+        for against in address, tmp_path / "backup", member.directory:
+            assert check(first, against).exit_code == 0
+            refused = check(release(RENAMED_FIELD), against)
+            assert (refused.exit_code, "Person had mail" in refused.output) == (1, True)
+    other_type = release(("mail: str", "mail: bytes"))
+    assert check(other_type, tmp_path / "backup").exit_code == 0
+    assert check(other_type, tmp_path / "backup", "--strict").exit_code == 1
+    assert check(first, tmp_path / "missing").exit_code == 2
+
+
+@pytest.mark.slow
+def test_a_mixed_group_reports_a_timer_that_one_program_cannot_run(release, tmp_path):
+    second = release(NEW_ARGUMENT, ("self.remind, user,", "self.remind, user, 'en',"))
+    with ReplicaGroup(release().Shop, directory=tmp_path / "group") as group:
+        a, b, _ = group.replicas
+        group.stop(a)
+        group.start(a, machines=second.Shop)
+        group.proxy(b).order("ann")
+        text = f"member {a} requires the argument 'language'"
+        wait_until(lambda: text in "".join(group.replicas[b].status().problems))
+
+
+def test_unchanged_rows_are_not_decoded_at_a_start(member, release, monkeypatch):
+    first = release()
+    member(first).put("k],[", first.Person("ann@"))
+    member.stop()
+    with monkeypatch.context() as patch:
+        patch.setattr(ValueCodec, "_class", lambda self, tag: pytest.fail(f"{tag} was decoded"))
+        shop = member(release(("RED", "CRIMSON")))
+    assert shop.read()[2][0].mail == "ann@"
