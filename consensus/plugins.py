@@ -7,8 +7,10 @@ from consensus.backup.file import BackupInfo, BackupWriter, encode_backup, open_
 from consensus.group.snapshots import machine_states
 from consensus.machines.calls import encode_call
 from consensus.machines.durable import DurableMethodMachine, RolledBack
+from consensus.machines.exceptions import hidden_failure
 from consensus.machines.frames import FileSnapshot
 from consensus.machines.running import timer_savepoint
+from consensus.machines.versions import logged_migration
 from consensus.runtime.stats import Durations, EngineStats, PeerTraffic
 from consensus.runtime.threads import Flag, start_thread, unpatched
 from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX, Hashes, Step, Steps, run_steps
@@ -30,6 +32,8 @@ __all__ = [
     "Steps",
     "encode_backup",
     "encode_call",
+    "hidden_failure",
+    "logged_migration",
     "machine_states",
     "open_backup",
     "run_steps",

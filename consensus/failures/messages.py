@@ -29,6 +29,11 @@ def undecided(
     )
 
 
+def unsettled(index: int) -> str:
+    """Return why a member that has not paused yet refuses a query."""
+    return f"this member answers no query until the members have decided about index {index}"
+
+
 def needs_state(index: int, cause: str, obstacle: str) -> str:
     """Return the problem of a member whose state is not that of its group."""
     waits = f"It cannot take it: {obstacle}" if obstacle else "It waits for a voter that has it"
@@ -43,7 +48,7 @@ def has_applied_skipped(index: int, skipped_index: int, obstacle: str) -> str:
     """Return the problem of a member that has applied a command before the group skipped it."""
     waits = f"It cannot take it: {obstacle}" if obstacle else "It waits for a member that has it"
     return (
-        f"this member is paused at index {index}, because it has applied the command at index "
+        f"this member is paused at index {index}, because it may have the command at index "
         f"{skipped_index}, which the group has decided against. It needs the state of the other "
         f"members. {waits}. If no member has that state, call skip_entry({index}) or run "
         f"`raftyard skip {index}`: the group then continues with the state of this member, which "

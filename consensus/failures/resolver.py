@@ -1,4 +1,30 @@
-"""Pauses a member at a command that it cannot apply, until the group has decided; see ``votes``."""
+"""Pauses a member at a command that it cannot apply, until the group has decided; see ``votes``.
+
+Invariants:
+
+1. A member votes ``FAILED`` or ``ABSTAINED`` only if it has certainly never acknowledged the
+   command, and only after a note on disk keeps it from running the command before the verdict.
+   Silence is no vote. So the verdict ``FAILED`` never discards an acknowledged command.
+2. A member passes a command only with the effect of the verdict. Otherwise it takes the state of
+   another member. So all members have the same state after the command.
+3. From a failure until the member has passed the command, it answers no query. So no query sees a
+   part of a command that the group does not keep.
+4. The state that a failure has left is on disk before the vote (``states``), and the verdict is on
+   disk before the member continues (``notes``). So a replay after a crash reaches the same state,
+   even if the command would succeed now.
+
+The states of a member:
+
+| state | begins when | ends with |
+|---|---|---|
+| running | | |
+| unsettled | a command fails, or a command with votes is due | the stored note and state |
+| held | the next command has ``pause_at``, a skip request or an earlier vote | a verdict |
+| voting | the failure has no verdict | a verdict |
+| needs a state | the member's effect is not that of the verdict | a snapshot, or a skip |
+
+In the last three the member is paused: ``_wait`` is set, and ``_act`` votes or requests the state.
+"""
 
 from __future__ import annotations
 
@@ -17,11 +43,13 @@ from consensus.errors import (
     ConsensusError,
     FeatureUnavailable,
     InvalidCommand,
+    ReadFailed,
     StorageError,
     Unsupported,
 )
 from consensus.failures import messages
 from consensus.failures.notes import FILE_NAME, SKIP_WARNING, Note, Notes
+from consensus.failures.states import FailedStates
 from consensus.failures.votes import (
     FULL_EFFECT,
     NO_EFFECT,
@@ -31,6 +59,7 @@ from consensus.failures.votes import (
     Verdict,
     Vote,
 )
+from consensus.machines.adapter import Adapter
 from consensus.machines.exceptions import UncertainFailure
 from consensus.machines.results import ErrorResult, portable, refusal_result
 from consensus.runtime.logs import get_logger
@@ -54,7 +83,8 @@ QUESTION: Final = b"\xffRYp"
 ASK_TIMEOUT_S: Final = 3.0
 ASK_INTERVAL_S: Final = 0.5
 STALLED_S: Final = 2.0
-"""A member with a state asks after so long without a new command."""
+"""A member with a state asks after so long without a new command. Like ``ASK_TIMEOUT_S``, it grows
+with the election timeout."""
 
 
 class Pause(Future[None]):
@@ -63,7 +93,7 @@ class Pause(Future[None]):
 
 @attrs.define
 class _Wait:
-    """Why the member is paused at ``index``, where it has ``effect``."""
+    """A pause at the command ``index``, which has had ``effect`` on this member."""
 
     index: int
     effect: str
@@ -105,6 +135,13 @@ class Resolver:
         self._notes = Notes()
         self._ballots: dict[int, Ballot] = {}
         self._files = ThreadPool("notes", 1)
+        self._states = FailedStates(engine.data_directory, self._files)
+        self._unsettled: set[int] = set()
+        """The commands of which a machine may have a part that the group does not keep."""
+        self._restored_index = 0
+        """This member has the commands up to this index from a snapshot, and has not run them."""
+        self._failed_index = 0
+        """The last command that has failed here and that the member has passed."""
         self._tasks: dict[object, asyncio.Task[None]] = {}
         self._wait: _Wait | None = None
         self._applied_max: float = math.inf
@@ -121,6 +158,8 @@ class Resolver:
         """Prepare for the first command, which follows ``applied_index``."""
         notes, limit = self._notes, self._notes.applied_max
         self._start_term = at_start.term
+        self._restored_index = applied_index
+        self._states.remove_up_to(applied_index)
         self._applied_max = at_start.log_index if limit is None else limit
         unknown = [
             index
@@ -163,6 +202,17 @@ class Resolver:
         """Whether the member has the state before ``pause_at``, which may be read."""
         wait = self._wait
         return wait is not None and wait.index == self.pause_at and not wait.cause
+
+    def note_failure(self, index: int) -> None:
+        """Refuse queries from now on, because the command at ``index`` has failed."""
+        self._unsettled.add(index)
+
+    def check_state(self) -> None:
+        """Raise ``ReadFailed`` if the member's state may not be one that the group has had."""
+        if self._wait is not None and not self.is_paused_on_request:
+            raise ReadFailed(self.problem())
+        if self._unsettled:
+            raise ReadFailed(messages.unsettled(min(self._unsettled)))
 
     def problem(self) -> str:
         """Return why the member is paused and what to do, or ""."""
@@ -214,6 +264,7 @@ class Resolver:
         effect_steps: Callable[[], Steps[str]],
         *,
         is_stored: bool,
+        adapter: Adapter | None = None,
     ) -> Steps[Any]:
         """Return the result of a command that has failed just now, or is marked and has not run.
 
@@ -223,18 +274,23 @@ class Resolver:
             apply: applies commands to the machine.
             effect_steps: returns the hash of its state, or ``NO_EFFECT`` if it undoes failures.
             is_stored: the machine has passed the command, on disk, before this start.
+            adapter: the machine, unless the command is one of the framework.
         """
         index, effect = entry.index, NO_EFFECT
         note, verdict = self._notes.by_index.get(index, Note()), self._verdict(index)
+        self._unsettled.add(index)
         if failure is None:
             must_run = verdict is None or verdict.outcome is Outcome.APPLIED
             if is_stored and (note.verdict is None or note.verdict.outcome is Outcome.APPLIED):
                 effect = FULL_EFFECT
             elif verdict is not None and verdict.effect != NO_EFFECT:
-                # Most commands fail before their first change. Others must fail in the same way.
-                effect = yield from effect_steps()
-                is_missing = effect != verdict.effect or effect == UNKNOWN_EFFECT
-                must_run = is_missing and (not verdict.skips or note.effect == verdict.effect)
+                if adapter and (yield from self._states.load_steps(entry, verdict.effect, adapter)):
+                    effect = verdict.effect
+                else:
+                    # Most commands fail before their first change. Others must fail the same way.
+                    effect = yield from effect_steps()
+                    is_missing = effect != verdict.effect or effect == UNKNOWN_EFFECT
+                    must_run = is_missing and (not verdict.skips or note.effect == verdict.effect)
             if must_run:
                 try:
                     (result,) = yield from apply([entry])
@@ -244,11 +300,15 @@ class Resolver:
                     if verdict is None or verdict.outcome is Outcome.APPLIED:
                         yield from self._record(index, note)
                         return result
-                    effect = (yield from effect_steps()) or FULL_EFFECT
+                    effect = (yield from self._keep(index, effect_steps, adapter)) or FULL_EFFECT
         if failure is not None:
-            note.effect = effect = yield from effect_steps()
-            note.result = portable(failure.result)
             is_first_attempt = index > self._applied_max or entry.term > self._start_term
+            if is_first_attempt and self._verdict(index) is None:
+                # Saving a large state takes long. After a crash meanwhile, the member must still
+                # know that it has never acknowledged the command.
+                yield from self._store(index - 1)
+            note.effect = effect = yield from self._keep(index, effect_steps, adapter)
+            note.result = portable(failure.result)
             if is_first_attempt and self._verdict(index) is None:
                 note.voted, self._notes.by_index[index] = True, note
                 yield from self._store(index - 1)
@@ -258,9 +318,21 @@ class Resolver:
             yield self._pause(_Wait(index, effect, cause, verdict.decided_at if verdict else 0))
         yield from self._record(index, note)
         if failure is not None:
+            self._failed_index = index
             self._spawn("snapshot", partial(self._save_state, index))
             return failure.result
         return ErrorResult(note.result or refusal_result("skipped: an operator has skipped it"))
+
+    def _keep(
+        self, index: int, effect_steps: Callable[[], Steps[str]], adapter: Adapter | None
+    ) -> Steps[str]:
+        """Return the effect of a command, and save the state that a verdict may adopt."""
+        effect = yield from effect_steps()
+        verdict = self._verdict(index)
+        stands = verdict is not None and verdict.outcome is Outcome.APPLIED
+        if adapter is not None and not stands and effect not in (NO_EFFECT, UNKNOWN_EFFECT):
+            yield from self._states.save_steps(index, effect, adapter)
+        return effect
 
     def vote_steps(self, entry: Entry) -> Steps[None]:
         """React to a vote about a command that this member has passed."""
@@ -270,7 +342,12 @@ class Resolver:
         if verdict is None:
             self._spawn(("answer", vote.index), partial(self._answer, vote.index))
         elif verdict.decided_at == entry.index and verdict.outcome is not Outcome.APPLIED:
-            has_applied = own is None or own.outcome is Outcome.APPLIED
+            if own is not None:
+                has_applied = own.outcome is Outcome.APPLIED
+            else:
+                # A snapshot has no notes. It cannot include a command that has failed on all
+                # members, but it can include a command that was skipped later.
+                has_applied = vote.index > self._restored_index or verdict.skips > 0
             if has_applied or (own and own.skips < verdict.skips and own.effect != verdict.effect):
                 cause = f"the decision against the command at index {vote.index}"
                 while not self._agrees(entry.index, NO_EFFECT):
@@ -283,6 +360,8 @@ class Resolver:
     def restored_steps(self, index: int) -> Steps[None]:
         """End a pause, because a snapshot up to ``index`` has replaced the state."""
         self.delivered_index = max(self.delivered_index, index)
+        self._restored_index = index
+        self._unsettled.clear()
         self.marked = {each for each in self.marked if each > index}
         notes = self._notes.by_index
         if self._start_term < math.inf and (self._wait or self._notes.applied_max is not None):
@@ -293,6 +372,7 @@ class Resolver:
                 if notes.pop(each).skips:
                     log.warning("a command is not skipped: a snapshot includes it", index=each)
             self._notes.forget_before(index)
+            self._states.remove_up_to(index)
             yield from self._store(None)
             self._resume()
 
@@ -344,6 +424,7 @@ class Resolver:
         if (verdict := self._verdict(index)) != note.verdict:
             note.verdict, self._notes.by_index[index] = verdict, note
             yield from self._store(None)
+        self._unsettled.discard(index)
         self._resume()
 
     def _store(self, applied_max: int | None) -> Steps[None]:
@@ -420,7 +501,7 @@ class Resolver:
 
         After a skip the other members may need this member's state, so it must have their log.
         """
-        index = await self._engine.read_index(ASK_TIMEOUT_S)
+        index = await self._engine.read_index(self._ask_timeout_s())
         while self.delivered_index < index:  # noqa: ASYNC110 (an event would slow each batch)
             await asyncio.sleep(RETRY_S)
 
@@ -449,11 +530,12 @@ class Resolver:
         engine, voted = self._engine, {0}
         while expects_votes or not engine.has_state:
             before = self.delivered_index
-            await asyncio.sleep(STALLED_S if engine.has_state else ASK_INTERVAL_S)
+            stalled_s = engine.scaled_timeout_s(STALLED_S)
+            await asyncio.sleep(stalled_s if engine.has_state else ASK_INTERVAL_S)
             with contextlib.suppress(ConsensusError, ValueError):
                 if engine.has_state and not (expects_votes and self._may_be_behind(before)):
                     continue
-                index = int(await engine.ask_leader(QUESTION, ASK_TIMEOUT_S))
+                index = int(await engine.ask_leader(QUESTION, self._ask_timeout_s()))
                 if index in voted or index <= self.delivered_index:
                     continue
                 if index > limit or self._awaits_verdict(index):
@@ -479,13 +561,27 @@ class Resolver:
     async def _vote_through_leader(self, index: int, outcome: Outcome) -> None:
         """Let the leader propose a vote, because a member that waits for a snapshot cannot."""
         vote = Vote(index, self._engine.node_id, outcome)
-        await self._engine.ask_leader(QUESTION + vote.encode(), ASK_TIMEOUT_S)
+        await self._engine.ask_leader(QUESTION + vote.encode(), self._ask_timeout_s())
+
+    def _ask_timeout_s(self) -> float:
+        return self._engine.scaled_timeout_s(ASK_TIMEOUT_S)
 
     async def _save_state(self, index: int) -> None:
-        """Keep replays away from a failed command, which may not fail in the same way again."""
-        with contextlib.suppress(ConsensusError):
-            await self._engine.save_snapshot()
-            self._notes.forget_before(min(index, self._stored_index() or index))
+        """Keep replays away from failed commands, and remove what only a replay needs."""
+        while True:
+            try:
+                await self._engine.save_snapshot()
+            except ConsensusError:
+                saved_index = index  # the next failure or start removes the files
+            else:
+                # With machines on disk, a start begins at the checkpoint, which follows later.
+                saved_index = min(index, self._stored_index() or index)
+                self._notes.forget_before(saved_index)
+                self._states.remove_up_to(saved_index)
+            if saved_index >= self._failed_index:
+                return
+            await asyncio.sleep(self._engine.election_timeout_s)
+            index = self._failed_index
 
     async def _vote(
         self, index: int, outcome: Outcome, effect: str = NO_EFFECT, skips: int = 0

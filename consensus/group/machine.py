@@ -295,6 +295,7 @@ class GroupMachine(StateMachine):
         failed = failed_entry(failure)
         if failed is None or self._router.adapters[name].own.apply_steps:
             raise failure
+        self._resolver.note_failure(failed.entry.index)
         return failed.results
 
     def _settle(self, name: str, entry: Entry, failure: UncertainFailure | None) -> Steps[Any]:
@@ -306,7 +307,7 @@ class GroupMachine(StateMachine):
             applied[:] = yield from self._apply_run(name, entries)
             return applied
 
-        settle = self._resolver.settle
+        settle = partial(self._resolver.settle, adapter=self._router.adapters.get(name))
         result = yield from settle(entry, failure, apply, effect_steps, is_stored=is_stored)
         index, number = self._periodic
         if index == entry.index and not (applied and applied[0] is result):

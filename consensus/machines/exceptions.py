@@ -14,6 +14,7 @@ import errno
 import functools
 import inspect
 import sys
+import traceback
 from collections.abc import Iterator, Mapping
 from types import ModuleType, TracebackType
 from typing import Any, Final
@@ -22,7 +23,9 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from consensus.errors import CommandFailed, ConsensusError, Refused, StorageError, UncertainError
 from consensus.machines.code import is_own_code, own_functions, referenced_values
 from consensus.machines.codec.classes import own_bases
+from consensus.machines.current import active_release
 from consensus.machines.signatures import MethodTable
+from consensus.runtime.releases import RELEASE_0_4
 
 _OF_THE_SYSTEM: Final = (OSError, RecursionError, ImportError, SystemError)
 _DATABASE_MODULES: Final = frozenset({"lmdb", "sqlite3", "dbm"})
@@ -69,9 +72,45 @@ def origin_of(error: BaseException, machine: type, ordinary: tuple[type, ...] = 
         own = _own_origin(cause, machine, ordinary)
         if own is Origin.HOST or not is_handled:
             origin = max(origin, own)
-        is_handled |= cause.__suppress_context__ and cause.__cause__ is None  # ``from None``
+        is_handled |= _handles_context(cause)
         cause = cause.__cause__ or cause.__context__
     return origin
+
+
+def hidden_failure(error: BaseException, machine: Any, place: str) -> Exception | None:
+    """Return what must end the running command, if a library is about to hide ``error``.
+
+    Args:
+        error: raised by a callback of the program.
+        machine: the class of a ``DurableMethodMachine``.
+        place: names the callback.
+
+    Returns:
+        None if every member gets the error. Otherwise the error that halts the member or begins a
+        vote, as if the command itself had raised ``error``.
+    """
+    origin = origin_of(error, machine, machine.ordinary_errors)
+    if origin is Origin.COMMAND or active_release() < RELEASE_0_4:
+        return None
+    kind = StorageError if origin is Origin.HOST else UncertainError
+    detail = f": {error}" if isinstance(error, ImportError) else ""  # others may quote values
+    failure = kind(f"{place} raised {type(error).__name__}{detail}")
+    failure.__cause__ = error
+    return failure
+
+
+def _handles_context(error: BaseException) -> bool:
+    """Return whether ``raise ... from None`` has made an earlier error one of the command.
+
+    Only the program decides that. The framework uses ``from None`` to keep values out of messages,
+    and itself handles only the ``RecursionError`` of a value that nests too deeply.
+    """
+    if not error.__suppress_context__ or error.__cause__ is not None:
+        return False
+    if active_release() < RELEASE_0_4 or isinstance(error.__context__, RecursionError):
+        return True
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    return not (frames and frames[-1].f_globals.get("__name__", "").startswith("consensus."))
 
 
 def _own_origin(error: BaseException, machine: type, ordinary: tuple[type, ...]) -> Origin:

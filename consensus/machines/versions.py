@@ -7,10 +7,12 @@ upgrade. The scripts of a SQL machine are commands of the same kind.
 
 from __future__ import annotations
 
+import contextlib
 import inspect
 import re
+import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, Final, TypeVar, cast
 
 from consensus.errors import Refused, SnapshotFailed, StorageError, UncertainError
@@ -100,6 +102,25 @@ class MigrationChanged(UncertainError):
 
 class _Unstorable(Exception):
     """A migration has left a state without a snapshot. The message quotes no values."""
+
+
+@contextlib.contextmanager
+def logged_migration(machine: str, version: int) -> Iterator[None]:
+    """Log the start and end of a migration, during which the member applies no other command."""
+    log.info("a migration has started; commands wait for it", machine=machine, version=version)
+    began_s, outcome = time.monotonic(), "failed"
+    try:
+        yield
+        outcome = "succeeded"
+    finally:
+        seconds = round(time.monotonic() - began_s, 3)
+        log.info(
+            "a migration has ended",
+            machine=machine,
+            version=version,
+            outcome=outcome,
+            seconds=seconds,
+        )
 
 
 def _run_atomically(machine: Any, name: str) -> None:
@@ -211,7 +232,8 @@ class Versions:
         self.active = version
         try:
             if name := self._migrations.get(version):
-                _run_atomically(machine, name)
+                with logged_migration(self._kind.__name__, version):
+                    _run_atomically(machine, name)
         except BaseException as error:
             self.active = version - 1
             self._failure = version, _describe(error)

@@ -276,6 +276,9 @@ class Node(NodeLifecycle):
             await self._wait_for_time(timeout_s)
         if self._admission.needs_setup:
             await self._admission.wait_for_setup(timeout_s, ReadFailed)
+        if not self._running:  # a later command may have failed since the index was applied
+            raise self._not_running()
+        self._resolver.check_state()
         return self._applier.applied.index
 
     async def _wait_for_time(self, timeout_s: float) -> None:
@@ -319,8 +322,7 @@ class Node(NodeLifecycle):
         """Raise ``ReadFailed`` if this member has no state of its group, or is paused in one."""
         if not self.engine.has_state:
             raise ReadFailed("this member has not received the state of its group yet")
-        if self._proposals.refusal and not self._resolver.is_paused_on_request:
-            raise ReadFailed(self._resolver.problem())  # the state may have a part of a command
+        self._resolver.check_state()
 
     async def ask_leader(self, request: bytes, timeout_s: float = READ_TIMEOUT_S) -> bytes:
         """Return the answer of the leader's ``answer`` handler to ``request``.

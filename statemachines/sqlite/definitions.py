@@ -9,6 +9,7 @@ from contextlib import closing
 from random import Random
 from typing import Any, Final
 
+from statemachines.sqlite.callbacks import Report, watched, watched_aggregate
 from statemachines.sqlite.syntax import unquoted, words_of
 
 Define = Callable[["Functions"], None]
@@ -24,7 +25,13 @@ class Functions:
     The methods that begin with ``create`` are those of ``sqlite3.Connection``.
     """
 
-    def __init__(self, connection: sqlite3.Connection, random: Callable[[], Random]) -> None:
+    def __init__(
+        self,
+        connection: sqlite3.Connection,
+        random: Callable[[], Random],
+        report: Report | None = None,
+    ) -> None:
+        self._report = report
         self._connection = connection
         self._random = random
         self._names: set[str] = set()
@@ -33,11 +40,13 @@ class Functions:
         self, name: str, narg: int, func: Callable[..., Any], *, deterministic: bool = False
     ) -> None:
         """Define a scalar function. Indexes and generated columns need ``deterministic``."""
+        func = watched(func, f"the SQL function {name}", self._report)
         self._connection.create_function(name, narg, func, deterministic=deterministic)
         self._names.add(f"SQL function {name.lower()}/{narg}")
 
     def create_aggregate(self, name: str, n_arg: int, aggregate_class: Callable[[], Any]) -> None:
         """Define an aggregate function."""
+        aggregate_class = watched_aggregate(aggregate_class, f"the aggregate {name}", self._report)
         self._connection.create_aggregate(name, n_arg, aggregate_class)
         self._names.add(f"SQL function {name.lower()}/{n_arg}")
 
@@ -45,11 +54,13 @@ class Functions:
         self, name: str, num_params: int, aggregate_class: Callable[[], Any]
     ) -> None:
         """Define an aggregate function that can also be used with OVER."""
+        aggregate_class = watched_aggregate(aggregate_class, f"the aggregate {name}", self._report)
         self._connection.create_window_function(name, num_params, aggregate_class)
         self._names.add(f"SQL function {name.lower()}/{num_params}")
 
     def create_collation(self, name: str, compare: Callable[[str, str], int]) -> None:
         """Define a collation."""
+        compare = watched(compare, f"the collation {name}", self._report)
         self._connection.create_collation(name, compare)
         self._names.add(f"collation {name.lower()}")
 

@@ -11,7 +11,8 @@ import sqlite3
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from consensus.plugins import encode_call
+from consensus.errors import UncertainError
+from consensus.plugins import encode_call, logged_migration
 from statemachines.sqlite import tables
 from statemachines.sqlite.connection import Connection
 from statemachines.sqlite.writer import Writer
@@ -45,8 +46,9 @@ class Migrations:
             return
         self.running = number, script
         try:
-            connection.executescript(script)
-        except (sqlite3.Error, ValueError) as error:
+            with logged_migration(self._machine, number):
+                connection.executescript(script)
+        except (sqlite3.Error, ValueError, UncertainError) as error:
             self.failed(error)
             raise
         with writer.storage_errors():

@@ -13,7 +13,9 @@ from random import Random
 from typing import Any, ClassVar, Final, NoReturn
 
 from consensus import context
-from consensus.errors import ReadFailed
+from consensus.errors import ReadFailed, StorageError, UncertainError
+from consensus.plugins import hidden_failure
+from statemachines.sqlite.callbacks import Report
 from statemachines.sqlite.definitions import Define, Functions
 from statemachines.sqlite.errors import (
     code_of,
@@ -54,17 +56,20 @@ class SessionSettings:
     """
 
     def __init__(self, machine: Any) -> None:
+        self.machine_class: type = machine if isinstance(machine, type) else type(machine)
         self.foreign_keys: bool = machine.foreign_keys
         self.query_timeout_s: float = machine.query_timeout_s
         self.result_bytes_max: int = machine.result_bytes_max
         self.statement_steps_max: int = machine.statement_steps_max
         self.define_functions: Define = machine.define_functions
 
-    def connect(self, path: Path, random: Callable[[], Random] = Random) -> sqlite3.Connection:
+    def connect(
+        self, path: Path, random: Callable[[], Random] = Random, report: Report | None = None
+    ) -> sqlite3.Connection:
         """Return a connection that has the machine's functions and collations."""
         connection = connect(path)
         try:
-            self.define_functions(Functions(connection, random))
+            self.define_functions(Functions(connection, random, report))
         except BaseException:
             connection.close()
             raise
@@ -93,7 +98,8 @@ class Session:
         self._is_own = self._has_error = False
         self._times: TimeFunctions | None = None
         self._types: dict[tuple[int, str], list[str] | None] = {}
-        self._raw = settings.connect(path, self._random)
+        report = self._callback_failed if self.writes else None
+        self._raw = settings.connect(path, self._random, report)
         for category, limit in LIMITS.items():
             self._raw.setlimit(category, limit)
         self._raw.set_authorizer(self._authorize)
@@ -121,6 +127,8 @@ class Session:
         """Return what to raise for the error of a user's statement."""
         reason, self._refusal = self._refusal, ""
         self._has_error = True
+        if isinstance(self.failure, StorageError | UncertainError):  # of a callback
+            return self.failure
         if isinstance(error, MemoryError) or not is_statement_error(error):
             self.failure = self._fault(error)
             return self.failure
@@ -130,6 +138,10 @@ class Session:
         """Raise the result of ``explain``. A fault keeps SQLite's error as its cause."""
         explained = self.explain(error)
         raise explained from explained.__cause__
+
+    def _callback_failed(self, error: BaseException, name: str) -> None:
+        """End the call if other members may not get the error of a function or collation."""
+        self.failure = self.failure or hidden_failure(error, self.settings.machine_class, name)
 
     def _fault(self, error: Exception) -> Exception:
         """Return what ends the call after an error that other members may not have."""
