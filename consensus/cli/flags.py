@@ -19,6 +19,13 @@ Flags = Mapping[str, Any]
 
 MEMBER_FORM: Final = "name=http://host:port"
 PEER_SCHEMES: Final = ("http", "https")
+NATIVE_LIMITS: Final = {
+    "history-snapshots": "history_snapshots",
+    "max-learners": "learners_max",
+    "max-command-bytes": "command_bytes_max",
+    "max-log-bytes": "log_bytes_max",
+}
+"""The option of the native engine for each flag that has no default of its own."""
 
 
 def client_addresses(flags: Flags) -> list[str]:
@@ -89,7 +96,7 @@ def member_settings(
         ("--initial-cluster-state existing", is_added),
         ("--force-new-cluster", flags["force-new-cluster"]),
         ("--no-bootstrap", flags.get("no-bootstrap")),
-        ("--history-snapshots", flags.get("history-snapshots") is not None),
+        *((f"--{flag}", flags.get(flag) is not None) for flag in NATIVE_LIMITS),
     ):
         if is_set and flags["engine"] != "native":
             raise ConfigError(f"{flag} needs --engine native")
@@ -124,8 +131,9 @@ def _engine_options(flags: Flags, certificates: Certificates) -> dict[str, Any]:
         raise ConfigError("--peer-password-file belongs to --engine pysyncobj; remove it")
     if flags["initial-cluster-token"]:
         options["cluster"] = flags["initial-cluster-token"]
-    if flags.get("history-snapshots") is not None:
-        options["history_snapshots"] = flags["history-snapshots"]
+    for flag, option in NATIVE_LIMITS.items():
+        if flags.get(flag) is not None:
+            options[option] = flags[flag]
     return {
         **options,
         "force_new_cluster": flags["force-new-cluster"],

@@ -97,6 +97,21 @@ DEFAULT_PEER_URL: Final = "http://localhost:2380"
     help="Earlier snapshots that stay on disk, with the log since then.  [default: 1]",
 )
 @click.option(
+    "--max-learners",
+    type=click.IntRange(min=1),
+    help="Learners of the group, including members that are joining.  [default: no limit]",
+)
+@click.option(
+    "--max-command-bytes",
+    type=click.IntRange(min=1),
+    help="Length of the longest command, at most 128 MiB. Raise --election-timeout with it.",
+)
+@click.option(
+    "--max-log-bytes",
+    type=click.IntRange(min=0),
+    help="Size of the log at which a snapshot is written; 0 for no limit.  [default: 64 MiB]",
+)
+@click.option(
     "--peer-password-file", type=click.Path(path_type=Path), help="For --engine pysyncobj."
 )
 @click.option("--cert-file", metavar="PATH", help="Certificate for https:// client URLs.")

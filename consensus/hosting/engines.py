@@ -13,6 +13,7 @@ from consensus.engines.native import NativeEngine
 from consensus.engines.native.options import EngineOptions
 from consensus.errors import ConfigError
 from consensus.hosting.exposure import check_peer_port
+from consensus.raft.changes import MEMBERS_MAX
 from consensus.runtime.secret import secret_bytes, secret_contexts
 from consensus.settings import MemberSettings
 
@@ -54,6 +55,9 @@ def native_engine(
     if settings.join and settings.restore:
         raise ConfigError("restore founds a new group, and join enters a running one: use one")
     options = {**settings.options, **peer_tls(settings), "join": bool(settings.join), **changed}
+    # A member that joins is a learner at first, so etcd's limit of one would let a permanent
+    # learner block every join.
+    options.setdefault("learners_max", MEMBERS_MAX)
     return NativeEngine(settings.name, members or settings.members, settings.directory, **options)
 
 

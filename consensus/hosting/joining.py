@@ -8,12 +8,13 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from consensus import errors
+from consensus.engine import ELECTION_TIMEOUT_S
 from consensus.engines.native import NativeEngine
 from consensus.engines.native.startup.bootstrap import store_directory_ids
 from consensus.failures import messages
 from consensus.failures.resolver import QUESTION
 from consensus.hosting.engines import peer_tls
-from consensus.node.node import Node
+from consensus.node.node import CHANGE_TIMEOUT_S, READ_TIMEOUT_S, Node
 from consensus.runtime.addresses import split_address
 from consensus.runtime.sockets import UNSPECIFIED
 from consensus.settings import MemberSettings
@@ -27,10 +28,17 @@ FOLLOW_INTERVAL_S: Final = 1.0
 NOT_JOINED: Final = "this member has not joined the group yet"
 
 
+def _scaled_timeout_s(settings: MemberSettings, default_s: float) -> float:
+    """Return ``Engine.scaled_timeout_s`` for a member that has no engine yet."""
+    election_s: float = settings.options.get("election_timeout_ms", 0) / 1000
+    return default_s * max(1.0, election_s / ELECTION_TIMEOUT_S)
+
+
 async def ask(settings: MemberSettings, address: str, cluster: str) -> Description:
     """Return what the member at ``address`` knows of its group; raise ``OSError``."""
     address = (settings.options.get("dial") or {}).get(address, address)
-    return await describe_group(address, cluster, ASK_TIMEOUT_S, peer_tls(settings)["tls_client"])
+    timeout_s = _scaled_timeout_s(settings, ASK_TIMEOUT_S)
+    return await describe_group(address, cluster, timeout_s, peer_tls(settings)["tls_client"])
 
 
 async def find_group(settings: MemberSettings, cluster: str) -> tuple[str, dict[str, str]]:
@@ -50,7 +58,7 @@ async def find_group(settings: MemberSettings, cluster: str) -> tuple[str, dict[
             "in members= (--initial-cluster NAME=URL)"
         )
     loop = asyncio.get_running_loop()
-    ends_s = loop.time() + FIND_TIMEOUT_S
+    ends_s = loop.time() + _scaled_timeout_s(settings, FIND_TIMEOUT_S)
     while True:
         reason = f"{settings.join} has not joined it either"
         try:
@@ -118,12 +126,14 @@ async def join(
             if status.leader is None or all(member.id != name for member in status.members):
                 try:
                     step = AddMember(name, address, learner=True)
-                    await engine.request_change([step], ASK_TIMEOUT_S)
+                    await engine.request_change([step], engine.scaled_timeout_s(ASK_TIMEOUT_S))
                 except errors.MemberExists:  # its log has not arrived yet
                     report(f"{NOT_JOINED}: {await _why_without_state(engine)}")
             else:
-                await node.read_index()
-                await node.change_membership([PromoteMember(name)])
+                await node.read_index(engine.scaled_timeout_s(READ_TIMEOUT_S))
+                await node.change_membership(
+                    [PromoteMember(name)], engine.scaled_timeout_s(CHANGE_TIMEOUT_S)
+                )
                 return
         except errors.NotLearner:
             return
@@ -137,6 +147,6 @@ async def join(
 async def _why_without_state(engine: NativeEngine) -> str:
     """Return why a member that the group has added has received nothing."""
     with contextlib.suppress(errors.ConsensusError, ValueError):  # as from an earlier release
-        if index := int(await engine.ask_leader(QUESTION, ASK_TIMEOUT_S)):
+        if index := int(await engine.ask_leader(QUESTION, engine.scaled_timeout_s(ASK_TIMEOUT_S))):
             return messages.leader_is_paused(index)
     return "it was added as a learner, and waits for the state of the leader"

@@ -15,7 +15,8 @@ from consensus.backup.restore import restore_once
 from consensus.engine import Engine
 from consensus.engines.native import NativeEngine
 from consensus.engines.native.startup.bootstrap import stored_configuration
-from consensus.errors import ConfigError, Halted, Stopped
+from consensus.engines.native.startup.identity import may_not_found_reason
+from consensus.errors import ConfigError, Halted, Stopped, StorageError
 from consensus.hosting import addresses, joining
 from consensus.hosting.engines import create_engine, native_engine
 from consensus.hosting.exposure import check_peer_port
@@ -67,6 +68,7 @@ class _NativeProvider(EngineProvider):
     async def prepare(self) -> Engine:
         settings, options = self._settings, self._settings.options
         restore_once(settings)
+        _refuse_founding(settings)
         stored = self._stored = stored_group(settings.directory)
         record = self._record = HostRecord.read(settings.directory)
         # Hosts have different names for a new group. An existing group keeps its name.
@@ -183,6 +185,16 @@ async def _should_force(settings: MemberSettings, record: HostRecord, cluster: s
     else:
         log.warning("force_new_cluster: this member continues as the only one", name=settings.name)
     return not reason
+
+
+def _refuse_founding(settings: MemberSettings) -> None:
+    """Refuse a new directory before it gets the member's name, so another name can use it."""
+    if settings.join or settings.options.get("bootstrap", True):
+        return
+    with storage_errors(f"data directory {settings.directory} cannot be used"):
+        is_new = not (settings.directory / IDENTITY).exists()
+    if is_new:
+        raise StorageError(may_not_found_reason(settings.directory))
 
 
 def _record_first_start(directory: Path) -> None:

@@ -45,6 +45,7 @@ class MemberOptions(TypedDict, total=False):
         pre_vote: ask the other members before an election whether it can be won.
         strict_reconfig_check: refuse changes that depend on members which have not started.
         learners_max: number of learners that the group may have; the leader's setting applies.
+            By default a ``Replica`` limits only the number of members.
         force_new_cluster: continue as the only member with all entries of this member's log,
             committed or not. For the last member of a group that lost its majority for good.
         bootstrap: whether a member with an empty directory may found a group. With False it

@@ -22,6 +22,15 @@ def lost_data_reason(node_id: NodeId, peer: NodeId, directory: Path) -> str:
     )
 
 
+def may_not_found_reason(directory: Path) -> str:
+    """Return why a member without data and with ``bootstrap=False`` does not start."""
+    return (
+        f"{directory} has no data, and bootstrap=False (--no-bootstrap) forbids this "
+        "member to found a group. If its data are lost, remove it from the group and let it "
+        "join under a new name. To found a new group, leave the setting out for one start"
+    )
+
+
 def check_directory(config: EngineConfig, data: DataDirectory) -> str:
     """Return the id of the data's group; empty if it is unknown.
 
@@ -33,11 +42,7 @@ def check_directory(config: EngineConfig, data: DataDirectory) -> str:
     if peer := data.replaces_lost:
         raise StorageError(lost_data_reason(config.node_id, peer, config.directory))
     if not config.may_found and not data.has_log and config.driver.bootstrap.members:
-        raise StorageError(
-            f"{config.directory} has no data, and bootstrap=False (--no-bootstrap) forbids this "
-            "member to found a group. If its data are lost, remove it from the group and let it "
-            "join under a new name. To found a new group, leave the setting out for one start"
-        )
+        raise StorageError(may_not_found_reason(config.directory))
     if data.origin is None:
         # Data of release 0.1.0 may belong to any group.
         data.set_origin("" if data.incarnation else config.origin)

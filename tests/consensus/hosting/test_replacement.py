@@ -1,0 +1,32 @@
+"""A new member can take the place of a lost one."""
+
+import pytest
+
+from consensus import Replica, StorageError
+from statemachines import Counter
+from tests.consensus.hosting.hosts import TIMING, addresses
+
+
+def member(name, members, directory, **options):
+    replica = Replica(name, members, directory, **TIMING | options)
+    replica.replicate(Counter())
+    return replica
+
+
+@pytest.mark.parametrize("force", [False, True])
+def test_a_refused_start_leaves_an_empty_directory_empty(tmp_path, force):
+    replica = member("c", addresses("abc"), tmp_path, bootstrap=False, force_new_cluster=force)
+    with pytest.raises(StorageError, match="forbids this member to found"), replica:
+        pass
+    assert not [*tmp_path.iterdir()]
+
+
+def test_a_member_joins_beside_a_permanent_learner(tmp_path):
+    at = addresses("abc")
+    with member("a", {"a": at["a"]}, tmp_path / "a") as first:
+        added = first.add_member("b", at["b"], learner=True)
+        with member("b", added, tmp_path / "b", join=True) as learner:
+            learner.wait_ready()
+            with member("c", {"c": at["c"]}, tmp_path / "c", join=at["a"]) as joined:
+                joined.wait_ready()
+                assert {each.id for each in first.status().engine.members} == {"a", "b", "c"}
