@@ -235,3 +235,25 @@ def test_pods_found_a_group_once_and_then_join_it(tmp_path, capfd):
             start_pod(hosts, number, survivor="machine-0")
             hosts.wait_for("/health", pods[number])
             assert hosts.value_on(pods[number]) == value
+
+
+def test_a_recovery_survives_restarts_and_can_be_repeated(tmp_path):
+    alone = {"MEMBERS": "a=http://host-a:7001"}
+    with Hosts(tmp_path) as hosts:
+
+        def restart_survivor(flags):
+            hosts.stop("host-a")
+            start_unit(hosts, "host-a", START=f"--no-bootstrap {flags}", **alone)
+            hosts.wait_for("/readyz", "host-a")
+
+        start_unit(hosts, "host-a", START="", **alone)
+        hosts.wait_for("/readyz", "host-a")
+        value = hosts.put_on("host-a")
+        for name in "bc":
+            joining = {"MEMBERS": f"{name}=http://host-{name}:7001"}
+            start_unit(hosts, f"host-{name}", FLAGS="--join http://host-a:7001", **joining)
+            hosts.wait_for("/health", f"host-{name}")
+            hosts.stop(f"host-{name}", lose_disk=True)
+            for flags in "--force-new-cluster", "--force-new-cluster", "":
+                restart_survivor(flags)
+            assert hosts.value_on("host-a") == value
