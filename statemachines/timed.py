@@ -56,7 +56,8 @@ class Deadlines:
     def __init__(self) -> None:
         self._due: dict[Key, int] = {}
         self._heap: list[tuple[int, Key]] = []
-        """Also holds deadlines that were cancelled or replaced."""
+        """Also holds deadlines that were cancelled or replaced, but never as its first item. So
+        ``next_ms`` changes nothing, and a query may call it while the event loop does."""
 
     def __len__(self) -> int:
         return len(self._due)
@@ -68,23 +69,27 @@ class Deadlines:
         if len(self._heap) > 2 * len(self._due) + _STALE_MAX:
             self._heap = [(deadline, key) for key, deadline in self._due.items()]
             heapq.heapify(self._heap)
+        self._remove_stale()
 
     def cancel(self, key: Key) -> None:
         """Remove the deadline of ``key``, if it has one."""
         self._due.pop(key, None)
+        self._remove_stale()
 
     def next_ms(self) -> int | None:
         """Return the earliest deadline, or None."""
+        return self._heap[0][0] if self._heap else None
+
+    def _remove_stale(self) -> None:
         heap = self._heap
         while heap and self._due.get(heap[0][1]) != heap[0][0]:
             heapq.heappop(heap)
-        return heap[0][0] if heap else None
 
     def pop_due(self, now_ms: int) -> Iterator[Key]:
         """Remove and yield each key that is due at ``now_ms``, the earliest first."""
         while (first := self.next_ms()) is not None and first <= now_ms:
             key = heapq.heappop(self._heap)[1]
-            del self._due[key]
+            self.cancel(key)
             yield key
 
 

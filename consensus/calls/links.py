@@ -148,11 +148,19 @@ class NodeLink(Link):
             outcomes.insert(place, refusal)
         return outcomes
 
-    async def query(self, request: Any, consistency: Consistency, timeout_s: float) -> Any:
+    async def query(
+        self,
+        request: Any,
+        consistency: Consistency,
+        timeout_s: float,
+        group_timeout_s: float | None = None,
+    ) -> Any:
         node, began_s = self.node, perf_counter()
         try:
             if not self.restarting:
-                return await node.query(request, consistency, timeout_s)
+                return await node.query(
+                    request, consistency, timeout_s, group_timeout_s=group_timeout_s
+                )
         except (Halted, Stopped):
             if not self._is_replaced(node):
                 raise

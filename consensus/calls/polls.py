@@ -20,6 +20,7 @@ from typing import Any, Final, Literal, NamedTuple
 import attrs
 
 from consensus.calls import consumers
+from consensus.calls.retries import ATTEMPT_S_MAX
 from consensus.calls.wakeups import SIGNALLED, Line, Signals, rule_of
 from consensus.errors import EventsCompacted, Halted, Stopped
 from consensus.machines.machine_set import prefix_of
@@ -120,11 +121,12 @@ class Polls:
             if poll.waits:
                 await node.group.wait_changed(poll.machine, before)
                 await self._wait_for_turn(poll.machine, request)
-            began_s = time.thread_time()
+            await node.queries.wait_open()
+            began_s = _cpu_s(node)
             with WatchedQuery() as watched:
                 answer = await _run_query(node, request)
             before, _, digest = answer[1]
-            cost_s = time.thread_time() - began_s + (ANSWER_S if digest != seen else 0)
+            cost_s = _cpu_s(node) - began_s + (ANSWER_S if digest != seen else 0)
             cost_class = self._classify(request, cost_s)
             if poll.waits:
                 self._charge(self._queues[poll.machine, cost_class], cost_s)
@@ -165,9 +167,14 @@ class Polls:
         queue.next_query_s = max(queue.next_query_s, now_s) + busy * cost_s / WATCH_TIME_SHARE
 
 
+def _cpu_s(node: Node) -> float:
+    """Return the CPU time of the event loop, and of watched queries in the member's thread."""
+    return time.thread_time() + node.queries.watched_cpu_s
+
+
 async def _run_query(node: Node, request: bytes) -> PollResult:
     before = node.group.machine.applied_index
-    result = await node.query(request, Consistency.SERIALIZABLE)
+    result = await node.query(request, Consistency.SERIALIZABLE, ATTEMPT_S_MAX)
     digest = hashlib.sha256(ascii(result).encode()).hexdigest()
     return [result], [before, node.visible_index(), digest]
 

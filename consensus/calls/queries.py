@@ -18,8 +18,10 @@ from consensus.calls.links import REBUILDING, NodeLink
 from consensus.calls.options import CallOptions
 from consensus.calls.retries import Retry
 from consensus.errors import ConsensusError, Halted, ReadFailed, Stopped
+from consensus.machines.durable import DurableAdapter
+from consensus.machines.memory_queries import Answer, can_leave_loop
+from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.query_threads import CHECK_S, PendingAnswer
-from consensus.machines.quick_queries import Answer, begin_quick_query
 from consensus.node.node import Node
 from consensus.runtime.portal import Portal, TaskJob
 from consensus.types import Consistency
@@ -67,6 +69,7 @@ class MemberQueries:
         self._read = read
         self._open_batches: dict[_Kind, _Batch] = {}
         self._next_attempt_s = 0.0
+        portal.runs_query = lambda: link.node.queries.guard.lock._is_owned()
 
     def addressed(self, target: tuple[str, bytes, bool], request: bytes) -> bytes:
         """Return a request with the name of its ``Target``."""
@@ -78,32 +81,58 @@ class MemberQueries:
         turns, began_s = self._portal.turns, monotonic()
         if turns is None or self._portal.closed or began_s < self._next_attempt_s:
             return ()
-        lent_s_max = 0 if self._link.node.has_proposals or self._portal.has_jobs else LENT_S_MAX
-        if (begun := turns.borrow(lent_s_max, self._begin_here, request)) is None:
+        node = self._link.node
+        lent_s_max = 0 if node.has_proposals or self._portal.has_jobs else LENT_S_MAX
+        queries = node.queries
+        lock = queries.guard.lock
+        if lock._is_owned():  # a query calls a proxy
             return ()
         answer: Answer = ()
-        if not callable(begun):
-            answer = begun
-        elif (result := begun()) is not None:
-            answer = (result,)
+        try:  # a KeyboardInterrupt can follow any call, also that of ``acquire``
+            if (begun := turns.borrow(lent_s_max, self._begin_here, node, request)) is None:
+                return ()
+            if isinstance(begun, tuple):
+                answer = queries.answer_here(*begun, began_s + timeout_s)
+            elif (result := begun()) is not None:
+                answer = (result,)
+        finally:
+            try:  # noqa: SIM105
+                lock.release()
+            except RuntimeError:
+                pass
         took_s = monotonic() - began_s
+        if isinstance(begun, tuple):
+            turns.lent_s += took_s
+        elif took_s > timeout_s:
+            raise ReadFailed(f"the query did not end within {timeout_s:g} s")
         if answer:
             self._link.stats.queries.observe(took_s)
         else:
             self._next_attempt_s = began_s + took_s / WASTED_SHARE
-        if took_s > timeout_s and callable(begun):
-            raise ReadFailed(f"the query did not end within {timeout_s:g} s")
         return answer
 
-    def _begin_here(self, request: bytes) -> Answer | Callable[[], Any] | None:
-        node = self._link.node
+    def _begin_here(
+        self, node: Node, request: bytes
+    ) -> tuple[MethodAdapter, bytes] | Callable[[], Any] | None:
+        """Prepare a query while the event loop pauses; return None if it must run as usual.
+
+        For a machine in memory, take the guard's lock and return the machine with its request. For
+        one on disk, return its ``quick_query``. Either runs while the loop continues.
+        """
         try:
-            if self._link.restarting or not node.group.deduplicates:
+            if self._link.restarting or node is not self._link.node or not node.group.deduplicates:
                 return None
             node.check_serializable()
-            return begin_quick_query(*node.group.machine.route_query(request))
+            adapter, request = node.group.machine.route_query(request)
+            if not can_leave_loop(adapter):
+                return adapter.shortcut(request) if isinstance(adapter, DurableAdapter) else None
         except ConsensusError:
             return None
+        # After an interrupt, nobody would remove the keys that a query has added to a defaultdict.
+        if adapter.table.codec.classes.has_defaults:
+            return None
+        guard = node.queries.guard
+        return (adapter, request) if guard.is_open and guard.lock.acquire(False) else None
 
     def add(self, query: PendingQuery) -> None:
         """Add a query to the batch that runs in the next iteration of the event loop."""
@@ -134,15 +163,16 @@ class MemberQueries:
             for query in [*batch]:
                 self._fail(batch, query, error, retry)
             return
-        run = node.group.machine.query
+        begin, ends_s = node.begin_query, retry.began_s + options.timeout_s
         for query in [*batch]:
             try:
-                batch[query] = None if query.abandoned else run(query.request)
+                batch[query] = None if query.abandoned else begin(query.request, ends_s)
             except Exception as error:
                 self._fail(batch, query, error, retry)
+        node.queries.run()
         self._finish_answered(batch, retry)
-        while batch and monotonic() + PATIENCE_S < retry.began_s + options.timeout_s:
-            if type(last := next(reversed(batch.values()))) is PendingAnswer:
+        while batch and monotonic() + PATIENCE_S < ends_s:
+            if isinstance(last := next(reversed(batch.values())), PendingAnswer):
                 await asyncio.wait([last], timeout=PATIENCE_S)
             if not self._finish_answered(batch, retry):
                 break
@@ -158,9 +188,9 @@ class MemberQueries:
         """Remove the queries that have an answer from a batch; return whether there are any."""
         finished = []
         for query, answer in batch.items():
-            if type(answer) is PendingAnswer and answer.done() and not answer.exception():
+            if isinstance(answer, PendingAnswer) and answer.done() and not answer.exception():
                 query.result = answer.result()
-            elif type(answer) is PendingAnswer or type(answer) is Future:
+            elif isinstance(answer, PendingAnswer) or type(answer) is Future:
                 continue
             else:
                 query.result = answer
@@ -193,7 +223,7 @@ class MemberQueries:
     def _end(self, batch: _Batch, task: asyncio.Task[None]) -> None:
         """Answer the callers of a batch whose task was cancelled."""
         for query, answer in batch.items():
-            if type(answer) is PendingAnswer:
+            if isinstance(answer, PendingAnswer):
                 answer.cancel()
             query.end(task)
 

@@ -152,6 +152,15 @@ class GroupMember:
             for method, stats in adapter.stats.copy().items()
         }
 
+    def slow_calls(self) -> dict[tuple[str, str, str], int]:
+        """Return the number of slow calls by machine, "command" or "query", and method."""
+        return {
+            (name, *call): count
+            for name, adapter in self._router.adapters.items()
+            if isinstance(adapter, MethodAdapter)
+            for call, count in dict(adapter.slow_calls.counts).items()
+        }
+
     def versions(self) -> dict[str, MachineVersion]:
         """Return the versions of each method machine."""
         return {name: each.status() for name, each in self._router.versions.items()}

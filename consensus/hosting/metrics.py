@@ -17,6 +17,7 @@ from prometheus_client.registry import Collector
 from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY
 from consensus.hosting.runner import Runner
 from consensus.machines.adapter import adapter_of
+from consensus.machines.slow_calls import SLOW_CALL_S
 from consensus.runtime.stats import Durations, EngineStats
 from consensus.types import Role
 
@@ -146,6 +147,11 @@ def _commands(runner: Runner) -> Iterator[Metric]:
         for (machine, command), values in sorted(stats.items()):
             family.add_metric([machine or only_name, command], values[column])
         yield family
+    text = f"Commands and queries that took more than {SLOW_CALL_S:g} s."
+    slow = CounterMetricFamily("raftyard_slow_calls", text, labels=["machine", "kind", "method"])
+    for (machine, kind, method), count in sorted(runner.node.group.slow_calls().items()):
+        slow.add_metric([machine or only_name, kind, method], count)
+    yield slow
 
 
 def _engine(stats: EngineStats) -> Iterator[Metric]:

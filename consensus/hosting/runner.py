@@ -192,6 +192,8 @@ class Runner:
             await asyncio.sleep(POLL_S)
         if self._failure and self.node.wants_restart:
             raise Halted(self._failure)
+        if problem := self.node.queries.problem():
+            raise ReadFailed(problem)
         await self.node.read_index(max(POLL_S, round(ends_s - time.monotonic(), 2)))
 
     @property

@@ -50,6 +50,7 @@ from consensus.machines.results import (
 )
 from consensus.machines.running import RUNNING, RunningCall, RunningCommand, direct_clock_ms
 from consensus.machines.signatures import Method, MethodTable
+from consensus.machines.slow_calls import SLOW_CALL_S, SlowCalls
 from consensus.machines.state import (
     copy_state,
     get_state,
@@ -81,6 +82,7 @@ log = get_logger("consensus.methods")
 _FORMS_MAX: Final = 1000
 
 RunCommand = Callable[[RunningCommand, Method, dict[str, Any], Call], Any]
+RunQuery = Callable[[Method, Callable[[], Any]], Any]
 
 
 @attrs.define
@@ -98,7 +100,7 @@ class AdapterObserver:
     """Receives the events of one method machine. ``consensus.checks`` has the implementation."""
 
     run_command: RunCommand | None = None
-    run_query: Callable[[Method, Callable[[], Any]], Any] | None = None
+    run_query: RunQuery | None = None
     """In checking mode, these two run each call and check it."""
 
     def command(self, method: Method, call: Call) -> ErrorResult | None:
@@ -137,6 +139,7 @@ class MethodAdapter(Adapter):
         self.time = GroupTime()
         self.versions = Versions(type(machine))
         self.stats: defaultdict[str, CommandStats] = defaultdict(CommandStats)
+        self.slow_calls = SlowCalls(type(machine).__name__)
         self._apply_one = self._run_own_apply if self.own.apply else self.apply_call
         self.ordinary_errors: tuple[type[Exception], ...] = ()
         """Errors of a database that every member gets alike."""
@@ -297,7 +300,9 @@ class MethodAdapter(Adapter):
             self.observer.run_command or self.run_command, running, method, arguments, call
         )
         stats = self.stats[method.name]
-        stats.seconds += perf_counter() - began_s
+        if (took_s := perf_counter() - began_s) > SLOW_CALL_S:
+            self.slow_calls.add(method, took_s)
+        stats.seconds += took_s
         stats.calls += 1
         if running.events and running is not outer:
             self.publish(entry.index, running.events)
@@ -384,15 +389,18 @@ class MethodAdapter(Adapter):
             return self.own.query(request)
         return self.answer_call(request, self.is_running and not self.always_atomic)
 
-    def answer_call(self, request: bytes, may_wait: bool = False) -> Any:
-        """Do the work of ``MethodMachine.query``. With ``may_wait`` it can return a future."""
+    def answer_call(
+        self, request: bytes, may_wait: bool = False, runner: RunQuery | None = None
+    ) -> Any:
+        """Answer a query. With ``may_wait`` it can return a future; ``runner`` calls the method."""
+        began_s = perf_counter()
         try:
             method, call, arguments = self.resolve_query(request)
         except InvalidCommand as error:
             return invalid_call_result(str(error))
         run = functools.partial(method.body, self.machine, **arguments)
-        if self.observer.run_query:
-            run = functools.partial(self.observer.run_query, method, run)
+        if runner := runner or self.observer.run_query:
+            run = functools.partial(runner, method, run)
         codec = self.table.codec
         may_add_keys = codec.classes.has_defaults and not self.is_durable
         sizes = default_sizes(self.machine, codec, arguments) if may_add_keys else []
@@ -421,6 +429,8 @@ class MethodAdapter(Adapter):
         finally:
             if sizes:
                 undo_defaults(sizes)
+            if (took_s := perf_counter() - began_s) > SLOW_CALL_S:
+                self.slow_calls.add(method, took_s)
 
     def resolve_query(self, request: bytes) -> tuple[Method, Call, dict[str, Any]]:
         """Return the method, call and arguments of a query; raise ``InvalidCommand`` if wrong."""

@@ -37,6 +37,7 @@ from consensus.machines.unknown_calls import UnknownCall
 from consensus.node.proposals import ProposalQueue
 from consensus.runtime.clock import SteadyClock
 from consensus.runtime.logs import get_logger, without_message
+from consensus.runtime.state_guard import StateGuard
 from consensus.runtime.steps import call_when_done, is_waiting, wait_steps
 from consensus.statemachine import (
     SLICE_S,
@@ -104,6 +105,8 @@ class Applier:
         self._resolver = resolver
         self._halt = halt
         self._rebuild = rebuild
+        self.guard = StateGuard()
+        """Each step waits for the query that another thread runs."""
         self.applied = Position()
         """Position of the last applied command."""
         self._waiters: list[tuple[int, int, asyncio.Future[None]]] = []
@@ -159,6 +162,7 @@ class Applier:
     def close(self) -> None:
         """Stop freezing snapshots: the machine is about to be closed."""
         self._clear_deferred()
+        self.guard.close()
         if self._progress is not None and not (self.stopped_at or self._resolver.paused_index):
             self._progress.record(range(0))
 
@@ -215,7 +219,7 @@ class Applier:
         if self._tasks or self._deferred:
             self._deferred.append(batch)
             return
-        self._tasks.append(self._apply_steps(batch))
+        self._begin_batch(batch)
         self._step()
         self._schedule()
 
@@ -239,7 +243,9 @@ class Applier:
 
     async def between_batches(self) -> None:
         """Wait for the end of the running batch. No other begins before the caller's next await."""
-        while self._applying and not (self._failed or self._paused.is_set()):
+        while (self._applying or self.guard.reading()) and not (
+            self._failed or self._paused.is_set()
+        ):
             reached = asyncio.Event()
             resume: Future[None] = Future()
             self._add_task(_pause(reached, resume))
@@ -272,7 +278,7 @@ class Applier:
         self._step_began_s = time.monotonic()
         self._awaited = None
         try:
-            self._awaited = next(self._tasks[0])
+            self._awaited = self.guard.reading() or next(self._tasks[0])
         except BaseException as error:
             self._tasks.popleft()
             self._applying = ()
@@ -312,8 +318,11 @@ class Applier:
         if (self._tasks or self._deferred) and self._next_slice is None and self._has_work():
             self._next_slice = asyncio.get_running_loop().call_soon(self._run_slice)
 
-    def _apply_steps(self, batch: Batch) -> Steps[None]:
+    def _begin_batch(self, batch: Batch) -> None:
         self._applying = batch
+        self._tasks.append(self._apply_steps(batch))
+
+    def _apply_steps(self, batch: Batch) -> Steps[None]:
         entries = _entries(batch, self.applied.clock_ms)
         first = entries[0].index
         if first != self.applied.index + 1:
@@ -441,6 +450,8 @@ class Applier:
         Raises:
             SnapshotFailed: the machine's ``snapshot`` raised an exception, or the node halted.
         """
+        if self.guard.reading():
+            raise StateUnavailable("a query is running")
         self.finish_applying()
         if self._failed:  # the state may contain a part of a batch
             raise SnapshotFailed("the node has halted")
@@ -474,7 +485,7 @@ class Applier:
                 self._clear_deferred()
                 return
             if not self._tasks:
-                self._tasks.append(self._apply_steps(self._next_batch()))
+                self._begin_batch(self._next_batch())
             self._step()
             if time.monotonic() >= deadline_s:
                 break
@@ -512,7 +523,7 @@ class Applier:
         self._clear_deferred()
         self._restoring = True
         try:
-            yield from self._machine.restore_steps(chunks, position)
+            yield from self.guard.between_reads(self._machine.restore_steps(chunks, position))
             yield from self._resolver.restored_steps(position.index)
         except Exception as error:
             reason = f"the snapshot at index {position.index} could not be restored: {{}}"

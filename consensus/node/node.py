@@ -10,7 +10,7 @@ The path of a write, with the function of each step:
 6. ``ProposalQueue.resolve`` returns the result to the caller, on the member that proposed.
 
 The path of a linearizable read: ``Node.query``, ``LinearizableReads.wait``, ``Engine.read_index``,
-``Applier.wait_applied``, ``StateMachine.query``.
+``Applier.wait_applied``, ``Node.begin_query``, and ``MemoryQueries`` or ``StateMachine.query``.
 
 ``NodeLifecycle`` starts, stops and halts the node, and has the methods that the engine calls.
 """
@@ -18,10 +18,14 @@ The path of a linearizable read: ``Node.query``, ``LinearizableReads.wait``, ``E
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Sequence
 from concurrent.futures import Future
-from functools import partial
+from functools import cached_property, partial
+from time import monotonic
 from typing import Any, Final
+
+import attrs
 
 from consensus.errors import (
     ConsensusError,
@@ -31,14 +35,17 @@ from consensus.errors import (
     ProposalDropped,
     QueueFull,
     ReadFailed,
+    Stopped,
     Unsupported,
 )
 from consensus.machines.large import LARGE_BYTES
+from consensus.machines.memory_queries import MemoryAnswer, MemoryQueries, can_leave_loop
 from consensus.machines.query_threads import PendingAnswer
 from consensus.node.lifecycle import PROPOSE_TIMEOUT_S as PROPOSE_TIMEOUT_S
 from consensus.node.lifecycle import READ_TIMEOUT_S as READ_TIMEOUT_S
+from consensus.node.lifecycle import STOP_WAIT_S, NodeLifecycle
 from consensus.node.lifecycle import AnswerHandler as AnswerHandler
-from consensus.node.lifecycle import NodeLifecycle
+from consensus.runtime.steps import wait_step
 from consensus.statemachine import StateSnapshot
 from consensus.types import (
     Applied,
@@ -46,6 +53,7 @@ from consensus.types import (
     Consistency,
     MemberChange,
     NodeId,
+    NodeStatus,
     Position,
 )
 
@@ -85,6 +93,36 @@ class Node(NodeLifecycle):
     Raises:
         TypeError: ``machine`` is a class instead of an instance.
     """
+
+    @cached_property
+    def queries(self) -> MemoryQueries:
+        """The queries of the method machines in memory."""
+        return MemoryQueries(self._applier.guard, self.check_serializable)
+
+    def status(self) -> NodeStatus:
+        """Return the status of this node and what it knows about its group."""
+        status, problem = super().status(), self.queries.problem()
+        return attrs.evolve(status, problems=(*status.problems, problem)) if problem else status
+
+    async def stop(self) -> None:
+        """Stop the engine, fail all pending calls and close the machine. Safe to call twice.
+
+        The state is saved first, so that the next start, perhaps of a new release, applies no
+        command again. That of a plain ``StateMachine`` is saved only with ``compare=True``. No
+        state is saved if a running query does not end soon.
+        """
+        try:
+            if self._running and (reading := self._applier.guard.reading()):
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(wait_step(reading), STOP_WAIT_S)
+                if not reading.done():
+                    self.group.fail(Stopped("the node was stopped"))
+        finally:
+            await super().stop()
+
+    def _fail_reads(self, error: ConsensusError) -> None:
+        super()._fail_reads(error)
+        self.queries.fail(error)
 
     @property
     def has_proposals(self) -> bool:
@@ -213,28 +251,49 @@ class Node(NodeLifecycle):
         request: Any,
         consistency: Consistency = Consistency.LINEARIZABLE,
         timeout_s: float = READ_TIMEOUT_S,
+        *,
+        group_timeout_s: float | None = None,
     ) -> Any:
         """Return the answer of this member's machine to a read-only request.
 
         Args:
             request: what the machine's ``query`` receives, as from ``MethodMachine.encode``.
             consistency: whether the answer must include every write acknowledged before.
-            timeout_s: how long a linearizable query may take, in seconds.
+            timeout_s: how long the query may take, in seconds.
+            group_timeout_s: how many seconds of ``timeout_s`` a linearizable query may wait for
+                the group and for earlier commands; None for all of them.
 
         Raises:
-            ReadFailed: a linearizable query was not confirmed within ``timeout_s`` seconds.
+            ReadFailed: the query was not confirmed, or has not ended, in time.
             Halted, Stopped: this node answers no queries any more.
         """
         if type(consistency) is not Consistency:
             consistency = Consistency(consistency)
+        ends_s = monotonic() + timeout_s
         if consistency is Consistency.LINEARIZABLE:
-            await self.read_index(timeout_s)
+            await self.read_index(timeout_s if group_timeout_s is None else group_timeout_s)
         else:
             self.check_serializable()
-        answer = self.group.machine.query(request)
+        answer = self.begin_query(request, ends_s)
+        if type(answer) is MemoryAnswer:
+            self.queries.run_soon()
+            return await answer
         if type(answer) is Future or type(answer) is PendingAnswer:
-            return await self.wait_for_answer(answer, timeout_s)
+            return await self.wait_for_answer(answer, max(round(ends_s - monotonic(), 2), 0.01))
         return answer
+
+    def begin_query(self, request: Any, ends_s: float) -> Any:
+        """Return the answer to a query from the current state, or a future.
+
+        A ``MemoryAnswer`` needs a call of ``queries.run``, and fails at the time ``ends_s``.
+        """
+        machine = self.group.machine
+        if not self.group.deduplicates:
+            return machine.query(request)
+        adapter, request = machine.route_query(request)
+        if can_leave_loop(adapter):
+            return self.queries.add(adapter, request, ends_s)
+        return adapter.query(request)
 
     def check_serializable(self) -> None:
         """Raise the error of a serializable query if this member answers none now."""

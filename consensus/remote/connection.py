@@ -18,7 +18,13 @@ from consensus.errors import (
     ReadFailed,
 )
 from consensus.remote import wire
-from consensus.remote.frames import UPGRADE_REQUEST, UPGRADE_RESPONSE, FrameProtocol, encode_frame
+from consensus.remote.frames import (
+    UPGRADE_REQUEST,
+    UPGRADE_RESPONSE,
+    FrameProtocol,
+    encode_frame,
+    query_digest,
+)
 from consensus.types import Applied, Consistency
 
 CHECK_S: Final = 0.5
@@ -36,6 +42,8 @@ class _Pending(NamedTuple):
     ends_s: float
     is_write: bool
     repeatable: bool
+    operation: str
+    data: bytes
 
 
 class ClientConnection(FrameProtocol, Link):
@@ -57,6 +65,9 @@ class ClientConnection(FrameProtocol, Link):
         self._clock: tuple[int | None, float] = None, 0.0
         self._timer: asyncio.TimerHandle | None = None
         self._checking = False
+        self._check_sent_s = 0.0
+        self._round_trips_s = 0.0, 0.0
+        """Of the last two checks. One alone may be long because the member was frozen."""
         self._silent_checks = self._leaderless_checks = 0
         self._silent_checks_max = FAILOVER_CHECKS
 
@@ -115,7 +126,7 @@ class ClientConnection(FrameProtocol, Link):
         return [*map(_decode_outcome, answers)]
 
     async def query(self, request: Any, consistency: Consistency, timeout_s: float) -> Any:
-        fields = ["query", self._attempt_s(timeout_s), consistency.value]
+        fields = ["query", timeout_s, consistency.value, self._attempt_s(timeout_s)]
         return wire.decode_result(await self._request(fields, request, timeout_s))
 
     async def poll(self, poll: Poll, timeout_s: float) -> PollResult:
@@ -141,12 +152,15 @@ class ClientConnection(FrameProtocol, Link):
         self._clock = clock_ms, time.monotonic()
         if number == _CHECK_NUMBER:
             self._checking = False
+            self._round_trips_s = self._round_trips_s[1], time.monotonic() - self._check_sent_s
             self._member = answer or self._member
             has_leader = self._member.get("has_leader")
             self._leaderless_checks = 0 if has_leader else self._leaderless_checks + 1
+            if self._has_alternatives and (digest := self._member.get("busy_with")):
+                self._leave_busy_member(digest)
         elif (pending := self._pending.pop(number, None)) and not pending.response.done():
             if error is None:
-                self._silent_checks_max = FAILOVER_CHECKS
+                self._silent_checks_max = FAILOVER_CHECKS + int(min(self._round_trips_s) / CHECK_S)
                 pending.response.set_result(answer)
             else:
                 pending.response.set_exception(wire.client_error(error, write=pending.is_write))
@@ -159,8 +173,22 @@ class ClientConnection(FrameProtocol, Link):
             self._fail(pending, "did not answer: the connection was closed")
 
     def _attempt_s(self, left_s: float) -> float:
-        """Return how long the member may wait for its group, so that time remains for another."""
-        return min(left_s, max(left_s / 2, 1.0)) if self._has_alternatives else left_s
+        """Return how long the member may wait for its group, so that time remains for another.
+
+        This never limits the time in which a query runs, and a command continues to run while it
+        is repeated. A follower needs two round trips, each shorter than an election timeout.
+        """
+        if not self._has_alternatives:
+            return left_s
+        needed_s = 2 * float(self._member.get("election_timeout_s", 0))
+        return min(left_s, max(left_s / 2, 1.0, needed_s))
+
+    def _leave_busy_member(self, digest: list[int]) -> None:
+        """End the calls that wait for a long query of the member, but not that query itself."""
+        for pending in self._pending.values():
+            is_running = query_digest(pending.data[-digest[0] :]) == digest
+            if pending.repeatable and pending.operation != "describe" and not is_running:
+                self._fail(pending, "is busy with a long query")
 
     async def _request(
         self, fields: list[Any], data: bytes, timeout_s: float, *, repeatable: bool = True
@@ -174,7 +202,7 @@ class ClientConnection(FrameProtocol, Link):
         self.send(encode_frame([number, *fields], data))
         response = self.loop.create_future()
         ends_s = time.monotonic() + timeout_s + wire.RESPONSE_MARGIN_S
-        self._pending[number] = _Pending(response, ends_s, is_write, repeatable)
+        self._pending[number] = _Pending(response, ends_s, is_write, repeatable, fields[0], data)
         if self._timer is None:
             self._timer = self.loop.call_later(CHECK_S, self._check)
         try:
@@ -192,7 +220,7 @@ class ClientConnection(FrameProtocol, Link):
         self._timer = self.loop.call_later(CHECK_S, self._check)
         self._silent_checks += 1
         if not self._checking:
-            self._checking = True
+            self._checking, self._check_sent_s = True, time.monotonic()
             self.send(encode_frame([_CHECK_NUMBER, "describe", 0]))
         problem = self._problem() if self._has_alternatives else ""
         now_s = time.monotonic()
@@ -205,7 +233,7 @@ class ClientConnection(FrameProtocol, Link):
 
     def _problem(self) -> str:
         if self._silent_checks >= self._silent_checks_max:
-            self._silent_checks_max = 2 * self._silent_checks  # a long query may be the cause
+            self._silent_checks_max = 2 * self._silent_checks  # a long command may be the cause
             return "does not answer"
         return "has no leader" if self._leaderless_checks >= FAILOVER_CHECKS else ""
 

@@ -20,6 +20,7 @@ from consensus.errors import (
     Stopped,
 )
 from consensus.remote.connection import ClientConnection
+from consensus.remote.frames import DEAD_HOST_S
 from consensus.remote.http import CONNECT_TIMEOUT_S, HttpLink, new_pool, reason_of
 from consensus.runtime.resolver import resolve
 from consensus.transport.dialling import open_socket
@@ -28,8 +29,8 @@ if TYPE_CHECKING:
     import httpx
 
 DIAL_TIMEOUT_S: Final = 10.0
-"""Seconds for the lookup and the handshakes. After ``CONNECT_TIMEOUT_S`` they continue while calls
-try another member."""
+"""Seconds for the lookup and the handshakes, unless the call has a longer timeout. After
+``CONNECT_TIMEOUT_S`` they continue while calls try another member."""
 HTTP_ONLY_S: Final = 10.0
 """Seconds until a member that answered HTTP only is asked again: it may have been upgraded."""
 
@@ -74,7 +75,7 @@ class Endpoints(Route):
             return link
         dialling = self._dialling.get(place)
         if dialling is None or dialling.done():
-            dialling = self._dialling[place] = asyncio.create_task(self._dial(place))
+            dialling = self._dialling[place] = asyncio.create_task(self._dial(place, timeout_s))
         await asyncio.wait([dialling], timeout=min(timeout_s, CONNECT_TIMEOUT_S))
         if (link := self._usable(place)) is not None:
             return link
@@ -109,10 +110,10 @@ class Endpoints(Route):
             return link if time.monotonic() < link.created_s + HTTP_ONLY_S else None
         return None if link is None or link.transport.is_closing() else link
 
-    async def _dial(self, place: int) -> None:
+    async def _dial(self, place: int, timeout_s: float) -> None:
         endpoint = self._config.endpoints[place]
         try:
-            async with asyncio.timeout(DIAL_TIMEOUT_S):
+            async with asyncio.timeout(min(max(DIAL_TIMEOUT_S, timeout_s), DEAD_HOST_S)):
                 self._links[place] = await self._connect(endpoint)
             self._failures.pop(place, None)
         except ConnectionResetError:

@@ -7,14 +7,18 @@ little-endian 32-bit lengths, a JSON list, and bytes.
 | request | bytes | answer |
 |---|---|---|
 | ``[id, "propose", timeout_s, lengths]`` | commands | ``[term, index, result]`` or error of each |
-| ``[id, "query", timeout_s, consistency]`` | the query | its result |
+| ``[id, "query", timeout_s, consistency, group_timeout_s]`` | the query | its result |
 | ``[id, "poll", timeout_s, ...]``, see ``Poll`` | the query | items and cursor |
-| ``[id, "describe", timeout_s]`` | | ``machines``, ``has_leader``, ``known`` |
+| ``[id, "describe", timeout_s]`` | | ``machines``, ``has_leader``, ``known``, and more |
 | ``[id, "cancel", 0]`` | | none; it ends the request ``id`` |
 
 A response is ``[id, clock_ms, answer, error]``. ``clock_ms`` is null unless the group deduplicates
 commands. A member of 0.2 learns that from its leader; until then ``known`` is false. Results and
 errors are those of ``wire``.
+
+Since 0.4, a query may have ``group_timeout_s`` (see ``Node.query``), which earlier members ignore,
+and a description has ``election_timeout_s`` and ``busy_with``. That is null, or the length and the
+checksum of a long query, without the name of its machine, for which the member's other calls wait.
 """
 
 from __future__ import annotations
@@ -22,6 +26,7 @@ from __future__ import annotations
 import asyncio
 import json
 import struct
+import zlib
 from typing import Any, Final, cast
 
 from consensus.runtime import forksafety
@@ -43,6 +48,11 @@ def encode_frame(fields: list[Any], data: bytes = b"") -> bytes:
     """Return a frame."""
     text = _dumps(fields).encode()
     return b"".join((_LENGTHS.pack(len(text), len(data)), text, data))
+
+
+def query_digest(request: bytes) -> list[int]:
+    """Return the value of ``busy_with`` for a query."""
+    return [len(request), zlib.crc32(request)]
 
 
 class FrameProtocol(asyncio.Protocol):

@@ -14,7 +14,13 @@ from consensus.calls.polls import Poll
 from consensus.calls.retries import ATTEMPT_S_MAX
 from consensus.errors import ConsensusError, QueueFull, ReadFailed, Stopped
 from consensus.remote import wire
-from consensus.remote.frames import UPGRADE_REQUEST, UPGRADE_RESPONSE, FrameProtocol, encode_frame
+from consensus.remote.frames import (
+    UPGRADE_REQUEST,
+    UPGRADE_RESPONSE,
+    FrameProtocol,
+    encode_frame,
+    query_digest,
+)
 from consensus.remote.unread import PIECE_BYTES, admit_answer
 from consensus.runtime.logs import get_logger, without_message
 from consensus.runtime.request_limits import TOO_MANY_BYTES, UnfinishedRequest, request_memory
@@ -27,6 +33,8 @@ REQUESTS_MAX: Final = 20_000
 BUFFER_BYTES_MAX: Final = 64 << 20
 """Unanswered requests of one connection, and responses that its client has not read, in bytes."""
 HEADER_BYTES_MAX: Final = 64 << 10
+BUSY_S: Final = 1.0
+"""After a query has run for so long, clients take their other calls to another member."""
 
 ProtocolFactory = Callable[[], asyncio.Protocol]
 
@@ -64,8 +72,11 @@ class CallServer:
         if operation == "propose":
             return await self._propose(fields[0], data, timeout_s)
         if operation == "query":
+            group_timeout_s = fields[1] if len(fields) > 1 else timeout_s
+            if type(group_timeout_s) not in (int, float) or not 0 <= group_timeout_s <= timeout_s:
+                raise wire.BadRequest("the timeout for the group must be a part of the timeout")
             return wire.encode_result(
-                await self.link.query(data, Consistency(fields[0]), timeout_s)
+                await self.link.query(data, Consistency(fields[0]), timeout_s, group_timeout_s)
             )
         if operation == "poll":
             return await self.link.poll(Poll._make([*fields, data]), timeout_s)
@@ -93,7 +104,15 @@ class CallServer:
             has_leader = node.status().engine.leader is not None and not node.is_halted()
         except ConsensusError:  # it is starting
             has_leader = False
-        return {"machines": list(self.link.machines()), "has_leader": has_leader, "known": True}
+        query = node.queries.long_query()
+        return {
+            "machines": list(self.link.machines()),
+            # Clients of every release leave a member without a leader.
+            "has_leader": has_leader and not (query and query.is_abandoned),
+            "known": True,
+            "election_timeout_s": node.engine.election_timeout_s,
+            "busy_with": query_digest(query.request) if query and query.seconds > BUSY_S else None,
+        }
 
 
 class _ServerConnection(FrameProtocol):

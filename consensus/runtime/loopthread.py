@@ -54,7 +54,7 @@ class LoopThread(Portal):
         if self.is_forked:
             return
         self.call_soon(self._closing.set)
-        if asyncio._get_running_loop() is self.loop or (self.turns and self.turns.is_own()):
+        if self.would_block():
             return
         if self._ended.wait(WAIT_IN_LOGGING_S if _inside_logging() else None):
             self._join()

@@ -81,6 +81,8 @@ class Portal:
     def __init__(self, loop: Loop) -> None:
         self.loop = loop
         self.closed = False
+        self.runs_query: Callable[[], bool] = lambda: False
+        """Whether the calling thread runs a query, for which the loop's commands wait."""
         self.is_forked = False
         """Whether this is the copy in a forked child, where the loop does not run."""
         self._jobs: deque[Job] = deque()
@@ -99,9 +101,14 @@ class Portal:
         """Whether jobs of other threads wait for their start."""
         return bool(self._jobs)
 
+    def would_block(self) -> bool:
+        """Return whether the loop's work waits for the calling thread, which thus cannot wait."""
+        has_turn = self.turns is not None and self.turns.is_own()
+        return has_turn or self.runs_query() or asyncio._get_running_loop() is self.loop
+
     def wait(self, job: Job) -> None:
         """Start a job and block until it is finished."""
-        if asyncio._get_running_loop() is self.loop or (self.turns and self.turns.is_own()):
+        if self.would_block():
             job.refuse(RuntimeError(_WOULD_BLOCK))
             return
         job.waiter = waiter = new_waiter()
@@ -123,7 +130,7 @@ class Portal:
         if loop is self.loop and not self.closed:
             job.start()
             return future
-        if self.turns and self.turns.is_own():  # a query runs an event loop of its own
+        if self.runs_query() or (self.turns and self.turns.is_own()):  # in a query's own loop
             job.refuse(RuntimeError(_WOULD_BLOCK))
             future.set_result(None)
             return future

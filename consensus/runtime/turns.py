@@ -41,7 +41,10 @@ class Turns:
         self.keeps_gil = False
         """Whether the loop runs its next callbacks without looking for events. That would give up
         the GIL, which helps only if further callers then join a batch."""
-        self._lent_s = self._poll_s = self._poll_cpu_s = 0.0
+        self.lent_s = 0.0
+        """The time that other threads have used since the loop last ran. A borrower adds what it
+        has begun during its turn and finished afterwards."""
+        self._poll_s = self._poll_cpu_s = 0.0
         selector = getattr(loop, "_selector", None)
         if isinstance(selector, selectors.BaseSelector) and not under_gevent():
             self._select = selector.select
@@ -54,14 +57,14 @@ class Turns:
             lent_s_max: the time in such functions after which the loop must run again. A thread
                 that never waits would keep the GIL from the loop for a whole switch interval.
         """
-        if self._lent_s > lent_s_max or self.is_own() or _may_be_suspended():
+        if self.lent_s > lent_s_max or self.is_own() or _may_be_suspended():
             return None
         try:  # a KeyboardInterrupt can follow any call, also that of ``acquire``
             if not self._lock.acquire(False):
                 return None
             began_s = perf_counter()
             result = function(*args)
-            self._lent_s += perf_counter() - began_s
+            self.lent_s += perf_counter() - began_s
             return result
         finally:
             try:  # noqa: SIM105
@@ -71,7 +74,7 @@ class Turns:
 
     def close(self) -> None:
         """Give up the turn of a loop that has ended: a new thread may get its identifier."""
-        self._lent_s = math.inf
+        self.lent_s = math.inf
         self._lock.release()
 
     def _wait_for_events(self, timeout: float | None = None) -> Any:
@@ -83,7 +86,7 @@ class Turns:
             return self._select(timeout)
         finally:
             self._lock.acquire()
-            self._lent_s = 0.0
+            self.lent_s = 0.0
             self._poll_cpu_s, self._poll_s = cpu_s + POLL_CPU_S, perf_counter() + POLL_S
 
 

@@ -1,0 +1,329 @@
+"""Runs the queries of method machines in memory outside the event loop, one at a time.
+
+Nobody knows in advance how long a query takes, and on the loop a long one would stop the
+heartbeats. So a query runs in the thread of the ``StateGuard``, or in that of its caller.
+
+A query may depend on the loop or its thread. If it soon raises an exception in another thread, it
+therefore runs again on the loop, with the same state. If it succeeds there, its method stays on the
+loop. If it fails there too, that exception is the method's own, and causes no further repetition.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import traceback
+from collections import deque
+from collections.abc import Callable, Hashable
+from time import monotonic, thread_time
+from typing import Any, Final, NamedTuple, TypeGuard
+
+from consensus.errors import ConsensusError, InvalidCommand, ReadFailed, Refused
+from consensus.machines.adapter import Adapter
+from consensus.machines.current import WATCHED, TableUser
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.query_threads import PendingAnswer
+from consensus.machines.signatures import Method
+from consensus.machines.slow_calls import SLOW_CALL_S
+from consensus.runtime.logs import get_logger
+from consensus.runtime.state_guard import PATIENCE_S, StateGuard
+
+log = get_logger("consensus.methods")
+
+REPEATED_S_MAX: Final = 0.1
+"""A query that fails after a longer time does not run again."""
+CHECK_S: Final = 0.05
+"""The time between two checks of the timeouts, while a long query runs."""
+UNREADY_S: Final = 5.0
+"""A member is not ready while a query has run for longer, whatever the timeout of that query."""
+
+Answer = tuple[Any] | tuple[()]
+"""The answer to a query, or nothing."""
+
+
+class MemoryAnswer(PendingAnswer):
+    """The answer to a query of ``MemoryQueries``, which also observes its timeout."""
+
+
+class LongQuery(NamedTuple):
+    """A query that has run for more than ``SLOW_CALL_S``, and has not ended."""
+
+    name: str
+    request: bytes
+    seconds: float
+    is_abandoned: bool
+    """Whether its timeout has passed, or its caller has left."""
+
+
+class _Query(NamedTuple):
+    adapter: MethodAdapter
+    request: bytes
+    ends_s: float
+    answer: MemoryAnswer | None
+    """None in the thread of the caller."""
+    watched: list[TableUser] | None
+
+
+class _NeedsLoop(ConsensusError):
+    """The query must run on the event loop. No caller receives this error."""
+
+
+_new: Final = tuple.__new__
+
+
+def can_leave_loop(adapter: Adapter) -> TypeGuard[MethodAdapter]:
+    """Return whether the queries of a machine are for ``MemoryQueries``.
+
+    A class's own ``query`` is promised the loop, and the checking mode takes hashes.
+    """
+    return (
+        isinstance(adapter, MethodAdapter)
+        and adapter.is_running
+        and not (adapter.always_atomic or adapter.own.query or adapter.observer.run_query)
+    )
+
+
+class MemoryQueries:
+    """The queries of one member. Except for ``answer_here``, the methods run in its event loop.
+
+    Args:
+        guard: makes commands, snapshots, restores and hashes wait for a query.
+        check_state: raises an error if no query may see the current state.
+    """
+
+    def __init__(self, guard: StateGuard, check_state: Callable[[], None]) -> None:
+        self.guard = guard
+        guard.on_change = self._continue
+        self._check_state = check_state
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._waiting: list[_Query] = []
+        self._handed: deque[_Query] = deque()
+        """The queries before those in ``_waiting``. The guard's thread takes them."""
+        self._finished: deque[tuple[_Query, Any, BaseException | None]] = deque()
+        self._running: tuple[_Query, float] | None = None
+        """The query of the thread that has the guard's lock, and when it began."""
+        self._logged: tuple[_Query, float] | None = None
+        self._is_scheduled = False
+        self._timer: asyncio.TimerHandle | None = None
+        self._opened = asyncio.Event()
+        self._loop_methods: set[Callable[..., Any]] = set()
+        self._own_errors: set[Hashable] = set()
+        self.has_failed = False
+        """Whether the member has stopped or halted. Its machines may be reset for another one."""
+        self.watched_cpu_s = 0.0
+        """The CPU time that the queries of watches have taken in the guard's thread."""
+
+    def add(self, adapter: MethodAdapter, request: bytes, ends_s: float) -> MemoryAnswer:
+        """Add a query for the next ``run``. It fails at the time ``ends_s`` of ``monotonic``."""
+        if self._loop is None:
+            self._loop = asyncio.get_running_loop()
+        answer = MemoryAnswer(loop=self._loop)
+        self._waiting.append(_new(_Query, (adapter, request, ends_s, answer, WATCHED.get())))
+        return answer
+
+    def run_soon(self) -> None:
+        """Run the first query of an iteration of the loop at once, and the others together.
+
+        A watch measures the cost of its query, which therefore runs at once too.
+        """
+        if not self._is_scheduled or WATCHED.get() is not None:
+            self.run()
+            self._schedule()
+
+    def run(self) -> None:
+        """Run the waiting queries. Their answers are done afterwards, unless they take long."""
+        if not (self._waiting or self._handed):
+            return
+        if not self.guard.is_open:
+            self._start_timer()
+            return
+        self._handed.extend(self._waiting)
+        self._waiting.clear()
+        try:
+            self._check_state()  # a command may have failed since ``add``
+            in_time = self.guard.read(self._work)
+        except Exception as error:
+            self._fail_all(error)
+            return
+        self._deliver(in_time)
+        if in_time and self._handed:
+            self._schedule()
+
+    def answer_here(self, adapter: MethodAdapter, request: bytes, ends_s: float) -> Answer:
+        """Run a query in a thread with the guard's lock; return nothing if it needs the loop."""
+        try:
+            self._running = _new(_Query, (adapter, request, ends_s, None, None)), monotonic()
+            answer = adapter.answer_call(request, False, self._run_outside_loop)
+        except _NeedsLoop:
+            return ()
+        finally:
+            self._running = None
+        return () if self.has_failed else (answer,)
+
+    async def wait_open(self) -> None:
+        """Wait until a query would begin at once."""
+        while not (self.guard.is_open or self.has_failed):
+            self._opened.clear()
+            await self._opened.wait()
+
+    def long_query(self) -> LongQuery | None:
+        """Return the running query if it is slow, and name it in the log once."""
+        if (running := self._running) is None:
+            return None
+        (adapter, request, ends_s, answer, _), began_s = running
+        if (now_s := monotonic()) - began_s <= SLOW_CALL_S:
+            return None
+        try:
+            name = f"{type(adapter.machine).__name__}.{adapter.resolve_query(request)[0].name}"
+        except InvalidCommand:
+            return None
+        if self._logged is not running:
+            self._logged = running
+            log.warning("a query is still running; other calls of this member wait", call=name)
+        is_abandoned = now_s > ends_s or (answer is not None and answer.done())
+        return LongQuery(name, request, now_s - began_s, is_abandoned)
+
+    def problem(self) -> str:
+        """Return why the member is not ready because of a query, or ""."""
+        query = self.long_query()
+        if query is None or not (query.is_abandoned or query.seconds > UNREADY_S):
+            return ""
+        return (
+            f"the query {query.name} has not ended, and the other calls of this member wait for "
+            "it. If it never ends, restart the member"
+        )
+
+    def fail(self, error: ConsensusError) -> None:
+        """Raise ``error`` in all callers, because the member has stopped or halted."""
+        self.has_failed = True
+        self._opened.set()
+        self._fail_all(error)
+
+    def _fail_all(self, error: Exception) -> None:
+        for query in self._unanswered():
+            _settle(query, None, error)
+        self._waiting.clear()
+        self._handed.clear()
+
+    def _unanswered(self) -> list[_Query]:
+        """Return the queries that wait or run. ``_deliver`` settles one that is just starting."""
+        queries = [*self._waiting, *self._handed.copy()]
+        if running := self._running:
+            queries.append(running[0])
+        return queries
+
+    def _schedule(self) -> None:
+        if not self._is_scheduled and self._loop is not None:
+            self._is_scheduled = True
+            self._loop.call_soon(self._run_scheduled)
+
+    def _run_scheduled(self) -> None:
+        self._is_scheduled = False
+        self.run()
+
+    def _continue(self) -> None:
+        self._deliver(False)
+        if self.guard.is_open:
+            self._opened.set()
+            self._schedule()
+        else:
+            self._start_timer()
+
+    def _start_timer(self) -> None:
+        if self._timer is None:
+            self._timer = asyncio.get_running_loop().call_later(CHECK_S, self._expire)
+
+    def _expire(self) -> None:
+        self._timer = None
+        running, now_s = self.long_query(), monotonic()
+        cause = f"; {running.name} is still running" if running else ""
+        for query in self._unanswered():
+            if now_s >= query.ends_s:
+                _settle(query, None, ReadFailed(f"the query did not end within its timeout{cause}"))
+        self._waiting = [each for each in self._waiting if each.answer and not each.answer.done()]
+        if not (self.guard.is_open or self.has_failed):
+            self._start_timer()
+
+    def _deliver(self, is_same_state: bool) -> None:
+        while self._finished:
+            query, result, error = self._finished.popleft()
+            if type(error) is not _NeedsLoop:
+                _settle(query, result, error)
+            elif is_same_state:
+                _settle(query, *_outcome(query, self._run_on_loop))
+            else:
+                self._waiting.append(query)
+
+    def _work(self) -> None:
+        """Run queries in the guard's thread, so briefly that the loop still waits for them."""
+        began_s = monotonic()
+        ends_s = began_s + PATIENCE_S / 4
+        while began_s < ends_s:
+            try:
+                query = self._handed.popleft()
+            except IndexError:
+                return
+            self._running = query, began_s
+            if query.answer is not None and not query.answer.done():
+                cpu_s = 0.0 if query.watched is None else thread_time()
+                self._finished.append((query, *_outcome(query, self._run_outside_loop)))
+                if query.watched is not None:
+                    self.watched_cpu_s += thread_time() - cpu_s
+            self._running, began_s = None, monotonic()
+
+    def _run_outside_loop(self, method: Method, run: Callable[[], Any]) -> Any:
+        if method.function in self._loop_methods:
+            raise _NeedsLoop
+        try:
+            return run()
+        except (ConsensusError, Refused):
+            raise
+        except Exception as error:
+            is_early = self._running is not None and monotonic() < self._running[1] + REPEATED_S_MAX
+            if is_early and _origin(method, error) not in self._own_errors:
+                raise _NeedsLoop from None
+            raise
+
+    def _run_on_loop(self, method: Method, run: Callable[[], Any]) -> Any:
+        try:
+            result = run()
+        except Exception as error:
+            self._own_errors.add(_origin(method, error))
+            raise
+        if method.function not in self._loop_methods:
+            self._loop_methods.add(method.function)
+            log.warning(
+                "a query has failed in another thread, so it runs on the event loop from now on. "
+                "If it is slow there, the group may elect another leader",
+                call=method.function.__qualname__,
+            )
+        return result
+
+
+def _origin(method: Method, error: Exception) -> Hashable:
+    """Return the method, the class of its error, and the line that has raised it."""
+    *_, (frame, line) = traceback.walk_tb(error.__traceback__)
+    return method.function, type(error), frame.f_code, line
+
+
+def _outcome(
+    query: _Query, runner: Callable[[Method, Callable[[], Any]], Any]
+) -> tuple[Any, BaseException | None]:
+    token = None if query.watched is WATCHED.get() else WATCHED.set(query.watched)
+    try:
+        return query.adapter.answer_call(query.request, False, runner), None
+    except StopIteration:  # a future refuses it
+        return None, RuntimeError("a query raised StopIteration")
+    except BaseException as error:
+        return None, error
+    finally:
+        if token is not None:
+            WATCHED.reset(token)
+
+
+def _settle(query: _Query, result: Any, error: BaseException | None) -> None:
+    if (answer := query.answer) is None or answer.done():
+        return
+    if error is None:
+        answer.set_result(result)
+    else:
+        answer.set_exception(error)
