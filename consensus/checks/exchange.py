@@ -99,6 +99,7 @@ class Exchange:
             return True
         # The first request is lost if the connection to the leader is not open yet.
         timeout_s = min(TIMEOUT_S, RETRY_S + (time.monotonic() - self.started_s) / 4)
+        timeout_s = self._engine.scaled_timeout_s(timeout_s)
         try:
             self.table.receive(await self._engine.ask_leader(self.table.message(), timeout_s))
         except ConsensusError:

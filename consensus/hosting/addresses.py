@@ -64,9 +64,9 @@ async def log_moves(
             if engine.node_id in pending:
                 steps = _steps(engine.node_id, pending, logged)
                 if engine.status().leader is None:
-                    await engine.request_change(steps, REQUEST_TIMEOUT_S)
+                    await engine.request_change(steps, engine.scaled_timeout_s(REQUEST_TIMEOUT_S))
                 else:
-                    await node.change_membership(steps, REQUEST_TIMEOUT_S)
+                    await node.change_membership(steps, engine.scaled_timeout_s(REQUEST_TIMEOUT_S))
             elif pending != moved:
                 log_index = engine.status().log_index
                 if await node.read_index() >= log_index and logged == logged_addresses(node):

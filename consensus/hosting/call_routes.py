@@ -34,8 +34,9 @@ class CallRoutes:
         if (key := self._key_of(request)) is not None:
             command = headers.keyed(key, command)
         node, began_s = self._link.node, perf_counter()
+        leader_timeout_s = min(timeout_s, node.engine.scaled_timeout_s(LEADER_TIMEOUT_S))
         try:
-            applied = await node.propose(command, timeout_s, leader_timeout_s=LEADER_TIMEOUT_S)
+            applied = await node.propose(command, timeout_s, leader_timeout_s=leader_timeout_s)
         finally:
             self._link.stats.commands.observe(perf_counter() - began_s)
         if key is not None and type(applied.result) is ErrorResult:

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Final
 
 from consensus import errors
-from consensus.node.node import Node
+from consensus.node.node import CHANGE_TIMEOUT_S, Node
 
 PREFIX: Final = b"host "
 POLL_S: Final = 0.02
@@ -54,7 +54,7 @@ class LeaderService:
     async def _allow_rebuild(self, name: str) -> str:
         node = self._node()
         try:  # only the member that asks may have applied the latest commands
-            await node.read_index(APPLY_S)
+            await node.read_index(node.engine.scaled_timeout_s(APPLY_S))
         except errors.ReadFailed as error:
             return f"the leader does not have the latest state: {error}"
         others = await _current_voters(node) - {name}
@@ -79,7 +79,7 @@ async def _current_voters(node: Node) -> set[str]:
     if indexes is None:
         return voters
     committed = indexes.get(node.engine.node_id, 0)
-    ends_s = time.monotonic() + CATCH_UP_S
+    ends_s = time.monotonic() + node.engine.scaled_timeout_s(CATCH_UP_S)
     while True:
         indexes = node.engine.match_indexes() or {}
         connected = {name: index for name, index in indexes.items() if name in voters}
@@ -91,12 +91,13 @@ async def _current_voters(node: Node) -> set[str]:
 
 async def _try_transfer(node: Node, target: str) -> None:
     with contextlib.suppress(errors.ConsensusError):  # the member that asked sees who leads
-        await node.transfer_leadership(target)
+        await node.transfer_leadership(target, node.engine.scaled_timeout_s(CHANGE_TIMEOUT_S))
 
 
 async def _ask(node: Node, *request: str | None) -> str:
+    timeout_s = node.engine.scaled_timeout_s(ATTEMPT_S)
     try:
-        return (await node.ask_leader(PREFIX + json.dumps(request).encode(), ATTEMPT_S)).decode()
+        return (await node.ask_leader(PREFIX + json.dumps(request).encode(), timeout_s)).decode()
     except (errors.NotLeader, errors.ReadFailed) as error:
         return str(error)
 

@@ -56,9 +56,18 @@ class LocalOperations(Operations):
         """Return the status of this member; ``status().engine.leader`` is the leader's name."""
         return self._runner.status()
 
-    async def health(self, timeout_s: float = HEALTH_TIMEOUT_S) -> Health:
-        """Check whether this member runs and can answer calls. It raises no ``ConsensusError``."""
+    async def health(self, timeout_s: float | None = None) -> Health:
+        """Check whether this member runs and can answer calls. It raises no ``ConsensusError``.
+
+        Args:
+            timeout_s: how long to wait for the group; by default 0.8 s. While the member knows a
+                leader, that default grows with an election timeout above 1 s.
+        """
         runner = self._runner
+        if timeout_s is None:
+            timeout_s = HEALTH_TIMEOUT_S
+            if runner.status().engine.leader is not None:
+                timeout_s = runner.node.engine.scaled_timeout_s(timeout_s)
         try:
             await runner.wait_ready(timeout_s)
         except ConsensusError as error:

@@ -159,7 +159,7 @@ class NodeLifecycle:
             self._applier.run_between_batches,
             self._task_failed,
             self._propose_setup,
-            lambda: self._reads.wait(READ_TIMEOUT_S),
+            lambda: self._reads.wait(self.engine.scaled_timeout_s(READ_TIMEOUT_S)),
         )
         if self._running and group.is_compared:
             self._timekeeper.start(self._task_failed, self.timers.run)
@@ -215,7 +215,8 @@ class NodeLifecycle:
         """Propose a command for which other calls wait."""
         if len(command) > self._command_bytes_max:
             raise ValueError(f"a migration is too large: {self._too_large(command)}")
-        await self._proposals.propose_all([command], PROPOSE_TIMEOUT_S, self._loop)
+        timeout_s = self.engine.scaled_timeout_s(PROPOSE_TIMEOUT_S)
+        await self._proposals.propose_all([command], timeout_s, self._loop)
 
     def clock_ms(self) -> int:
         """Return the timestamp of a command proposed now, in milliseconds since the epoch."""

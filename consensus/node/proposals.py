@@ -154,7 +154,8 @@ class ProposalQueue:
         """Replicate an entry of ``consensus.failures``; raise the errors of a proposal."""
         self._votes.add(vote)
         try:
-            (outcome,) = await self.propose_all([vote], VOTE_TIMEOUT_S, asyncio.get_running_loop())
+            timeout_s = self._engine.scaled_timeout_s(VOTE_TIMEOUT_S)
+            (outcome,) = await self.propose_all([vote], timeout_s, asyncio.get_running_loop())
         finally:
             self._votes.discard(vote)
         if isinstance(outcome, ConsensusError):

@@ -64,6 +64,10 @@ class TransportConfig:
     network: PeerNetwork | None = None
     shared_port: SharedPort | None = None
 
+    def scaled_timeout_s(self, default_s: float) -> float:
+        """Return a timeout that suits the election timeout; see ``Engine.scaled_timeout_s``."""
+        return default_s * max(1.0, self.election_timeout_s)
+
 
 class PeerRegistry(Protocol):
     """What a member knows about the others. The transport asks it, and reports to it."""

@@ -131,7 +131,7 @@ class PeerConnection:
         tls = self._config.tls_client if endpoint.tls else None
         if endpoint.tls and tls is None:
             raise OSError("its URL requires TLS, and this member has no --peer-cert-file")
-        timeout_s = DIAL_TIMEOUT_S if tls is None else TLS_DIAL_TIMEOUT_S
+        timeout_s = self._config.scaled_timeout_s(TLS_DIAL_TIMEOUT_S if tls else DIAL_TIMEOUT_S)
         if self._config.shared_port is None:
             reader, writer = await connect(endpoint.address, tls, timeout_s)
         else:
@@ -156,7 +156,7 @@ class PeerConnection:
         )
         try:
             writer.write(pack(wire.Envelope(hello=hello)))
-            async with asyncio.timeout(HELLO_TIMEOUT_S):
+            async with asyncio.timeout(self._config.scaled_timeout_s(HELLO_TIMEOUT_S)):
                 welcome = (await read_envelope(reader)).welcome
             self.refusal = welcome.refusal
             if welcome.removed:

@@ -58,6 +58,8 @@ STALLED_DISK: Final = "this member's disk accepted no data"
 
 Answer = TypeVar("Answer")
 
+Scale = Callable[[float], float]
+
 
 class SnapshotSink(Protocol):
     """Stores the data of one transfer. All methods but ``close`` may raise ``ConsensusError``."""
@@ -84,18 +86,20 @@ async def send_snapshot(
     header: wire.Snapshot,
     chunks: Iterator[bytes],
     is_urgent: Callable[[], bool] = lambda: False,
+    scale: Scale = float,
 ) -> None:
     """Send the part of a snapshot that the receiver does not have.
 
     Args:
         chunks: the whole data.
         is_urgent: whether to continue without a pause.
+        scale: adapts ``STALL_TIMEOUT_S`` to the election timeout.
 
     Raises:
         SnapshotRefused: the receiver refused it, or received damaged data.
     """
     _write(writer, wire.Envelope(term=term, snapshot=header))
-    answer = await _in_time(read_envelope(reader), "it gave no answer")
+    answer = await _in_time(read_envelope(reader), "it gave no answer", scale)
     if answer.WhichOneof("body") != "snapshot_offset":
         raise SnapshotRefused(answer.welcome.refusal or "no reason was given")
     received = answer.snapshot_offset
@@ -110,12 +114,12 @@ async def send_snapshot(
             _write(writer, wire.Envelope(snapshot_chunk=new))
             sent = clock()
         pause_s = min(PAUSE_RATIO * (clock() - began), PAUSE_MAX_S)
-        await _in_time(writer.drain(), "it accepted no data")
+        await _in_time(writer.drain(), "it accepted no data", scale)
         began = clock()
         await asyncio.sleep(0 if began > first + PAUSING_MAX_S or is_urgent() else pause_s)
         began = clock()
     _write(writer, wire.Envelope(snapshot_end=wire.SnapshotEnd(size=size, checksum=checksum)))
-    answer = await _in_time(read_envelope(reader), "it did not confirm the snapshot")
+    answer = await _in_time(read_envelope(reader), "it did not confirm the snapshot", scale)
     if answer.WhichOneof("body") != "welcome" or answer.welcome.refusal:
         raise SnapshotRefused(answer.welcome.refusal or "no reason was given")
 
@@ -124,6 +128,7 @@ async def receive_snapshot(
     reader: asyncio.StreamReader,
     writer: asyncio.StreamWriter,
     begin: Callable[[int, wire.Snapshot], SnapshotSink],
+    scale: Scale = float,
 ) -> None:
     """Receive the missing part of a snapshot.
 
@@ -131,34 +136,35 @@ async def receive_snapshot(
     """
     refusal = ""
     try:
-        await _receive(reader, writer, begin)
+        await _receive(reader, writer, begin, scale)
     except ConsensusError as error:
         refusal = str(error)
     _write(writer, wire.Envelope(welcome=wire.Welcome(refusal=refusal)))
-    await _in_time(writer.drain(), "it did not accept the answer")
+    await _in_time(writer.drain(), "it did not accept the answer", scale)
 
 
 async def _receive(
     reader: asyncio.StreamReader,
     writer: asyncio.StreamWriter,
     begin: Callable[[int, wire.Snapshot], SnapshotSink],
+    scale: Scale,
 ) -> None:
-    first = await _in_time(read_envelope(reader), "it sent nothing")
+    first = await _in_time(read_envelope(reader), "it sent nothing", scale)
     if first.WhichOneof("body") != "snapshot":
         raise BadFrame("a snapshot connection did not begin with a snapshot's header")
     sink = begin(first.term, first.snapshot)
     try:
-        await _in_time(sink.drain(), STALLED_DISK)
+        await _in_time(sink.drain(), STALLED_DISK, scale)
         _write(writer, wire.Envelope(snapshot_offset=sink.offset))
         while True:
-            envelope = await _in_time(read_envelope(reader), "it sent nothing")
+            envelope = await _in_time(read_envelope(reader), "it sent nothing", scale)
             match envelope.WhichOneof("body"):
                 case "snapshot_chunk":
                     sink.write(envelope.snapshot_chunk)
-                    await _in_time(sink.drain(), STALLED_DISK)
+                    await _in_time(sink.drain(), STALLED_DISK, scale)
                 case "snapshot_end":
                     sink.finish(envelope.snapshot_end.size, envelope.snapshot_end.checksum)
-                    await _in_time(sink.drain(), STALLED_DISK)
+                    await _in_time(sink.drain(), STALLED_DISK, scale)
                     return
                 case other:
                     raise BadFrame(f"{other} in the middle of a snapshot")
@@ -192,9 +198,10 @@ def _bounded(chunks: Iterable[bytes]) -> Iterator[bytes]:
             yield chunk if len(chunk) <= CHUNK_BYTES_MAX else chunk[start : start + CHUNK_BYTES_MAX]
 
 
-async def _in_time(work: Awaitable[Answer], otherwise: str) -> Answer:
+async def _in_time(work: Awaitable[Answer], otherwise: str, scale: Scale) -> Answer:
+    timeout_s = scale(STALL_TIMEOUT_S)
     try:
-        async with asyncio.timeout(STALL_TIMEOUT_S):
+        async with asyncio.timeout(timeout_s):
             return await work
     except TimeoutError:
-        raise OSError(f"{otherwise} for {STALL_TIMEOUT_S:g} s") from None
+        raise OSError(f"{otherwise} for {timeout_s:g} s") from None

@@ -105,8 +105,9 @@ class TcpTransport:
         def new_protocol() -> asyncio.Protocol:
             return asyncio.StreamReaderProtocol(asyncio.StreamReader(), self._accepted)
 
+        timeout_s = self._config.scaled_timeout_s(HELLO_TIMEOUT_S)
         self._acceptors.append(
-            Acceptor(bound, new_protocol, tls, handshake_timeout_s=HELLO_TIMEOUT_S, is_peer=True)
+            Acceptor(bound, new_protocol, tls, handshake_timeout_s=timeout_s, is_peer=True)
         )
 
     async def stop(self) -> None:
@@ -192,7 +193,8 @@ class TcpTransport:
             raise OSError(f"{peer} is not a peer")
         reader, writer = await known.dial(wire.Hello.SNAPSHOT)
         try:
-            await send_snapshot(reader, writer, term, header, chunks, is_urgent)
+            scale = self._config.scaled_timeout_s
+            await send_snapshot(reader, writer, term, header, chunks, is_urgent, scale)
         finally:
             writer.close()
 
@@ -221,7 +223,7 @@ class TcpTransport:
     async def _handle_connection(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        async with asyncio.timeout(HELLO_TIMEOUT_S):
+        async with asyncio.timeout(self._config.scaled_timeout_s(HELLO_TIMEOUT_S)):
             envelope = await read_envelope(reader, HELLO_BYTES_MAX)
             welcome = wire.Welcome(refusal=await self._source_refusal(writer))
         hello = envelope.hello
@@ -240,7 +242,7 @@ class TcpTransport:
             self._log_refusal(hello.sender, welcome.refusal)
         elif hello.purpose == wire.Hello.SNAPSHOT:
             begin = partial(self._receiver.snapshot_incoming, hello.sender)
-            await receive_snapshot(reader, writer, begin)
+            await receive_snapshot(reader, writer, begin, self._config.scaled_timeout_s)
 
     async def _source_refusal(self, writer: asyncio.StreamWriter) -> str:
         """Return why a peer may not use its certificate from its address; empty if it may."""
