@@ -32,6 +32,8 @@ PATIENCE_S: Final = 2 * CHECK_S
 LENT_S_MAX: Final = 0.0008
 """The time for which callers run queries between two iterations of the member's event loop. While
 commands are on their way, they run only one."""
+SHORTCUT_LENT_S: Final = 0.000005
+"""What a query of a machine on disk counts towards that time."""
 WASTED_SHARE: Final = 0.05
 """The part of the time that attempts without an answer may take in the threads of callers."""
 
@@ -92,7 +94,7 @@ class MemberQueries:
             if (begun := turns.borrow(lent_s_max, self._begin_here, node, request)) is None:
                 return ()
             if isinstance(begun, tuple):
-                answer = queries.answer_here(*begun, began_s + timeout_s)
+                answer = queries.answer_here(begun[0], begun[1], began_s + timeout_s)
             elif (result := begun()) is not None:
                 answer = (result,)
         finally:
@@ -103,7 +105,9 @@ class MemberQueries:
         took_s = monotonic() - began_s
         if isinstance(begun, tuple):
             turns.lent_s += took_s
-        elif took_s > timeout_s:
+        else:  # such a query does not delay commands, and SQLite gives up the GIL
+            turns.lent_s += SHORTCUT_LENT_S
+        if took_s > timeout_s and callable(begun):
             raise ReadFailed(f"the query did not end within {timeout_s:g} s")
         if answer:
             self._link.stats.queries.observe(took_s)

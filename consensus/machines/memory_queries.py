@@ -14,14 +14,17 @@ import asyncio
 import traceback
 from collections import deque
 from collections.abc import Callable, Hashable
+from functools import partial
 from time import monotonic, thread_time
-from typing import Any, Final, NamedTuple, TypeGuard
+from typing import Any, Final, NamedTuple, NoReturn, TypeGuard
 
 from consensus.errors import ConsensusError, InvalidCommand, ReadFailed, Refused
 from consensus.machines.adapter import Adapter
+from consensus.machines.codec import SCALARS
 from consensus.machines.current import WATCHED, TableUser
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.query_threads import PendingAnswer
+from consensus.machines.results import copy_result, encoded_result
 from consensus.machines.signatures import Method
 from consensus.machines.slow_calls import SLOW_CALL_S
 from consensus.runtime.logs import get_logger
@@ -149,14 +152,37 @@ class MemoryQueries:
             self._schedule()
 
     def answer_here(self, adapter: MethodAdapter, request: bytes, ends_s: float) -> Answer:
-        """Run a query in a thread with the guard's lock; return nothing if it needs the loop."""
+        """Run a query in a thread with the guard's lock; return nothing if it must run as usual.
+
+        A query that succeeds avoids ``answer_call``, which would add a fifth to its cost.
+        """
         try:
-            self._running = _new(_Query, (adapter, request, ends_s, None, None)), monotonic()
-            answer = adapter.answer_call(request, False, self._run_outside_loop)
-        except _NeedsLoop:
+            method, call, arguments = adapter.resolve_query(request)
+        except InvalidCommand:
             return ()
+        if self._loop_methods and method.function in self._loop_methods:
+            return ()
+
+        def run() -> Any:
+            result = method.body(adapter.machine, **arguments)
+            if call.encode_result:
+                return encoded_result(result, adapter.table.codec)
+            return result if type(result) in SCALARS else copy_result(result)
+
+        began_s = monotonic()
+        try:
+            self._running = _new(_Query, (adapter, request, ends_s, None, None)), began_s
+            answer = adapter.run_query(run)
+        except KeyboardInterrupt:
+            raise
+        except BaseException as error:
+            if monotonic() < began_s + REPEATED_S_MAX:
+                return ()
+            answer = adapter.answer_call(request, False, partial(_raise, error))
         finally:
             self._running = None
+            if (took_s := monotonic() - began_s) > SLOW_CALL_S:
+                adapter.slow_calls.add(method, took_s)
         return () if self.has_failed else (answer,)
 
     async def wait_open(self) -> None:
@@ -297,6 +323,11 @@ class MemoryQueries:
                 call=method.function.__qualname__,
             )
         return result
+
+
+def _raise(error: BaseException, *_: object) -> NoReturn:
+    """Take the place of a query that has failed, so that its error is treated as usual."""
+    raise error
 
 
 def _origin(method: Method, error: Exception) -> Hashable:

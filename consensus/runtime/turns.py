@@ -42,8 +42,8 @@ class Turns:
         """Whether the loop runs its next callbacks without looking for events. That would give up
         the GIL, which helps only if further callers then join a batch."""
         self.lent_s = 0.0
-        """The time that other threads have used since the loop last ran. A borrower adds what it
-        has begun during its turn and finished afterwards."""
+        """The time that other threads have used since the loop last ran. Each borrower adds its
+        own, including the work that it has only begun during its turn."""
         self._poll_s = self._poll_cpu_s = 0.0
         selector = getattr(loop, "_selector", None)
         if isinstance(selector, selectors.BaseSelector) and not under_gevent():
@@ -54,7 +54,7 @@ class Turns:
         """Return the result of a function that runs in place of the loop; None if it cannot now.
 
         Args:
-            lent_s_max: the time in such functions after which the loop must run again. A thread
+            lent_s_max: the value of ``lent_s`` after which the loop must run again. A thread
                 that never waits would keep the GIL from the loop for a whole switch interval.
         """
         if self.lent_s > lent_s_max or self.is_own() or _may_be_suspended():
@@ -62,10 +62,7 @@ class Turns:
         try:  # a KeyboardInterrupt can follow any call, also that of ``acquire``
             if not self._lock.acquire(False):
                 return None
-            began_s = perf_counter()
-            result = function(*args)
-            self.lent_s += perf_counter() - began_s
-            return result
+            return function(*args)
         finally:
             try:  # noqa: SIM105
                 self._lock.release()

@@ -1,0 +1,88 @@
+"""A group works over links with a long round trip, if its election timeout allows for that."""
+
+import asyncio
+import contextlib
+
+import pytest
+
+from consensus import Client, Replica, proxy
+from consensus.launcher.ports import free_addresses
+from statemachines import Counter
+
+DELAY_S = 1.1
+"""In each direction."""
+WAIT_S = 120
+
+
+async def forward(reader, writer):
+    loop = asyncio.get_running_loop()
+    waiting = asyncio.Queue()
+
+    async def receive():
+        with contextlib.suppress(OSError):
+            while data := await reader.read(65536):
+                waiting.put_nowait((loop.time() + DELAY_S, data))
+        waiting.put_nowait((0, b""))
+
+    async def send():
+        with contextlib.suppress(OSError), contextlib.closing(writer):
+            while (item := await waiting.get())[1]:
+                await asyncio.sleep(item[0] - loop.time())
+                writer.write(item[1])
+
+    await asyncio.gather(receive(), send())
+
+
+@contextlib.asynccontextmanager
+async def slow_link(address):
+    """Yield another address for ``address``, with a delay."""
+    tasks = []
+
+    async def connect(near_reader, near_writer):
+        with contextlib.suppress(OSError), contextlib.closing(near_writer):
+            reader, writer = await asyncio.open_connection(*address.rsplit(":", 1))
+            await asyncio.gather(forward(near_reader, writer), forward(reader, near_writer))
+
+    def accept(*streams):
+        tasks.append(asyncio.create_task(connect(*streams)))
+
+    server = await asyncio.start_server(accept, "127.0.0.1", 0)
+    try:
+        yield f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+    finally:
+        server.close()
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(400)
+async def test_a_distant_member_serves_calls_is_healthy_and_takes_the_leadership(tmp_path):
+    addresses = free_addresses(6)
+    peers, endpoints = dict(zip("abc", addresses, strict=False)), addresses[3:]
+    async with contextlib.AsyncExitStack() as running:
+        replicas, counters = {}, {}
+        for name, endpoint in zip(peers, endpoints, strict=True):
+            dial = {
+                address: await running.enter_async_context(slow_link(address))
+                for other, address in peers.items()
+                if (name == "c") != (other == "c")
+            }
+            options = {"dial": dial, "timeout_s": WAIT_S, "election_timeout_ms": 6000}
+            replica = Replica(name, peers, tmp_path / name, client_address=endpoint, **options)
+            replicas[name], counters[name] = replica, replica.replicate(Counter())
+            await running.enter_async_context(replica)
+        await counters["a"].add.aio(1)
+        await replicas["a"].transfer_leadership.aio("a", WAIT_S)
+        await counters["c"].add.aio(1)
+        assert (await replicas["c"].health.aio()).healthy
+
+        distant = [await running.enter_async_context(slow_link(each)) for each in endpoints[::-1]]
+        client = await running.enter_async_context(Client(distant))
+        await proxy(client, Counter, timeout_s=WAIT_S).add.aio(1)
+        assert await proxy(client, Counter, timeout_s=WAIT_S).read.aio() == 3
+
+        assert await replicas["c"].transfer_leadership.aio("c", WAIT_S) == "c"
+        await counters["b"].add.aio(1)
+        assert await counters["c"].read.aio() == 4
