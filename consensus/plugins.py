@@ -4,6 +4,7 @@
 """
 
 from consensus.backup.file import BackupInfo, BackupWriter, encode_backup, open_backup
+from consensus.calls.proxies import channel_of
 from consensus.group.snapshots import machine_states
 from consensus.machines.calls import encode_call
 from consensus.machines.durable import DurableMethodMachine, RolledBack
@@ -28,6 +29,7 @@ __all__ = [
     "RolledBack",
     "Step",
     "Steps",
+    "channel_of",
     "encode_backup",
     "encode_call",
     "machine_states",

@@ -2,7 +2,7 @@
 
 A transaction reads from a snapshot on one member. To write, it takes the lease, and its statements
 run on one member without being logged. Its commit is one command that runs the writes on all
-members, with the same time and random numbers. ``docs/SQLITE.md`` describes the guarantees.
+members, with the same time and random numbers. ``docs/DBAPI.md`` describes the guarantees.
 
 The functions return dictionaries with a ``status``:
 
@@ -111,7 +111,14 @@ def autocommit(
     if is_vacuum(statement[0]):
         vacuum(scope)
         statement = "", (), False
-    return {"status": "done", **_run(scope.session, scope.connection, statement, types)}
+    try:
+        return {"status": "done", **_run(scope.session, scope.connection, statement, types)}
+    except sqlite3.IntegrityError as error:
+        # An exception undoes all rows, as executemany promises. OR FAIL must keep earlier rows.
+        is_many = statement[2]
+        if is_many or scope.session.failure is not None or context.release() < (0, 4):
+            raise
+        return {"status": "done", **_described(error)}
 
 
 def vacuum(scope: CommandScope) -> None:
@@ -213,12 +220,13 @@ def execute(
             batches.begin_transaction(ticket, foreign_keys)
         time_ms = round(context.time() * 1000) if time_ms is None else time_ms
         connection, count = Connection(writer), offset + len(writes)
+        writer.is_abandoned = lambda: leases.holder(batches.leases) != ticket
         try:
             _repeat(writer, connection, ticket, time_ms, writes, offset)
             writer.fix_context(time_ms, f"{ticket} {count}" if is_write else None)
             result = _try(writer, connection, statement, types)
         except (StorageError, UncertainError) as error:
-            if writer.is_needed or writer.is_interrupted:
+            if writer.must_yield:
                 batches.open_transaction = "", 0
                 return {"status": "unknown"}
             if isinstance(error, StorageError):
@@ -226,6 +234,7 @@ def execute(
                 raise
             raise error.__cause__ or error from None
         finally:
+            writer.is_abandoned = None
             connection.close()
         batches.open_transaction = ticket, count + bool(is_write)
         return {"status": "done", "time_ms": time_ms, **result}
@@ -283,8 +292,12 @@ def _try(session: Session, connection: Connection, statement: Statement, types: 
     except sqlite3.Error as error:
         if session.failure is not None:
             raise
-        codes = {name: value for name, value in vars(error).items() if name.startswith("sqlite_")}
-        return {"error": [type(error).__name__, str(error), codes]}
+        return _described(error)
+
+
+def _described(error: sqlite3.Error) -> Answer:
+    codes = {name: value for name, value in vars(error).items() if name.startswith("sqlite_")}
+    return {"error": [type(error).__name__, str(error), codes]}
 
 
 def _digest(result: Answer) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import sqlite3
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from random import Random
@@ -78,6 +78,8 @@ class Writer(Session):
         self._seed: Random | str | None = None
         self.is_needed = False
         """Interrupts the statement of an open transaction; see ``Batches``."""
+        self.is_abandoned: Callable[[], bool] | None = None
+        """While a statement of an open transaction runs: whether that has lost its lease."""
         self.schema_changes = 0
         """Counts the commits that may have changed the schema or the statistics."""
         try:
@@ -109,6 +111,13 @@ class Writer(Session):
             or self._foreign_keys != self.settings.foreign_keys
             or not self._raw.in_transaction
         )
+
+    @property
+    def must_yield(self) -> bool:
+        """Whether the running statement is interrupted for a reason that only this member has."""
+        if self.is_abandoned is not None and self.is_abandoned():
+            return True
+        return self.is_interrupted or self.is_needed
 
     def begin(self, foreign_keys: bool | None = None) -> None:
         """Begin a transaction; ``foreign_keys`` overrides the machine's setting for it."""
@@ -242,9 +251,7 @@ class Writer(Session):
 
     def explain(self, error: sqlite3.Error | MemoryError) -> Exception:
         explained: Exception
-        if code_of(error) == sqlite3.SQLITE_INTERRUPT and not (
-            self.is_interrupted or self.is_needed
-        ):
+        if code_of(error) == sqlite3.SQLITE_INTERRUPT and not self.must_yield:
             self.failure = explained = sqlite3.OperationalError(
                 f"a statement took more than {self.settings.statement_steps_max} steps "
                 f"(statement_steps_max)"
@@ -300,6 +307,4 @@ class Writer(Session):
         if self._is_own:
             return False
         self._steps += _PROGRESS_STEPS
-        return (
-            self.is_interrupted or self.is_needed or self._steps > self.settings.statement_steps_max
-        )
+        return self.must_yield or self._steps > self.settings.statement_steps_max

@@ -1,10 +1,10 @@
-"""A PEP 249 driver for ``statemachines.Database``, modelled on ``sqlite3``. See docs/SQLITE.md.
+"""A PEP 249 driver for ``statemachines.Database``, modelled on ``sqlite3``. See docs/DBAPI.md.
 
 ::
 
     from statemachines.sqlite import dbapi
 
-    connection = dbapi.connect("raftyard://10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379")
+    connection = dbapi.connect("raftyard://10.0.0.1:8001,10.0.0.2:8001,10.0.0.3:8001")
     with connection:
         connection.execute("UPDATE items SET count = count - 1 WHERE name = ?", ["tea"])
         connection.execute("INSERT INTO sales VALUES (?)", ["tea"])
@@ -46,6 +46,7 @@ from statemachines.sqlite.dbapi.errors import (
     SerializationFailure,
     Unavailable,
 )
+from statemachines.sqlite.dbapi.options import LEGACY_TRANSACTION_CONTROL
 from statemachines.sqlite.dbapi.values import BINARY, DATETIME, NUMBER, ROWID, STRING, Row
 from statemachines.sqlite.rules import RESERVED_PREFIX
 
@@ -54,11 +55,12 @@ apilevel = "2.0"
 paramstyle = "qmark"
 """Placeholders are question marks. ``:name`` with a dictionary works too."""
 threadsafety = 1
-"""Threads may share the module. A connection is for one thread or task at a time."""
+"""Threads may share the module. Threads that share a connection also share its transaction."""
 
 __all__ = [
     "BINARY",
     "DATETIME",
+    "LEGACY_TRANSACTION_CONTROL",
     "NUMBER",
     "PARSE_COLNAMES",
     "PARSE_DECLTYPES",

@@ -8,7 +8,7 @@ from typing import Any, Self, Unpack
 
 from statemachines.sqlite.connection import Parameters
 from statemachines.sqlite.dbapi.base import BaseConnection, BaseCursor
-from statemachines.sqlite.dbapi.options import Keywords, checked_level
+from statemachines.sqlite.dbapi.options import Keywords, checked_autocommit, checked_level
 
 
 def connect_async(target: Any, **options: Unpack[Keywords]) -> AsyncConnection:
@@ -29,6 +29,17 @@ class AsyncConnection(BaseConnection):
         if self.in_transaction and checked_level(level) != self.isolation_level:
             raise sqlite3.ProgrammingError("isolation_level cannot change within a transaction")
         self._session.isolation_level = checked_level(level)
+
+    @property
+    def autocommit(self) -> bool | int:
+        """See ``connect``. It cannot become True within a transaction."""
+        return self._session.autocommit
+
+    @autocommit.setter
+    def autocommit(self, value: bool | int) -> None:
+        if self.in_transaction and checked_autocommit(value) is True and self.autocommit != 1:
+            raise sqlite3.ProgrammingError("autocommit cannot be turned on within a transaction")
+        self._session.autocommit = checked_autocommit(value)
 
     def cursor(self) -> AsyncCursor:
         """Return a new cursor."""
@@ -67,7 +78,7 @@ class AsyncConnection(BaseConnection):
         return self
 
     async def __aexit__(self, kind: type | None, *_: object) -> None:
-        await (self.commit() if kind is None else self.rollback())
+        await self._calls.run_async(self._session.end_block(has_raised=kind is not None))
 
 
 class AsyncCursor(BaseCursor):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
+import sys
 from collections import deque
 from collections.abc import Callable
 from typing import Any, NoReturn
@@ -18,10 +19,11 @@ RowFactory = Callable[[Any, Any], Any]
 
 
 class BaseConnection:
-    """A connection to a replicated database, for one thread or task at a time.
+    """A connection to a replicated database, whose calls run one after another.
 
     Attributes:
         row_factory: the ``row_factory`` of new cursors, such as ``Row``; None for tuples.
+        text_factory: makes each fetched text from its UTF-8 bytes, unless it is ``str``.
     """
 
     Warning, Error, InterfaceError = sqlite3.Warning, sqlite3.Error, sqlite3.InterfaceError
@@ -33,8 +35,14 @@ class BaseConnection:
     def __init__(self, target: Any, keywords: Keywords) -> None:
         database, options = resolve(target, keywords, self)
         self.row_factory: RowFactory | None = None
-        self._calls = Calls(database, options.name)
+        self.text_factory: Callable[[bytes], Any] = str
         self._session = Session(options)
+        self._calls = Calls(database, options.name, self._session)
+
+    def __del__(self) -> None:
+        """Roll the transaction back, without waiting for the group."""
+        if hasattr(self, "_calls") and not sys.is_finalizing():
+            self._calls.send_later(self._session.release("its connection was garbage collected"))
 
     @property
     def in_transaction(self) -> bool:
@@ -93,6 +101,7 @@ class BaseCursor:
         connection._session.check_open()
         self.row_factory = connection.row_factory
         self._calls, self._session = connection._calls, connection._session
+        self._connection = connection
         self._rows: deque[Any] = deque()
         self._is_closed = False
 
@@ -118,9 +127,20 @@ class BaseCursor:
         detect_types = self._session.options.detect_types
         if "columns" in answer:
             self.description = description_of(answer["columns"], detect_types)
-        self._rows, self.rowcount = deque(converted(answer, detect_types)), answer["rowcount"]
+        self._rows, self.rowcount = deque(self._converted(answer)), answer["rowcount"]
         if answer.get("lastrowid") is not None:
             self.lastrowid = answer["lastrowid"]
+
+    def _converted(self, answer: Answer) -> list[tuple[Any, ...]]:
+        """Return the rows after the converters, and ``text_factory`` for the remaining text."""
+        rows = converted(answer, self._session.options.detect_types)
+        if (factory := self._connection.text_factory) is str:
+            return rows
+
+        def text(stored: Any, value: Any) -> Any:
+            return factory(value.encode()) if value is stored and type(value) is str else value
+
+        return [tuple(map(text, *pair)) for pair in zip(answer["rows"], rows, strict=True)]
 
     def _take(self, count: int | None) -> list[Any]:
         self._check_open()

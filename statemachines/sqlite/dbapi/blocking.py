@@ -7,7 +7,7 @@ from typing import Any, Self, Unpack
 
 from statemachines.sqlite.connection import Parameters
 from statemachines.sqlite.dbapi.base import BaseConnection, BaseCursor
-from statemachines.sqlite.dbapi.options import Keywords, checked_level
+from statemachines.sqlite.dbapi.options import Keywords, checked_autocommit, checked_level
 from statemachines.sqlite.dumps import dump
 
 
@@ -15,9 +15,13 @@ def connect(target: Any, **options: Unpack[Keywords]) -> Connection:
     """Return a connection to a ``statemachines.Database``. The first statement reaches the group.
 
     Args:
-        target: a URL such as ``raftyard://host1:2379,host2:2379/Name?secret_file=path``, which can
+        target: a URL such as ``raftyard://host1:8001,host2:8001/Name?secret_file=path``, which can
             have all options; a list of endpoints; a ``Replica`` or a client; or a proxy.
         name: the name of the machine, if the group has several.
+        transactions: with "serializable", the default, any statement begins a transaction. With
+            "sqlite3" only INSERT, UPDATE, DELETE and REPLACE do, as in that module.
+        autocommit: True commits each statement, and with False any statement begins a transaction.
+            By default ``transactions`` and ``isolation_level`` decide.
         isolation_level: how a statement begins a transaction. With "DEFERRED" the transaction takes
             the lease at its first write, and with "IMMEDIATE" at once. None commits each statement
             outside ``BEGIN`` and ``COMMIT``.
@@ -49,6 +53,17 @@ class Connection(BaseConnection):
             self.commit()
         self._session.isolation_level = checked_level(level)
 
+    @property
+    def autocommit(self) -> bool | int:
+        """See ``connect``. Assigning True commits the open transaction."""
+        return self._session.autocommit
+
+    @autocommit.setter
+    def autocommit(self, value: bool | int) -> None:
+        if checked_autocommit(value) is True:
+            self.commit()
+        self._session.autocommit = checked_autocommit(value)
+
     def cursor(self, factory: Callable[[Connection], Cursor] | None = None) -> Cursor:
         """Return a new cursor."""
         return (factory or Cursor)(self)
@@ -62,11 +77,14 @@ class Connection(BaseConnection):
         return self.cursor().executemany(sql, parameters)
 
     def executescript(self, script: str) -> Cursor:
-        """Run statements that are separated by semicolons, as ``execute`` would run each."""
+        """Run statements that are separated by semicolons, with a new cursor."""
         return self.cursor().executescript(script)
 
     def commit(self) -> None:
-        """Commit the transaction. It has ended afterwards, also after an error."""
+        """Commit the transaction. It has ended afterwards, also after an error.
+
+        With ``transactions="sqlite3"`` it stays open if a deferred foreign key is violated.
+        """
         self._calls.run(self._session.commit())
 
     def rollback(self) -> None:
@@ -98,10 +116,7 @@ class Connection(BaseConnection):
         return self
 
     def __exit__(self, kind: type | None, *_: object) -> None:
-        if kind is None:
-            self.commit()
-        else:
-            self.rollback()
+        self._calls.run(self._session.end_block(has_raised=kind is not None))
 
 
 class Cursor(BaseCursor):
@@ -131,7 +146,8 @@ class Cursor(BaseCursor):
     def executescript(self, script: str) -> Self:
         """Run statements that are separated by semicolons, and discard their rows.
 
-        Unlike ``sqlite3``, this does not commit the open transaction first.
+        With ``transactions="sqlite3"``, this first commits the open transaction, and then each
+        statement outside BEGIN and COMMIT. Otherwise it runs each as ``execute`` would.
         """
         self._reset()
         self._calls.run(self._session.executescript(script))

@@ -7,17 +7,23 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
+import threading
 import time
-from collections.abc import Generator
+from collections.abc import Generator, Iterable
 from concurrent import futures
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from consensus import with_options
 from consensus.errors import ConsensusError, Refused
 from statemachines.sqlite.database import Database
+from statemachines.sqlite.dbapi.cleanup import Cleanup, cleanup_of
 from statemachines.sqlite.dbapi.errors import translated
 
 T = TypeVar("T")
+
+_RELEASES: Final = ("unlock", "end_read")
+"""These calls have no answer and can be repeated, so they can be made in the background."""
 
 
 class Call(NamedTuple):
@@ -50,16 +56,36 @@ class Wait(NamedTuple):
 Steps = Generator[Call | Wait, Any, T]
 
 
-class Calls:
-    """Makes the calls of one connection."""
+class State(Protocol):
+    """What a connection holds on the members; see ``Session``."""
 
-    def __init__(self, database: Database, name: str | None) -> None:
+    @property
+    def ticket(self) -> str | None: ...
+
+    def release(self, reason: str) -> Steps[None]: ...
+
+
+class Calls:
+    """Makes the calls of one connection, for one thread or task after another.
+
+    Steps that are interrupted, as by a cancellation, release the connection's lease. A forked child
+    forgets the lease and the snapshot of its parent, and never releases them.
+    """
+
+    def __init__(self, database: Database, name: str | None, state: State) -> None:
         self._name = name
+        self._state = state
         self._proxies: dict[tuple[bool, float | None], Database] = {(False, None): database}
+        self._process = os.getpid()
+        self._thread_lock = threading.RLock()  # a signal handler may close the connection
+        self._task_lock = asyncio.Lock()
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._cleanup: Cleanup | None = None
 
     def run(self, steps: Steps[T]) -> T:
         """Return the result of the steps."""
-        with contextlib.closing(steps):
+        self._check_process()
+        with self._thread_lock, contextlib.closing(steps):
             resume: Any = steps.send
             value: Any = None
             while True:
@@ -72,29 +98,85 @@ class Calls:
                     if isinstance(request, Wait):
                         resume, value = steps.send, self._wait(request)
                     else:
-                        resume, value = steps.send, self._method(request)(*request.arguments)
+                        resume, value = steps.send, self._call(request)
                 except (ConsensusError, Refused) as error:
                     resume, value = steps.throw, self._translated(error, request)
+                except BaseException:
+                    self._note_interrupt(request)
+                    raise
 
     async def run_async(self, steps: Steps[T]) -> T:
         """Like ``run``, without blocking the event loop."""
-        with contextlib.closing(steps):
-            resume: Any = steps.send
-            value: Any = None
-            while True:
-                try:
-                    request = resume(value)
-                except StopIteration as end:
-                    result: T = end.value
-                    return result
-                try:
-                    if isinstance(request, Wait):
-                        resume, value = steps.send, await self._wait_async(request)
-                    else:
-                        method = self._method(request).aio
-                        resume, value = steps.send, await method(*request.arguments)
-                except (ConsensusError, Refused) as error:
-                    resume, value = steps.throw, self._translated(error, request)
+        self._check_process()
+        if (loop := asyncio.get_running_loop()) is not self._loop:
+            self._loop, self._task_lock = loop, asyncio.Lock()
+        async with self._task_lock:
+            with contextlib.closing(steps):
+                return await self._run_async(steps)
+
+    def send_later(self, steps: Iterable[Call | Wait]) -> None:
+        """Make calls that need no answer in the background. Any thread and finalizer may do so."""
+        self._check_process()
+        calls = [call for call in steps if isinstance(call, Call)]
+        if calls and self._cleanup is not None:
+            self._cleanup.start(lambda: self._send(calls))
+
+    async def leave_queue(self) -> None:
+        """Free the other writers. The transaction finds out at its next call."""
+        if (ticket := self._state.ticket) is not None:
+            await self._send([Call("unlock", (ticket,))])
+
+    async def _run_async(self, steps: Steps[T]) -> T:
+        resume: Any = steps.send
+        value: Any = None
+        while True:
+            try:
+                request = resume(value)
+            except StopIteration as end:
+                result: T = end.value
+                return result
+            try:
+                if isinstance(request, Wait):
+                    resume, value = steps.send, await self._wait_async(request)
+                else:
+                    self._prepare_cleanup(request)
+                    method = self._method(request).aio
+                    resume, value = steps.send, await method(*request.arguments)
+            except (ConsensusError, Refused) as error:
+                resume, value = steps.throw, self._translated(error, request)
+            except BaseException:
+                self._note_interrupt(request)
+                raise
+
+    def _call(self, call: Call) -> Any:
+        self._prepare_cleanup(call)
+        try:
+            return self._method(call)(*call.arguments)
+        except RuntimeError:
+            # The garbage collector makes a pool roll back in any thread, also in one of Raftyard's.
+            if call.method not in _RELEASES:
+                raise
+            return self.send_later([call])
+
+    async def _send(self, calls: list[Call]) -> None:
+        for call in calls:
+            with contextlib.suppress(ConsensusError, Refused):  # leases and snapshots expire
+                await self._method(call).aio(*call.arguments)
+
+    def _prepare_cleanup(self, call: Call) -> None:
+        if self._cleanup is None or call.method == "lock":  # a client may have a new event loop
+            self._cleanup = cleanup_of(self._proxies[False, None])
+            self._cleanup.add(self)
+
+    def _note_interrupt(self, request: Call | Wait) -> None:
+        if isinstance(request, Call) and request.method in _RELEASES:
+            self.send_later([request])
+        self.send_later(self._state.release("a statement was interrupted"))
+
+    def _check_process(self) -> None:
+        if (process := os.getpid()) != self._process:
+            self._process, self._thread_lock, self._cleanup = process, threading.RLock(), None
+            list(self._state.release("it belongs to the process from which this one was forked"))
 
     def _method(self, call: Call) -> Any:
         if (kind := (call.is_local, call.timeout_s)) not in self._proxies:

@@ -20,6 +20,9 @@ from statemachines.sqlite.database import Database
 CALL_TIMEOUT_S_MIN: Final = 5.0
 """A call has at least this time, which covers an election, however short ``timeout`` is."""
 
+LEGACY_TRANSACTION_CONTROL: Final = -1
+"""The default of ``autocommit``, with which ``isolation_level`` decides, as in ``sqlite3``."""
+
 _SCHEMES: Final = {"raftyard": "", "raftyards": "https://", "http": "http://", "https": "https://"}
 _IDLE_CLIENTS_MAX: Final = 4
 _WITHOUT_EFFECT: Final = {"check_same_thread", "cached_statements"}
@@ -34,7 +37,9 @@ class Keywords(TypedDict, total=False):
     """The keyword arguments of ``connect``."""
 
     name: str | None
+    transactions: str
     isolation_level: str | None
+    autocommit: bool | int
     timeout: float
     lease_s: float
     foreign_keys: bool | None
@@ -60,6 +65,23 @@ def switch(value: Any) -> bool | None:
     return _SWITCHES.get(str(value).lower())
 
 
+def checked_autocommit(value: Any) -> bool | int:
+    """Return True, False or ``LEGACY_TRANSACTION_CONTROL``."""
+    if str(value) == str(LEGACY_TRANSACTION_CONTROL):
+        return LEGACY_TRANSACTION_CONTROL
+    if (is_on := switch(value)) is None:
+        raise ValueError(
+            f"autocommit must be True, False or LEGACY_TRANSACTION_CONTROL, not {value!r}"
+        )
+    return is_on
+
+
+def _transactions(value: str) -> str:
+    if value not in ("serializable", "sqlite3"):
+        raise ValueError(f"transactions must be 'serializable' or 'sqlite3', not {value!r}")
+    return value
+
+
 def _foreign_keys(value: Any) -> bool | None:
     if value is not None and switch(value) is None:
         raise ValueError(f"foreign_keys must be true or false, not {value!r}")
@@ -71,7 +93,11 @@ class Options:
     """See ``connect``."""
 
     name: str | None = None
+    transactions: str = attrs.field(default="serializable", converter=_transactions)
     isolation_level: str | None = attrs.field(default="DEFERRED", converter=checked_level)
+    autocommit: bool | int = attrs.field(
+        default=LEGACY_TRANSACTION_CONTROL, converter=checked_autocommit
+    )
     timeout: float = attrs.field(default=30.0, converter=float, validator=attrs.validators.ge(0))
     lease_s: float = attrs.field(
         default=10.0,
@@ -108,6 +134,8 @@ def resolve(target: Any, keywords: Keywords, user: object) -> tuple[Database, Op
                 for name, value in given.items()
                 if value is not None or name == "isolation_level"
             }
+        if given.get("transactions") == "sqlite3":
+            given.setdefault("isolation_level", "")  # the name of DEFERRED in ``sqlite3``
         options = Options(**{name: given[name] for name in given.keys() - _WITHOUT_EFFECT})
         if isinstance(target, list | tuple):
             target = _CLIENTS.get(target, options, user)
@@ -119,14 +147,20 @@ def resolve(target: Any, keywords: Keywords, user: object) -> tuple[Database, Op
     return proxy(target, Database, options.name, timeout_s=options.call_timeout_s), options
 
 
-def _parse_url(url: str) -> tuple[list[str], dict[str, Any]]:
-    url, _, parameters = url.partition("?")
-    options: dict[str, Any] = dict(parse_qsl(parameters, keep_blank_values=True))
+def url_options(query: str) -> dict[str, Any]:
+    """Return the keywords of ``connect`` in the part of a URL after its question mark."""
+    options: dict[str, Any] = dict(parse_qsl(query, keep_blank_values=True))
     if unknown := options.keys() - Keywords.__annotations__.keys():
         known = ", ".join(Keywords.__annotations__)
         raise ValueError(f"the URL has the option {min(unknown)!r}; the options are {known}")
     if options.get("isolation_level", "").lower() in ("none", "autocommit"):
         options["isolation_level"] = None
+    return options
+
+
+def _parse_url(url: str) -> tuple[list[str], dict[str, Any]]:
+    url, _, query = url.partition("?")
+    options = url_options(query)
     if url.count("://") > 1:
         return url.split(","), options
     scheme, _, rest = url.rpartition("://")

@@ -10,15 +10,18 @@ from typing import Any, Final
 from statemachines.sqlite.dbapi.calls import Call, Steps
 from statemachines.sqlite.dbapi.errors import statement_error
 from statemachines.sqlite.dbapi.lease import Lease
-from statemachines.sqlite.dbapi.options import Options, switch
+from statemachines.sqlite.dbapi.options import LEGACY_TRANSACTION_CONTROL, Options, switch
 from statemachines.sqlite.dbapi.statements import Parsed, parse
 from statemachines.sqlite.dbapi.transaction import Transaction
 from statemachines.sqlite.dbapi.values import adapted, checked_sql
+from statemachines.sqlite.parameters import by_name, has_names, only_used
 from statemachines.sqlite.rules import RESERVED, RESERVED_PREFIX
-from statemachines.sqlite.syntax import quoted, statements_of
+from statemachines.sqlite.syntax import first_word, quoted, statements_of
 from statemachines.sqlite.transactions import Answer
 
 _NO_RESULT: Final[Answer] = {"rows": [], "rowcount": -1}
+_DML: Final = ("insert", "update", "delete", "replace")
+"""``sqlite3`` begins a transaction before a statement whose first word is one of these."""
 _SAVEPOINT_SQL: Final = {
     "savepoint": "SAVEPOINT",
     "release": "RELEASE",
@@ -32,10 +35,30 @@ class Session:
     def __init__(self, options: Options) -> None:
         self.options = options
         self.isolation_level = options.isolation_level
+        self.autocommit = options.autocommit
         self.foreign_keys = options.foreign_keys
         self.transaction: Transaction | None = None
         self.is_closed = False
         self._lease = Lease(options)
+        self._follows_sqlite3 = options.transactions == "sqlite3"
+
+    @property
+    def ticket(self) -> str | None:
+        """The connection's place in the queue of writers."""
+        return self._lease.ticket
+
+    @property
+    def commits_each_statement(self) -> bool:
+        """Whether only BEGIN and SAVEPOINT begin a transaction."""
+        if self.autocommit == LEGACY_TRANSACTION_CONTROL:
+            return self.isolation_level is None
+        return bool(self.autocommit)
+
+    @property
+    def _begins_at_any_statement(self) -> bool:
+        if self._follows_sqlite3:
+            return self.autocommit is False
+        return not self.commits_each_statement
 
     def check_open(self) -> None:
         if self.is_closed:
@@ -43,20 +66,30 @@ class Session:
 
     def execute(self, sql: str, parameters: Any) -> Steps[Answer]:
         sql = checked_sql(sql)
-        return self._execute(parse(sql), [sql, adapted(parameters), False])
+        values: Any = adapted(only_used(sql, parameters))
+        if has_names(sql):
+            sql, (values,) = by_name(sql, [values])
+        return self._execute(parse(sql), [sql, values, False])
 
     def executemany(self, sql: str, parameters: Iterable[Any]) -> Steps[Answer]:
+        """Take all parameters before the first step, because their iterator may run statements."""
         if parse(sql := checked_sql(sql)).kind != "write":
             raise sqlite3.ProgrammingError("executemany() can only execute DML statements.")
-        return self._execute(Parsed("write"), [sql, list(map(adapted, parameters)), True])
+        rows: list[Any] = []
+        try:
+            for row in parameters:
+                rows.append(adapted(only_used(sql, row)))  # noqa: PERF401
+        except Exception as error:
+            if not rows or (self.transaction is None and not self._begins_before(sql)):
+                raise
+            return _then_raise(self._execute_rows(sql, rows), error)
+        return self._execute_rows(sql, rows)
 
     def executescript(self, script: str) -> Steps[Answer]:
-        for sql in statements_of(checked_sql(script)):
-            yield from self.execute(sql, ())
-        return _NO_RESULT
+        return self._execute_script(checked_sql(script))
 
     def commit(self) -> Steps[None]:
-        """Commit the transaction. It has ended afterwards, also after an error."""
+        """Commit the transaction. See ``Connection.commit`` for its state after an error."""
         self.check_open()
         transaction, self.transaction = self.transaction, None
         if transaction is None:
@@ -64,8 +97,12 @@ class Session:
         try:
             _check_usable(transaction)
             yield from transaction.commit()
-        except sqlite3.Error:
-            yield from transaction.close()
+        except sqlite3.Error as error:
+            code = getattr(error, "sqlite_errorcode", None)
+            if self._follows_sqlite3 and code == sqlite3.SQLITE_CONSTRAINT_FOREIGNKEY:
+                self.transaction = transaction  # the failed command has left the lease in place
+            else:
+                yield from transaction.close()
             raise
         yield from transaction.close()
 
@@ -74,6 +111,17 @@ class Session:
         transaction, self.transaction = self.transaction, None
         yield from self._lease.release() if transaction is None else transaction.close()
 
+    def end_block(self, *, has_raised: bool) -> Steps[None]:
+        """End the transaction at the end of a ``with`` statement."""
+        if has_raised:
+            yield from self.rollback()
+            return
+        try:
+            yield from self.commit()
+        except sqlite3.IntegrityError:
+            yield from self.rollback()
+            raise
+
     def close(self) -> Steps[None]:
         if not self.is_closed:
             try:
@@ -81,15 +129,42 @@ class Session:
             finally:
                 self.is_closed = True
 
-    def _execute(self, parsed: Parsed, statement: list[Any]) -> Steps[Answer]:
+    def release(self, reason: str) -> Steps[None]:
+        """Release the lease and the snapshot. A transaction that had the lease has then failed."""
+        if self.transaction is None:
+            return self._lease.release()
+        return self.transaction.release(reason)
+
+    def _begins_before(self, sql: str) -> bool:
+        """Return whether a read or write outside a transaction begins one."""
+        if self.commits_each_statement:
+            return False
+        return self._begins_at_any_statement or first_word(sql) in _DML
+
+    def _execute_rows(self, sql: str, rows: Iterable[Any]) -> Steps[Answer]:
+        if has_names(sql):
+            sql, rows = by_name(sql, rows)
+        return self._execute(Parsed("write"), [sql, list(rows), True])
+
+    def _execute_script(self, script: str) -> Steps[Answer]:
+        self.check_open()
+        if self._follows_sqlite3 and self.autocommit == LEGACY_TRANSACTION_CONTROL:
+            yield from self.commit()
+        for sql in statements_of(script):
+            statement = [sql, [], False]
+            yield from self._execute(parse(sql), statement, may_begin=self._begins_at_any_statement)
+        return _NO_RESULT
+
+    def _execute(
+        self, parsed: Parsed, statement: list[Any], *, may_begin: bool = True
+    ) -> Steps[Answer]:
         self.check_open()
         kind, answer = parsed.kind, _NO_RESULT
         if kind in ("read", "write"):
-            if self.transaction is None and self.isolation_level is not None:
-                yield from self._begin(self.isolation_level)
             if self.transaction is not None:
-                _check_usable(self.transaction)
-                answer = yield from self.transaction.execute(statement, is_write=kind == "write")
+                answer = yield from self._execute_in(self.transaction, statement, kind)
+            elif may_begin and self._begins_before(statement[0]):
+                answer = yield from self._begin_with(statement, kind)
             elif kind == "read":
                 answer = yield Call("read_once", (statement, self._wants_types))
             else:
@@ -99,7 +174,7 @@ class Session:
         elif kind in _SAVEPOINT_SQL:
             yield from self._savepoint(parsed)
         elif kind in ("commit", "rollback"):
-            if self.transaction is None and self.isolation_level is None:
+            if self.transaction is None and not self._begins_at_any_statement:
                 raise sqlite3.OperationalError(f"cannot {kind} - no transaction is active")
             yield from self.commit() if kind == "commit" else self.rollback()
         elif self.transaction is not None:
@@ -124,6 +199,29 @@ class Session:
             yield from transaction.lock()
         self.transaction = transaction
         return transaction
+
+    def _begin_with(self, statement: list[Any], kind: str) -> Steps[Answer]:
+        """Run the first statement. ``sqlite3`` begins no transaction if it cannot compile that."""
+        transaction = yield from self._begin(self.isolation_level or "")
+        answer = yield from self._execute_in(transaction, statement, kind)
+        error = answer.get("error")
+        if error and not self._begins_at_any_statement and error[0] != "IntegrityError":
+            explain = [f"EXPLAIN {statement[0]}", [], False]
+            compiled = yield from transaction.execute(explain, is_write=False)
+            if "error" in compiled and "number of bindings" not in compiled["error"][1]:
+                yield from self.rollback()
+        return answer
+
+    def _execute_in(
+        self, transaction: Transaction, statement: list[Any], kind: str
+    ) -> Steps[Answer]:
+        _check_usable(transaction)
+        try:
+            return (yield from transaction.execute(statement, is_write=kind == "write"))
+        except sqlite3.IntegrityError:  # SQLite has rolled back, as for INSERT OR ROLLBACK
+            if self._follows_sqlite3:
+                self.transaction = None
+            raise
 
     def _autocommit(self, statement: list[Any]) -> Steps[Answer]:
         """Run a write as one command. It takes a lease only if it has to wait."""
@@ -158,12 +256,16 @@ class Session:
         if name.startswith(RESERVED_PREFIX):
             raise sqlite3.NotSupportedError(RESERVED)
         if transaction is None and kind == "savepoint":
-            transaction = yield from self._begin(self.isolation_level or "")
-            transaction.ends_with_savepoint = self.isolation_level is None
+            is_outermost = not self._begins_at_any_statement
+            transaction = yield from self._begin("" if is_outermost else self.isolation_level or "")
+            transaction.ends_with_savepoint = is_outermost
         if transaction is None or (kind != "savepoint" and name not in transaction.savepoints):
             raise sqlite3.OperationalError(f"no such savepoint: {name}")
         _check_usable(transaction)
         names = transaction.savepoints
+        if kind == "release" and transaction.ends_with_savepoint and name not in names[1:]:
+            yield from self.commit()  # if the transaction survives an error, so do its savepoints
+            return
         if kind == "savepoint":
             names.append(name)
         else:
@@ -172,8 +274,14 @@ class Session:
             if kind == "release":
                 names.pop()
         transaction.add_savepoint_statement(f"{_SAVEPOINT_SQL[kind]} {quoted(name)}")
-        if transaction.ends_with_savepoint and not names:
-            yield from self.commit()
+
+
+def _then_raise(steps: Steps[Answer], error: Exception) -> Steps[Answer]:
+    yield from steps
+    try:
+        raise error
+    finally:
+        del error  # a cycle would keep a dropped connection, and its lease
 
 
 def _check_usable(transaction: Transaction) -> None:

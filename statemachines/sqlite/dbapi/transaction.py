@@ -27,6 +27,17 @@ def _conflict(reason: str) -> SerializationFailure:
     return SerializationFailure(f"could not serialize access: {reason}; run it again")
 
 
+def _has_lost_its_rows(statement: list[Any], answer: Answer) -> bool:
+    """Return whether the error of a write with RETURNING is not SQLite's, such as too many rows.
+
+    SQLite has then made the changes, and a member keeps them until release 0.4 is active.
+    """
+    sql, _, is_many = statement[:3]
+    if is_many or "error" not in answer:
+        return False
+    return not answer["error"][2] and "returning" in sql.lower()
+
+
 class Transaction:
     """Keeps the statements, so that any member can continue the transaction.
 
@@ -75,6 +86,9 @@ class Transaction:
             yield from self.close()
             raise
         self.failure, self._time_ms = None, answer["time_ms"]
+        if is_write and _has_lost_its_rows(statement, answer):
+            self._sent = 0  # the member begins anew, without this statement
+            return answer
         if is_write:
             self._writes.append([*statement, "error" in answer])
             self._has_written = True
@@ -96,6 +110,12 @@ class Transaction:
         if snapshot is not None:
             with contextlib.suppress(sqlite3.Error):
                 yield Call("end_read", (snapshot,), is_local=True, timeout_s=CALL_TIMEOUT_S_MIN)
+
+    def release(self, reason: str) -> Steps[None]:
+        """Like ``close``, for a transaction that stays open. Without the lease it can continue."""
+        if self._has_lease and self.failure is None:
+            self.failure = sqlite3.OperationalError(reason)
+        return self.close()
 
     def _read(self, statement: list[Any]) -> Steps[Answer]:
         answer: Answer = {"status": "unknown"}

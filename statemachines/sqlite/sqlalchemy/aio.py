@@ -6,6 +6,7 @@ suspend the greenlet while the driver's asyncio connection waits.
 
 from __future__ import annotations
 
+import inspect
 import itertools
 from collections import deque
 from typing import Any
@@ -54,22 +55,21 @@ class _Cursor:
 
 
 class _Connection(AdaptedConnection):
+    """Has the attributes of the driver's connection, and waits for its coroutines."""
+
     _connection: Any
 
     def __init__(self, connection: dbapi.AsyncConnection) -> None:
-        self._connection = connection
+        super().__setattr__("_connection", connection)
 
-    @property
-    def in_transaction(self) -> bool:
-        return bool(self._connection.in_transaction)
+    def __getattr__(self, name: str) -> Any:
+        attribute = getattr(self._connection, name)
+        if inspect.iscoroutinefunction(attribute):
+            return lambda *arguments, **options: await_only(attribute(*arguments, **options))
+        return attribute
 
-    @property
-    def isolation_level(self) -> Any:
-        return self._connection.isolation_level
-
-    @isolation_level.setter
-    def isolation_level(self, level: str | None) -> None:
-        self._connection.isolation_level = level
+    def __setattr__(self, name: str, value: Any) -> None:
+        setattr(self._connection, name, value)
 
     def cursor(self) -> _Cursor:
         return _Cursor(self._connection.cursor())
@@ -78,15 +78,6 @@ class _Connection(AdaptedConnection):
         cursor = self.cursor()
         cursor.execute(sql, parameters)
         return cursor
-
-    def commit(self) -> None:
-        await_only(self._connection.commit())
-
-    def rollback(self) -> None:
-        await_only(self._connection.rollback())
-
-    def close(self) -> None:
-        await_only(self._connection.close())
 
 
 class _ExecutionContext(SQLiteExecutionContext):

@@ -22,6 +22,7 @@ from statemachines.sqlite import dbapi
 _SUSPENDED: Final = "raftyard_foreign_keys_suspended"
 _WROTE: Final = "raftyard_wrote"
 _READ: Final = re.compile(r"\s*(SELECT|PRAGMA)\b", re.IGNORECASE)
+_WRITE_WITHOUT_BEGIN: Final = re.compile(r"\s*(CREATE|ALTER|DROP|WITH)\b", re.IGNORECASE)
 
 
 def register(dialect: Dialect) -> None:
@@ -59,6 +60,16 @@ def _suspend_foreign_keys(connection: Connection) -> None:
     connection.info[_SUSPENDED] = True
     event.listen(connection, "after_cursor_execute", _note_write)
     event.listen(connection, "commit", _check_foreign_keys)
+
+
+def _begin_before_schema_change(
+    connection: Connection, cursor: Any, statement: str, *_: Any
+) -> None:
+    """With ``transactions=sqlite3`` the driver would commit these statements one by one."""
+    driver: Any = connection.connection.dbapi_connection
+    is_outside = not (driver.in_transaction or connection.dialect.detect_autocommit_setting(driver))
+    if is_outside and _WRITE_WITHOUT_BEGIN.match(statement):
+        driver.execute("BEGIN IMMEDIATE")
 
 
 def _note_write(connection: Connection, cursor: Any, statement: str, *_: Any) -> None:
@@ -101,6 +112,7 @@ class _ReplicatedImpl(SQLiteImpl):
         super().__init__(dialect, connection, as_sql, transactional_ddl, *arguments, **options)
         if self._replicated and not as_sql and connection is not None:
             _suspend_foreign_keys(connection)
+            event.listen(connection, "before_cursor_execute", _begin_before_schema_change)
 
     def emit_begin(self) -> None:
         if self._replicated:

@@ -11,9 +11,19 @@ from sqlalchemy.dialects.sqlite.base import SQLiteDialect
 from sqlalchemy.engine import Dialect
 
 from statemachines.sqlite import dbapi
+from statemachines.sqlite.dbapi.options import url_options
 
-_DRIVER_LEVELS: Final = {"SERIALIZABLE": "DEFERRED", "IMMEDIATE": "IMMEDIATE", "AUTOCOMMIT": None}
-"""The driver's ``isolation_level`` for each of the dialect's."""
+_LEVELS: Final = {
+    "SERIALIZABLE": ("DEFERRED", dbapi.LEGACY_TRANSACTION_CONTROL),
+    "READ UNCOMMITTED": ("DEFERRED", dbapi.LEGACY_TRANSACTION_CONTROL),
+    "IMMEDIATE": ("IMMEDIATE", False),
+    "AUTOCOMMIT": (None, dbapi.LEGACY_TRANSACTION_CONTROL),
+}
+"""The driver's ``isolation_level`` and ``autocommit`` for each level of the dialect.
+
+"IMMEDIATE" takes the lease before the first read in both of the driver's modes. SQLite applies
+"READ UNCOMMITTED" only to connections that share a cache.
+"""
 
 
 class RaftyardDialect(SQLiteDialect):
@@ -62,9 +72,12 @@ class RaftyardDialect(SQLiteDialect):
         if url.host:
             host = f"[{url.host}]" if ":" in url.host else url.host
             endpoints.insert(0, f"{host}:{url.port or 2379}")
-        options: dict[str, Any] = {}
+        try:
+            options = url_options(urlencode(query, doseq=True))
+        except ValueError as error:
+            raise exc.ArgumentError(str(error)) from None
         if endpoints:
-            options["target"] = f"raftyard://{','.join(endpoints)}?{urlencode(query, doseq=True)}"
+            options["target"] = f"raftyard://{','.join(endpoints)}"
         if url.database:
             options["name"] = url.database
         if url.password:
@@ -82,6 +95,14 @@ class RaftyardDialect(SQLiteDialect):
     def _connect(self, **options: Any) -> Any:
         return dbapi.connect(**options)
 
+    def do_commit(self, dbapi_connection: Any) -> None:
+        """End the transaction also after an error, as SQLAlchemy assumes."""
+        try:
+            dbapi_connection.commit()
+        except dbapi.IntegrityError:
+            dbapi_connection.rollback()
+            raise
+
     def do_ping(self, dbapi_connection: Any) -> bool:
         """A connection finds another member by itself, so a new connection would be no better."""
         return True
@@ -98,17 +119,31 @@ class RaftyardDialect(SQLiteDialect):
         return tuple(map(int, version.split(".")))
 
     def get_isolation_level_values(self, dbapi_connection: Any) -> list[Any]:
-        return list(_DRIVER_LEVELS)
+        return list(_LEVELS)
 
     def get_isolation_level(self, dbapi_connection: Any) -> Any:
         waits = dbapi_connection.isolation_level in ("IMMEDIATE", "EXCLUSIVE")
         return "IMMEDIATE" if waits else "SERIALIZABLE"
 
     def set_isolation_level(self, dbapi_connection: Any, level: str) -> None:
-        dbapi_connection.isolation_level = _DRIVER_LEVELS[level]
+        dbapi_connection.isolation_level, dbapi_connection.autocommit = _LEVELS[level]
+
+    def reset_isolation_level(self, dbapi_conn: Any) -> None:
+        """Return to the engine's level, or else to the options with which the driver connected."""
+        if self._on_connect_isolation_level is not None:
+            super().reset_isolation_level(dbapi_conn)
+        else:
+            dbapi_conn.isolation_level, dbapi_conn.autocommit = self._connected_with
+
+    def initialize(self, connection: Connection) -> None:
+        driver: Any = connection.connection.dbapi_connection
+        self._connected_with = driver.isolation_level, driver.autocommit
+        super().initialize(connection)
 
     def detect_autocommit_setting(self, dbapi_conn: Any) -> bool:
-        return dbapi_conn.isolation_level is None
+        if dbapi_conn.autocommit == dbapi.LEGACY_TRANSACTION_CONTROL:
+            return dbapi_conn.isolation_level is None
+        return bool(dbapi_conn.autocommit)
 
     def get_schema_names(self, connection: Connection, **options: Any) -> list[str]:
         return ["main"]
