@@ -83,10 +83,12 @@ class Connection:
 
     def close(self) -> None:
         """End the use of the database. This happens at the end of each call."""
-        self._session = None
+        session, self._session = self._session, None
         for reference in self._unfinished:
             if cursor := reference():
                 cursor.close()
+        if session is not None:
+            session.reset_settings()
 
     def _usable_session(self) -> Session:
         session = self._session
@@ -158,6 +160,7 @@ class Cursor:
         session = connection._usable_session()
         self._rows = Cursor._rows
         try:
+            sql = session.take_settings(sql)
             raw = session.execute(sql, parameters, many)
         except (sqlite3.Error, MemoryError) as error:
             session.fail(error)

@@ -5,32 +5,18 @@ from __future__ import annotations
 import sqlite3
 from typing import Final
 
+from consensus import context
+from statemachines.sqlite import pragmas
+
 RESERVED_PREFIX: Final = "_raftyard"
 """Raftyard's own tables begin with this. The names in your schema must not."""
 RESERVED: Final = f"names that begin with {RESERVED_PREFIX} are reserved"
 
-_SCHEMA_PRAGMAS: Final = frozenset(
-    {
-        "table_info",
-        "table_xinfo",
-        "index_list",
-        "index_info",
-        "index_xinfo",
-        "foreign_key_list",
-        "foreign_key_check",
-        "integrity_check",
-        "quick_check",
-    }
-)
-WRITABLE_PRAGMAS: Final = frozenset({"user_version", "application_id", "defer_foreign_keys"})
-# Full-text and R*Tree indexes read the last two.
-_READABLE_PRAGMAS: Final = WRITABLE_PRAGMAS | {
-    "foreign_keys",
-    "encoding",
-    "page_size",
-    "data_version",
+_READABLE_IN_COMMANDS: Final = pragmas.STORED | {
+    *("foreign_keys", "encoding"),
+    *("page_size", "data_version"),  # full-text and R*Tree indexes read them
 }
-_QUERY_PRAGMAS: Final = frozenset(
+_REPORTS_OF_0_3: Final = frozenset(
     {
         "page_count",
         "freelist_count",
@@ -40,7 +26,6 @@ _QUERY_PRAGMAS: Final = frozenset(
         "module_list",
     }
 )
-_PRAGMA_REMEDY: Final = ": the members configure their files themselves, so remove the statement"
 _LOCAL_TABLES: Final = ("dbstat", "sqlite_dbpage", "sqlite_stmt", "sqlite_memstat")
 _CREATIONS: Final = (
     *(sqlite3.SQLITE_CREATE_TABLE, sqlite3.SQLITE_CREATE_TEMP_TABLE, sqlite3.SQLITE_CREATE_VTABLE),
@@ -49,8 +34,48 @@ _CREATIONS: Final = (
 )
 
 
+def is_release_0_4_active() -> bool:
+    """Return whether logged statements follow the rules of release 0.4."""
+    try:
+        return context.release() >= (0, 4)
+    except RuntimeError:  # no call is running, as during an import
+        return True
+
+
+def pragma_refusal(name: str, value: str | None, *, is_logged: bool) -> str:
+    """Return why a pragma that has an effect is refused, or "". The name must be in lower case."""
+    if name in pragmas.SCHEMA_REPORTS or (is_logged and name in pragmas.STORED):
+        return ""
+    if name not in pragmas.KNOWN:
+        return f"PRAGMA {name} is not allowed, because it is unknown: check its spelling"
+    if value is None or name == "table_list":
+        if is_logged and name not in _READABLE_IN_COMMANDS:
+            return f"PRAGMA {name} is not allowed in a command: it differs between members"
+        return ""
+    if name in pragmas.STORED:
+        return f"this use of PRAGMA {name} is not allowed in a query"
+    if name in pragmas.SETTINGS or name in pragmas.DRIVER_SETTINGS:
+        return (
+            f"changing PRAGMA {name} is not allowed here: it is a setting of a connection of "
+            "statemachines.sqlite.dbapi, where it must be a statement of its own"
+        )
+    return f"changing PRAGMA {name} is not allowed: it would endanger the replicas"
+
+
+def pragma_refusal_of_0_3(name: str, value: str | None) -> str:
+    """Like ``pragma_refusal``, in a command before the activation. The texts must not change."""
+    if name in pragmas.SCHEMA_REPORTS or name in pragmas.STORED:
+        return ""
+    if name in _READABLE_IN_COMMANDS and not value:
+        return ""
+    refused = f"this use of PRAGMA {name} is not allowed in a command"
+    if name in _REPORTS_OF_0_3 and not value:
+        return f"{refused}: use it in a query"
+    return f"{refused}: the members configure their files themselves, so remove the statement"
+
+
 def refusal(action: int, first: str, second: str, database: str | None, *, writes: bool) -> str:
-    """Return why an action is refused, or "". The names must be in lower case."""
+    """Return why an action other than PRAGMA is refused, or "". The names must be in lower case."""
     if action == sqlite3.SQLITE_TRANSACTION:
         return (
             f"{first.upper()} is not allowed: each call is one transaction; raise an "
@@ -58,20 +83,6 @@ def refusal(action: int, first: str, second: str, database: str | None, *, write
         )
     if action in (sqlite3.SQLITE_ATTACH, sqlite3.SQLITE_DETACH):
         return "ATTACH and DETACH are not allowed: other databases are not replicated"
-    if action == sqlite3.SQLITE_PRAGMA:
-        readable = first in _READABLE_PRAGMAS or (not writes and first in _QUERY_PRAGMAS)
-        if (
-            first in _SCHEMA_PRAGMAS
-            or (readable and not second)
-            or (writes and first in WRITABLE_PRAGMAS)
-        ):
-            return ""
-        if first in _QUERY_PRAGMAS and not second:
-            return f"this use of PRAGMA {first} is not allowed in a command: use it in a query"
-        return (
-            f"this use of PRAGMA {first} is not allowed in a {'command' if writes else 'query'}"
-            + ("" if first in WRITABLE_PRAGMAS else _PRAGMA_REMEDY)
-        )
     if action in _CREATIONS and database == "temp":
         return "temporary objects are not allowed: they are not replicated; use an ordinary table"
     if action == sqlite3.SQLITE_DROP_TEMP_TRIGGER:

@@ -14,6 +14,7 @@ from typing import Any, ClassVar, Final, NoReturn
 
 from consensus import context
 from consensus.errors import ReadFailed
+from statemachines.sqlite import pragmas, rules
 from statemachines.sqlite.definitions import Define, Functions
 from statemachines.sqlite.errors import (
     code_of,
@@ -23,8 +24,8 @@ from statemachines.sqlite.errors import (
     suggests_damage,
 )
 from statemachines.sqlite.functions import TimeFunctions, refuse_unsafe_functions
-from statemachines.sqlite.rules import RESERVED_PREFIX, refusal
-from statemachines.sqlite.syntax import as_view
+from statemachines.sqlite.rules import RESERVED_PREFIX
+from statemachines.sqlite.syntax import as_view, words_of
 
 ROW_BYTES_MAX: Final = 64 * 1024 * 1024
 LIMITS: Final = {
@@ -43,6 +44,9 @@ _CHECK_TIME_SHARE: Final = 0.05
 _OWN: Final = f" /* {secrets.token_hex(8)} */"
 """Ends the package's own statements. A user's statement with the same text would come from the
 cache of compiled statements, without being authorized."""
+_UNLOGGED: Final = f"/* {secrets.token_hex(8)} */ "
+"""Begins the reads that the writer runs for an open transaction. More is allowed in them, so a
+command must not find them in the cache."""
 
 
 class SessionSettings:
@@ -93,13 +97,69 @@ class Session:
         self._is_own = self._has_error = False
         self._times: TimeFunctions | None = None
         self._types: dict[tuple[int, str], list[str] | None] = {}
-        self._raw = settings.connect(path, self._random)
+        self._is_logged = self.writes
+        self._connect()
+
+    def _connect(self) -> None:
+        self._former_settings: dict[str, int] = {}
+        self._chosen_settings: dict[str, bool] = {}
+        self.is_spoiled = False
+        """``PRAGMA case_sensitive_like`` has replaced SQLite's LIKE with a function that is not
+        allowed in indexes. That cannot be undone, so no other transaction may use the connection.
+        """
+        self._raw = self.settings.connect(self.path, self._random)
         for category, limit in LIMITS.items():
             self._raw.setlimit(category, limit)
+        self._set_logged(self._is_logged)
         self._raw.set_authorizer(self._authorize)
         refuse_unsafe_functions(self._raw, self._refuse)
         self.run("PRAGMA trusted_schema = ON")
-        self.run(f"PRAGMA foreign_keys = {settings.foreign_keys:d}")
+        self.run(f"PRAGMA foreign_keys = {self.settings.foreign_keys:d}")
+
+    def _set_logged(self, is_logged: bool) -> None:
+        """Say whether all members run the next statements, which must then not depend on one."""
+        self._is_logged, variables = is_logged, sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER
+        self._raw.setlimit(variables, LIMITS[variables] if is_logged else 2**31 - 1)
+
+    def take_settings(self, text: str) -> str:
+        """Apply the settings at the beginning of a text, and return the statement behind them."""
+        chosen: dict[str, bool] = {}
+        if isinstance(text, str) and text.startswith("PRAGMA") and self._has_rules_of_0_4():
+            chosen, text = pragmas.split_settings(text)
+        if "case_sensitive_like" in chosen and not self._depends_on_like(text):
+            del chosen["case_sensitive_like"]
+        if chosen != self._chosen_settings:
+            self.reset_settings()
+            self._chosen_settings = chosen
+            self.is_spoiled |= "case_sensitive_like" in chosen
+            for name, value in chosen.items():
+                self._former_settings[name] = sum(row[0] for row in self.run(f"PRAGMA {name}"))
+                self.run(f"PRAGMA {name} = {value:d}")
+        return text
+
+    def reset_settings(self) -> None:
+        """Undo ``take_settings``."""
+        for name, value in self._former_settings.items():
+            self.run(f"PRAGMA {name} = {value}")
+        self._former_settings, self._chosen_settings = {}, {}
+
+    def _depends_on_like(self, sql: str) -> bool:
+        """Return whether a statement may use LIKE; refuse it if stored values depend on LIKE."""
+        uses_like = "like" in words_of(sql)
+        for kind, name, definition in self.run(
+            "SELECT type, name, sql FROM sqlite_master WHERE instr(lower(sql), 'like')"
+        ):
+            if "like" in (words := set(words_of(definition))):
+                uses_like = True
+                if kind == "index" or (kind == "table" and "as" in words):
+                    self._refuse(
+                        f"PRAGMA case_sensitive_like is not allowed: the {kind} {name} stores "
+                        "results of LIKE, and would become wrong. Use GLOB instead"
+                    )
+        return uses_like
+
+    def _has_rules_of_0_4(self) -> bool:
+        return not self._is_logged or rules.is_release_0_4_active()
 
     def run(self, sql: str, parameters: Any = ()) -> list[Any]:
         """Run a statement of this package."""
@@ -115,6 +175,8 @@ class Session:
         if self._has_error:  # some versions raise it again for a cached statement that is empty
             self._has_error = False
             self.run("SELECT 1")
+        if self.writes and not self._is_logged:
+            sql = _UNLOGGED + sql
         return (self._raw.executemany if many else self._raw.execute)(sql, parameters)
 
     def explain(self, error: sqlite3.Error | MemoryError) -> Exception:
@@ -148,7 +210,7 @@ class Session:
         if key not in self._types:
             if len(self._types) >= _TYPES_MAX:
                 self._types.clear()
-            select = as_view(sql)
+            select = as_view(pragmas.split_settings(sql)[1])
             try:
                 types = None if select is None else self._view_types(select)
             except sqlite3.Error as error:
@@ -189,13 +251,29 @@ class Session:
     ) -> int:
         if self._is_own or action == sqlite3.SQLITE_FUNCTION:
             return sqlite3.SQLITE_OK
+        if action == sqlite3.SQLITE_PRAGMA:
+            return self._authorize_pragma((first or "").lower(), second)
         first, second = (first or "").lower(), (second or "").lower()
         if action == sqlite3.SQLITE_ANALYZE and first.startswith(RESERVED_PREFIX):
             return sqlite3.SQLITE_IGNORE
-        if reason := refusal(action, first, second, database, writes=self.writes):
+        if reason := rules.refusal(action, first, second, database, writes=self.writes):
             self._refusal = reason
             return sqlite3.SQLITE_DENY
         return sqlite3.SQLITE_OK
+
+    def _authorize_pragma(self, name: str, value: str | None) -> int:
+        if not self._has_rules_of_0_4():
+            reason = rules.pragma_refusal_of_0_3(name, value)
+        elif pragmas.has_no_effect(name, value) or self._keeps_foreign_keys(name, value):
+            return sqlite3.SQLITE_IGNORE
+        else:
+            reason = rules.pragma_refusal(name, value, is_logged=self._is_logged)
+        self._refusal = reason or self._refusal
+        return sqlite3.SQLITE_DENY if reason else sqlite3.SQLITE_OK
+
+    def _keeps_foreign_keys(self, name: str, value: str | None) -> bool:
+        is_assignment = name == "foreign_keys" and value is not None
+        return is_assignment and pragmas.is_on(value or "") == self.settings.foreign_keys
 
 
 class Reader(Session):

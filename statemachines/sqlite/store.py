@@ -154,7 +154,7 @@ class Store:
             reader.end()
         finally:
             self.note_failure(reader.failure)
-            if len(self._idle_readers) < _IDLE_READERS_MAX:
+            if len(self._idle_readers) < _IDLE_READERS_MAX and not reader.is_spoiled:
                 self._idle_readers.append(reader)
             else:
                 self._readers.remove(reader)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import sqlite3
 from collections.abc import Iterable
@@ -80,6 +81,9 @@ class Writer(Session):
         """Interrupts the statement of an open transaction; see ``Batches``."""
         self.schema_changes = 0
         """Counts the commits that may have changed the schema or the statistics."""
+        self._set_up()
+
+    def _set_up(self) -> None:
         try:
             self._times = replicate_functions(self._raw, self._refuse, self._now, self._random)
             self._raw.create_function(guards.READS_CLOCK, -1, reads_clock)
@@ -106,12 +110,15 @@ class Writer(Session):
         """
         return (
             self._commit_can_fail
+            or self.is_spoiled
             or self._foreign_keys != self.settings.foreign_keys
             or not self._raw.in_transaction
         )
 
     def begin(self, foreign_keys: bool | None = None) -> None:
         """Begin a transaction; ``foreign_keys`` overrides the machine's setting for it."""
+        if self.is_spoiled:
+            self._reconnect()
         foreign_keys = self.settings.foreign_keys if foreign_keys is None else foreign_keys
         if foreign_keys != self._foreign_keys:
             self.run(f"PRAGMA foreign_keys = {bool(foreign_keys):d}")
@@ -122,6 +129,13 @@ class Writer(Session):
             self._commit_can_fail = self._finds_deferred_work()
             self._schema_changed = False
             self._types.clear()
+
+    def _reconnect(self) -> None:
+        """Replace the connection. Closing it first would remove the write-ahead log."""
+        with contextlib.closing(self._raw), contextlib.closing(self._times):
+            self._connect()
+            self._foreign_keys = self.settings.foreign_keys
+            self._set_up()
 
     def store_batches(self, batches: Iterable[tuple[Position, bytes]], obsolete_index: int) -> None:
         """Write positions and outcomes into the transaction."""
@@ -156,6 +170,7 @@ class Writer(Session):
             seed: None for a statement that is not repeated.
         """
         self._time_ms, self._seed = time_ms, super()._random() if seed is None else seed
+        self._set_logged(seed is not None)
 
     def _now(self) -> datetime:
         if self._time_ms is None:
@@ -186,6 +201,7 @@ class Writer(Session):
 
     def begin_command(self) -> None:
         self.failure = self._time_ms = self._seed = None
+        self._set_logged(True)
         if self.is_interrupted:
             raise StorageError("the batch was interrupted")
         try:
@@ -288,7 +304,7 @@ class Writer(Session):
             return True
         return self.settings.foreign_keys and bool(
             self.run("PRAGMA defer_foreign_keys")[0][0]
-            or self.run("SELECT 1 FROM sqlite_master WHERE sql LIKE '%initially%deferred%'")
+            or self.run("SELECT 1 FROM sqlite_master WHERE lower(sql) LIKE '%initially%deferred%'")
         )
 
     def _reload_schema(self) -> None:

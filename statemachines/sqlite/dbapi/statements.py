@@ -8,7 +8,7 @@ import sqlite3
 from itertools import islice
 from typing import Final, Literal, NamedTuple
 
-from statemachines.sqlite.rules import WRITABLE_PRAGMAS
+from statemachines.sqlite.pragmas import STORED
 from statemachines.sqlite.syntax import is_vacuum, main_verb, unquoted, words_of
 
 Kind = Literal[
@@ -63,7 +63,7 @@ def _parse(sql: str) -> Parsed:
     if verb == "pragma":
         names = list(map(unquoted, words))
         is_set = "=" in words or "(" in words
-        return Parsed("write" if is_set and not WRITABLE_PRAGMAS.isdisjoint(names) else "read")
+        return Parsed("write" if is_set and not STORED.isdisjoint(names) else "read")
     return Parsed("write")
 
 

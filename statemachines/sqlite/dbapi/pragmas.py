@@ -1,0 +1,83 @@
+"""The pragmas that a connection answers or keeps; see ``statemachines.sqlite.pragmas``."""
+
+from __future__ import annotations
+
+import re
+import sqlite3
+from itertools import islice
+from typing import Any, Final
+
+from statemachines.sqlite import pragmas
+from statemachines.sqlite.dbapi.calls import Call, Steps
+from statemachines.sqlite.dbapi.errors import statement_error
+from statemachines.sqlite.syntax import unquoted, words_of
+from statemachines.sqlite.transactions import Answer
+
+_WORDS_MAX: Final = 12
+_PRAGMA: Final = re.compile(
+    r"pragma(?:\0[\"'`\[]?(?:main|temp)[\"'`\]]?\0\.)?\0(?P<name>[^\0;]+)"
+    r"(?:\0(?:=|(?P<opened>\())(?:\0(?P<sign>[-+]))?\0(?P<value>[^\0;]+)(?(opened)\0\)))?"
+)
+"""The words of a statement, joined by null characters."""
+_READ_ONLY: Final = {
+    "sqlite_errorcode": sqlite3.SQLITE_READONLY,
+    "sqlite_errorname": "SQLITE_READONLY",
+}
+
+
+def _result(**row: int) -> Answer:
+    columns = {"columns": list(row)} if row else {}
+    return {"rows": [tuple(row.values())] if row else [], "rowcount": -1, **columns}
+
+
+class Pragmas:
+    """The settings of one connection. None of its pragmas begins a transaction."""
+
+    def __init__(self) -> None:
+        self._changed: dict[str, bool] = {}
+        self._is_query_only = False
+
+    def answer(self, sql: str) -> Steps[Answer | None]:
+        """Return the result of a pragma, or None for a statement that runs like any other."""
+        if "pragma" not in sql.lower():
+            return None
+        words = list(islice(words_of(sql), _WORDS_MAX))
+        match = _PRAGMA.fullmatch("\0".join(words).strip("\0;"))
+        if match is None or len(words) == _WORDS_MAX:
+            return None
+        name, value = unquoted(match["name"]), None
+        if match["value"]:
+            value = (match["sign"] or "") + unquoted(match["value"])
+        if name == "query_only" or name in pragmas.SETTINGS:
+            return self._setting(name, value)
+        if name == "wal_checkpoint":
+            return _result(busy=0, log=0, checkpointed=0)
+        if name in pragmas.ECHOED_TUNING or (name in pragmas.TUNING and value is None):
+            report: Answer = yield Call("read_once", ([f"PRAGMA {name}", [], False], False))
+            return report
+        return _result() if pragmas.has_no_effect(name, value) else None
+
+    def applied(self, statement: list[Any]) -> list[Any]:
+        """Return a statement with the settings that differ from their defaults."""
+        if not (self._changed and statement[0]):
+            return statement
+        return [pragmas.with_settings(self._changed, statement[0]), *statement[1:]]
+
+    def check_writable(self) -> None:
+        """Raise the error of SQLite for a write after ``PRAGMA query_only = ON``."""
+        if self._is_query_only:
+            message = "attempt to write a readonly database"
+            raise statement_error("OperationalError", message, _READ_ONLY)
+
+    def _setting(self, name: str, value: str | None) -> Answer:
+        if value is None:
+            current = {**pragmas.SETTINGS, **self._changed, "query_only": self._is_query_only}
+            is_readable = name != "case_sensitive_like"
+            return _result(**{name: int(current[name])}) if is_readable else _result()
+        if name == "query_only":
+            self._is_query_only = pragmas.is_on(value)
+        elif pragmas.is_on(value) == pragmas.SETTINGS[name]:
+            self._changed.pop(name, None)
+        else:
+            self._changed[name] = pragmas.is_on(value)
+        return _result()
