@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import Iterator
 from typing import Any, Final
 
@@ -13,6 +14,12 @@ from statemachines.sqlite import dbapi
 
 TEST_APPLICATION_ID: Final = 0x52597465
 """The ``PRAGMA application_id`` of a database that tests may empty."""
+
+_NO_PARALLEL_TESTS: Final = (
+    'parallel tests cannot share the group at TEST["NAME"]: run them in one process, or remove '
+    'TEST["NAME"] to test in memory'
+)
+_WORKER_AFTER_PORT: Final = re.compile(r":[0-9]+_(\w+_)?gw[0-9]+$")
 
 
 def _drop_all(connection: dbapi.Connection) -> None:
@@ -37,6 +44,18 @@ class DatabaseCreation(creation.DatabaseCreation):
     def tests_in_memory(self) -> bool:
         return bool(self.is_in_memory_db(self._get_test_db_name()))
 
+    def _get_test_db_name(self) -> Any:
+        """Ignore the name that pytest-django derives from ``NAME`` for a worker or for tox."""
+        settings = self.connection.settings_dict
+        if str(settings["TEST"]["NAME"]).startswith(f"test_{settings['NAME']}_"):
+            settings["TEST"]["NAME"] = None
+        return super()._get_test_db_name()
+
+    def _clone_test_db(self, suffix: str, verbosity: int, keepdb: bool = False) -> None:
+        if not self.tests_in_memory():
+            raise CommandError(_NO_PARALLEL_TESTS)
+        super()._clone_test_db(suffix, verbosity, keepdb)
+
     @contextlib.contextmanager
     def _connect(self, url: str) -> Iterator[dbapi.Connection]:
         options: dict[str, Any] = {**self.connection.get_connection_params(), "target": url}
@@ -50,6 +69,8 @@ class DatabaseCreation(creation.DatabaseCreation):
         url: str = self._get_test_db_name()
         if self.tests_in_memory():
             return url
+        if _WORKER_AFTER_PORT.search(url):
+            raise CommandError(_NO_PARALLEL_TESTS)
         with self._connect(url) as connection:
             # Two URLs can name the same group, so comparing NAME with TEST["NAME"] is not enough.
             if connection.execute("PRAGMA application_id").fetchall() != [(TEST_APPLICATION_ID,)]:
@@ -65,7 +86,9 @@ class DatabaseCreation(creation.DatabaseCreation):
         return url
 
     def _destroy_test_db(self, test_database_name: str, verbosity: int) -> None:
-        if not self.is_in_memory_db(test_database_name):
+        if self.tests_in_memory():  # a spawned worker has read its copy from a file
+            super()._destroy_test_db(test_database_name, verbosity)
+        else:
             with self._connect(test_database_name) as connection:
                 _drop_all(connection)
                 connection.execute("PRAGMA application_id = 0")
