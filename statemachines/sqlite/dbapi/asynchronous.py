@@ -8,6 +8,7 @@ from typing import Any, Self, Unpack
 
 from statemachines.sqlite.connection import Parameters
 from statemachines.sqlite.dbapi.base import BaseConnection, BaseCursor
+from statemachines.sqlite.dbapi.functions import require_definition
 from statemachines.sqlite.dbapi.options import Keywords, checked_autocommit, checked_level
 
 
@@ -68,6 +69,19 @@ class AsyncConnection(BaseConnection):
     async def close(self) -> None:
         """See ``Connection.close``."""
         await self._calls.run_async(self._session.close())
+
+    async def create_function(self, name: str, *definition: Any, **options: Any) -> None:
+        """See ``Connection.create_function``."""
+        self._session.check_open()
+        await self._calls.run_async(require_definition("function", name))
+
+    create_aggregate = create_window_function = create_function
+    """Like ``create_function``."""
+
+    async def create_collation(self, name: str, callable: Any) -> None:
+        """See ``Connection.create_collation``."""
+        self._session.check_open()
+        await self._calls.run_async(require_definition("collation", name))
 
     def __await__(self) -> Generator[Any, None, Self]:
         return self.__aenter__().__await__()

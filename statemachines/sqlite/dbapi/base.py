@@ -6,7 +6,7 @@ import sqlite3
 import sys
 from collections import deque
 from collections.abc import Callable
-from typing import Any, NoReturn
+from typing import Any
 
 from statemachines.sqlite.dbapi.calls import Calls
 from statemachines.sqlite.dbapi.options import Keywords, resolve
@@ -65,16 +65,6 @@ class BaseConnection:
         if category not in LIMITS:
             raise sqlite3.NotSupportedError("this limit depends on how a member's SQLite was built")
         return LIMITS[category]
-
-    def create_function(self, *args: Any, **options: Any) -> NoReturn:
-        """Refuse to define a function or a collation, because the members run the statements."""
-        raise sqlite3.NotSupportedError(
-            "functions and collations run on the members: define them in a subclass of Database, "
-            "with define_functions()"
-        )
-
-    create_aggregate = create_window_function = create_collation = create_function
-    """Raise ``NotSupportedError``. Use ``define_functions`` in a subclass of ``Database``."""
 
 
 class BaseCursor:

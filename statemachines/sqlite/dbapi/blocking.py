@@ -7,6 +7,7 @@ from typing import Any, Self, Unpack
 
 from statemachines.sqlite.connection import Parameters
 from statemachines.sqlite.dbapi.base import BaseConnection, BaseCursor
+from statemachines.sqlite.dbapi.functions import require_definition
 from statemachines.sqlite.dbapi.options import Keywords, checked_autocommit, checked_level
 from statemachines.sqlite.dumps import dump
 
@@ -94,6 +95,23 @@ class Connection(BaseConnection):
     def close(self) -> None:
         """Roll the transaction back, and refuse further statements."""
         self._calls.run(self._session.close())
+
+    def create_function(self, name: str, *definition: Any, **options: Any) -> None:
+        """Confirm that the members define a function. Statements use the members' definition.
+
+        Raises:
+            NotSupportedError: the machine's ``define_functions`` does not define the name.
+        """
+        self._session.check_open()
+        self._calls.run(require_definition("function", name))
+
+    create_aggregate = create_window_function = create_function
+    """Like ``create_function``."""
+
+    def create_collation(self, name: str, callable: Any) -> None:
+        """Like ``create_function``, for a collation."""
+        self._session.check_open()
+        self._calls.run(require_definition("collation", name))
 
     def iterdump(self) -> Iterator[str]:
         """Yield the statements that create the database again. One transaction reads it."""

@@ -11,6 +11,7 @@ from statemachines.sqlite.dbapi.calls import Call, Steps
 from statemachines.sqlite.dbapi.errors import statement_error
 from statemachines.sqlite.dbapi.lease import Lease
 from statemachines.sqlite.dbapi.options import LEGACY_TRANSACTION_CONTROL, Options, switch
+from statemachines.sqlite.dbapi.pragmas import Pragmas
 from statemachines.sqlite.dbapi.statements import Parsed, parse
 from statemachines.sqlite.dbapi.transaction import Transaction
 from statemachines.sqlite.dbapi.values import adapted, checked_sql
@@ -40,6 +41,7 @@ class Session:
         self.transaction: Transaction | None = None
         self.is_closed = False
         self._lease = Lease(options)
+        self._pragmas = Pragmas()
         self._follows_sqlite3 = options.transactions == "sqlite3"
 
     @property
@@ -160,15 +162,20 @@ class Session:
     ) -> Steps[Answer]:
         self.check_open()
         kind, answer = parsed.kind, _NO_RESULT
+        if kind == "read" and (own := (yield from self._pragmas.answer(statement[0]))):
+            return own
+        if kind in ("write", "vacuum"):
+            self._pragmas.check_writable()
         if kind in ("read", "write"):
             if self.transaction is not None:
                 answer = yield from self._execute_in(self.transaction, statement, kind)
             elif may_begin and self._begins_before(statement[0]):
                 answer = yield from self._begin_with(statement, kind)
             elif kind == "read":
-                answer = yield Call("read_once", (statement, self._wants_types))
+                arguments = self._pragmas.applied(statement), self._wants_types
+                answer = yield Call("read_once", arguments)
             else:
-                answer = yield from self._autocommit(statement)
+                answer = yield from self._autocommit(self._pragmas.applied(statement))
         elif kind == "foreign_keys":
             answer = yield from self._foreign_keys(parsed.argument)
         elif kind in _SAVEPOINT_SQL:
@@ -216,6 +223,7 @@ class Session:
         self, transaction: Transaction, statement: list[Any], kind: str
     ) -> Steps[Answer]:
         _check_usable(transaction)
+        statement = self._pragmas.applied(statement)
         try:
             return (yield from transaction.execute(statement, is_write=kind == "write"))
         except sqlite3.IntegrityError:  # SQLite has rolled back, as for INSERT OR ROLLBACK

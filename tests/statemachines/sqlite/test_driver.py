@@ -378,8 +378,8 @@ def test_errors_name_a_wrong_machine_and_the_remedy_for_a_pragma(replica, connec
     for name in "Missing", "Counter":
         with pytest.raises(dbapi.OperationalError, match=f"a machine named '{name}'"):
             dbapi.connect(replica, name=name).execute("SELECT 1")
-    with pytest.raises(dbapi.NotSupportedError, match="remove the statement"):
-        connect().execute("PRAGMA journal_mode = WAL")
+    with pytest.raises(dbapi.NotSupportedError, match="check its spelling"):
+        connect().execute("PRAGMA jurnal_mode = WAL")
 
 
 def test_an_empty_statement_does_not_repeat_the_last_error(connect, table):

@@ -134,7 +134,7 @@ def test_a_command_cannot_reuse_a_report_that_a_transaction_has_compiled(replica
 def test_commands_keep_their_errors_until_the_activation(drive, monkeypatch):
     monkeypatch.setattr(rules.context, "release", lambda: (0, 3))
     statements = ["PRAGMA cache_size = 1", "PRAGMA recursive_triggers=1;CREATE TABLE t (a)"]
-    assert list(map(str, drive().batch(*statements))) == [
+    assert [error.message for error in drive().batch(*statements)] == [
         f"this use of PRAGMA {name} is not allowed in a command: the members configure their "
         "files themselves, so remove the statement"
         for name in ("cache_size", "recursive_triggers")

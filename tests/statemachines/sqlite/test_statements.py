@@ -86,8 +86,8 @@ def test_statements_that_leave_the_database_or_the_transaction_are_refused(drive
     for sql in [
         *("COMMIT", "END", "ROLLBACK", "BEGIN", "RELEASE _raftyard_command"),
         *(f"ATTACH '{tmp_path}/other' AS other", f"VACUUM INTO '{tmp_path}/other'"),
-        *("PRAGMA writable_schema = 1", "PRAGMA query_only = 0", "PRAGMA journal_mode = OFF"),
-        *("SELECT * FROM pragma_database_list", "SELECT load_extension('missing')"),
+        *("PRAGMA writable_schema = 1", "PRAGMA query_only = 0", "PRAGMA foreign_keys = 0"),
+        *("PRAGMA schema_version = 1", "SELECT load_extension('missing')"),
         *("CREATE TEMP TABLE x (a)", "CREATE TABLE temp.x (a)", "CREATE VIEW temp.x AS SELECT 1"),
         "CREATE TRIGGER temp.x AFTER INSERT ON t BEGIN SELECT 1; END",
         "CREATE TRIGGER x AFTER INSERT ON _raftyard_batches BEGIN SELECT 1; END",
