@@ -18,11 +18,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
+from datetime import time as datetime_time
 from random import Random
 from typing import Any
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 from consensus.machines import timers
+from consensus.machines.local_times import LocalTime
 from consensus.machines.running import (
     EPOCH,
     UNIT_TEST,
@@ -31,11 +34,14 @@ from consensus.machines.running import (
     running_call,
     running_command,
 )
+from consensus.machines.timer_keys import Key, enumerations_of, key_text
+from consensus.runtime.releases import RELEASE_0_4
 from consensus.types import Entry
 
 __all__ = [
     "cancel",
     "clock_ms",
+    "daily",
     "emit",
     "entry",
     "epoch_ms",
@@ -44,10 +50,12 @@ __all__ = [
     "random",
     "release",
     "schedule",
+    "schedule_unless_pending",
     "testing",
     "time",
     "uuid4",
     "version",
+    "weekly",
 ]
 
 
@@ -97,8 +105,8 @@ def schedule(
     *args: Any,
     at: datetime | None = None,
     after: timers.Duration | None = None,
-    every: timers.Duration | None = None,
-    key: timers.Key | None = None,
+    every: timers.Duration | LocalTime | None = None,
+    key: Key | None = None,
     **named: Any,
 ) -> None:
     """Call a command of this machine later, once and never early, unless this command raises.
@@ -112,6 +120,8 @@ def schedule(
         at: a date with a time zone, which ``now`` must reach.
         after: seconds or a ``timedelta``, which must elapse.
         every: repeat the call with this period, from ``at``, from ``after`` or after one period.
+            The period is elapsed time, so daylight saving time moves the local hour. A result of
+            ``daily`` or ``weekly`` keeps a local time instead.
         key: names the timer for ``cancel``. It replaces a pending timer with the same key.
 
     Raises:
@@ -119,12 +129,85 @@ def schedule(
         ValueError: the times contradict each other, or a periodic timer has no key.
     """
     running = _running_with_timers("context.schedule()")
+    timer = _new_timer(running, at, after, every, key, (method, args, named))
+    running.add(timers.change_text(*timer.stored_fields()))
+
+
+def schedule_unless_pending(
+    method: Callable[..., Any],
+    /,
+    *args: Any,
+    key: Key,
+    at: datetime | None = None,
+    after: timers.Duration | None = None,
+    every: timers.Duration | LocalTime | None = None,
+    **named: Any,
+) -> None:
+    """Like ``schedule``, but leave a pending timer with this key as it is.
+
+    A program can call this at each start without restarting the period::
+
+        context.schedule_unless_pending(self.clean_up, every=timedelta(hours=6), key="clean-up")
+    """
+    running = _running_with_timers("context.schedule_unless_pending()")
+    _require_activation(running, "context.schedule_unless_pending()")
+    if key is None:
+        raise ValueError("context.schedule_unless_pending() needs a key=")
+    timer = _new_timer(running, at, after, every, key, (method, args, named))
+    running.add(timers.change_text(*timer.stored_fields(), unless_pending=True))
+
+
+def daily(at: datetime_time, zone: ZoneInfo) -> LocalTime:
+    """Return a value for ``every=`` that keeps a local time through daylight saving time.
+
+    Example::
+
+        nine = context.daily(time(9), ZoneInfo("Europe/Berlin"))
+        context.schedule(self.open, every=nine, key="open")
+    """
+    return LocalTime.of(at, zone)
+
+
+def weekly(weekday: int, at: datetime_time, zone: ZoneInfo) -> LocalTime:
+    """Like ``daily``, for one day of each week: from ``calendar.MONDAY``, which is 0, to 6."""
+    if not isinstance(weekday, int) or not 0 <= weekday <= 6:
+        raise ValueError(f"the weekday is from 0 for Monday to 6 for Sunday, not {weekday!r}")
+    return LocalTime.of(at, zone, int(weekday))
+
+
+def cancel(key: Key) -> None:
+    """Cancel this machine's timer with that key, if it has one, unless the command raises."""
+    running = _running_with_timers("context.cancel()")
+    text, enumerations = key_text(key), _enumerations(running, key)
+    fields = [text] if enumerations is None else [text, enumerations]
+    running.add(timers.change_text(*fields))
+
+
+def _new_timer(
+    running: RunningCommand,
+    at: datetime | None,
+    after: timers.Duration | None,
+    every: timers.Duration | LocalTime | None,
+    key: Key | None,
+    call: tuple[Callable[..., Any], tuple[Any, ...], dict[str, Any]],
+) -> timers.Timer:
     if at is not None and after is not None:
         raise ValueError("a timer has either at= or after=")
-    every_ms = 0 if every is None else timers.duration_ms("every=", every)
+    local = ""
+    if isinstance(every, LocalTime):
+        _require_activation(running, "a timer at a local time")
+        if at is not None or after is not None:
+            raise ValueError(
+                "a timer at a local time begins at the next such time: omit at=, after="
+            )
+        local, every_ms = every.text, every.period_ms
+    else:
+        every_ms = 0 if every is None else timers.duration_ms("every=", every)
     if every is not None and (every_ms <= 0 or key is None):
         raise ValueError("a periodic timer needs a positive every=, and a key= to cancel it")
-    if at is not None:
+    if local:
+        due_ms = running.date_ms()
+    elif at is not None:
         due_ms = timers.date_ms(at)
     elif after is not None:
         due_ms = running.clock_ms() + timers.duration_ms("after=", after)
@@ -132,15 +215,29 @@ def schedule(
         due_ms = running.clock_ms() + every_ms
     else:
         raise ValueError("a timer needs at=, after= or every=")
-    call = running.encode_call(method, args, named)
-    name = "" if key is None else timers.key_text(key)
-    timer = timers.Timer(name, call, at is not None, due_ms, every_ms, first_ms=due_ms)
-    running.add(timers.change_text(*timer))
+    return timers.Timer(
+        call=running.encode_call(*call),
+        key="" if key is None else key_text(key),
+        is_date=bool(local) or at is not None,
+        due_ms=due_ms,
+        every_ms=every_ms,
+        first_ms=due_ms,
+        enumerations=_enumerations(running, "" if key is None else key),
+        local=local,
+    )
 
 
-def cancel(key: timers.Key) -> None:
-    """Cancel this machine's timer with that key, if it has one, unless the command raises."""
-    _running_with_timers("context.cancel()").add(timers.change_text(timers.key_text(key)))
+def _enumerations(running: RunningCommand, key: Key) -> str | None:
+    if running.time.release < RELEASE_0_4:
+        return None
+    return enumerations_of(key, type(running.machine)._raftyard_methods.codec.classes)
+
+
+def _require_activation(running: RunningCommand, user: str) -> None:
+    if running.time.release < RELEASE_0_4:
+        raise RuntimeError(
+            f"{user} needs Raftyard 0.4 on all members. Upgrade and start them, then call again"
+        )
 
 
 def _running_with_timers(user: str) -> RunningCommand:

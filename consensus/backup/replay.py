@@ -167,6 +167,7 @@ class Replay(Generic[M]):
             elif index is None:
                 index = base.position.index if base else history.commit_index
             self._describer = Describer(history)
+            self._skip = frozenset(skip)
             self._describer.verdicts |= dict.fromkeys(skip, _SKIPPED)
             if outside := [each for each in skip if not history.entry(each)]:
                 raise ConfigError(f"index {outside[0]} cannot be skipped: it is not in the log")
@@ -283,10 +284,10 @@ class Replay(Generic[M]):
         """Return the next command without applying it; None at the end of the log."""
         entry = self._history.entry(self.index + 1) if self.index < self.last_index else None
         command = entry and self._describer.describe(entry)
-        if command and command.kind == "timer":  # only the state has its method and arguments
-            machine, number = command.arguments["machine"], command.arguments["timer"]
-            if call := describe_call(self._node.timer_call(machine, number)):
-                return attrs.evolve(command, machine=machine, **call)
+        if entry and command and command.kind == "timer":  # only the state has its call
+            schedule = self._node.group.machine.schedule
+            if call := describe_call(schedule.call_of(command.arguments, entry.clock_ms)):
+                return attrs.evolve(command, machine=command.arguments["machine"], **call)
         return command
 
     def step(self) -> LoggedCommand | None:
@@ -330,6 +331,13 @@ class Replay(Generic[M]):
 
     def _apply(self, entries: list[Entry]) -> None:
         results = self._run(self._node.apply_entries(entries))
+        for index in self._node.group.machine.schedule.missed_runs if self._skip else ():
+            if index > min(self._skip) and index not in self._skip:
+                raise ConfigError(
+                    f"the entry {index} finds no timer: it names a number, as release 0.3.0 does, "
+                    "and skipping has changed the numbers. Correct the state with a further "
+                    f"command instead, or also skip {index} to continue without that run"
+                )
         self.result = results[-1]
         if type(self.result) is EncodedResult:
             with contextlib.suppress(ValueError):

@@ -127,13 +127,6 @@ class ReplayNode(Node):
                 f"or skip the command (--skip {index})"
             )
 
-    def timer_call(self, machine: str, number: int) -> bytes:
-        """Return the call of a pending timer; b"" if there is no such timer."""
-        schedule = self.group.machine.schedule
-        timers = schedule.timers.get(schedule.current_name(machine))
-        timer = timers.pending.get(number) if timers else None
-        return timer.call.encode() if timer else b""
-
     def forget_verdicts(self) -> None:
         """Apply the following entries whatever the group has decided about their indexes."""
         self._resolver.marked.clear()

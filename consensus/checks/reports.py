@@ -45,6 +45,8 @@ class MemberReport(TypedDict):
     """The attributes of each machine that only a snapshot has, as after a rollback."""
     skipped: NotRequired[list[str]]
     """The member's ``skip_calls``. Release 0.2.0 does not report them."""
+    timers: NotRequired[list[tuple[int, dict[str, int]]]]
+    """The latest indexes, with a hash of the pending timers of each command."""
 
 
 class ReportTable:
@@ -78,7 +80,8 @@ class ReportTable:
 
     def file_text(self, **more: float) -> str:
         reports = {
-            name: {**report, "hashes": [], "trace": []} for name, report in self._reports().items()
+            name: {**report, "hashes": [], "trace": [], "timers": []}
+            for name, report in self._reports().items()
         }
         return json.dumps(
             {"format": 1, "upgraded": True, "reports": reports, "original": self.original, **more}

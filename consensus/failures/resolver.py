@@ -314,6 +314,11 @@ class Resolver:
             yield from self._store(self._notes.applied_max)
             self._wake()
 
+    def is_skipped(self, index: int) -> bool:
+        """Return whether an operator has skipped a command."""
+        verdict = self._verdict(index)
+        return verdict is not None and verdict.skips > 0
+
     def _awaits_verdict(self, index: int) -> bool:
         note = self._notes.by_index.get(index)
         return note is not None and note.voted and self._verdict(index) is None

@@ -37,7 +37,6 @@ from consensus.machines.results import load_result
 from consensus.machines.router import Router
 from consensus.machines.timers import CHANGE
 from consensus.machines.unknown_calls import UnknownCall
-from consensus.runtime.logs import get_logger
 from consensus.statemachine import (
     SLICE_S,
     GroupTime,
@@ -50,8 +49,6 @@ from consensus.statemachine import (
     run_steps,
 )
 from consensus.types import Entry, Position
-
-log = get_logger(__name__)
 
 PART_ENTRIES: Final = 1000
 """A longer batch is applied in parts, because routing it would take too long for one step."""
@@ -98,15 +95,13 @@ class GroupMachine(StateMachine):
             for name, each in router.adapters.items()
             if isinstance(each, MethodAdapter)
         }
-        self.records = CallRecords()
-        self.events = EventHistory()
+        self.records = CallRecords(router)
+        self.events = EventHistory(router)
         self.time = GroupTime()
         self.schedule = Schedule(router, self.time)
         self.due_changed = asyncio.Event()
         """Set when the time of the next timer or expiry may have changed."""
         self._expiring = sorted(name for name, each in router.adapters.items() if each.has_expiries)
-        self._periodic = 0, 0
-        """The index at which a periodic timer has run last, and the number of its next run."""
         self.applied_index = 0
         self._applied_ms = 0
         self._begun_index = 0
@@ -168,6 +163,7 @@ class GroupMachine(StateMachine):
         """Begin to hash the current state; skip this hash if the state cannot have changed."""
         if self.applied_index and self.was_used and self.is_consistent():
             self.was_used = False
+            self.schedule.freeze(self.applied_index)
             yield from self._hasher.begin_steps(self.applied_index, self._applied_ms)
         else:
             self._hasher.schedule()
@@ -191,7 +187,7 @@ class GroupMachine(StateMachine):
                 yield None
                 deadline_s = monotonic() + SLICE_S
             name, run = pending.pop()
-            if name == TIME and (timer := self._take_timer(run[0])):
+            if name == TIME and (timer := self.schedule.take(run[0])):
                 name, run = timer
                 runs.append(timer)
             if run[0].index in failures or run[0].index in self._resolver.marked:
@@ -248,27 +244,11 @@ class GroupMachine(StateMachine):
 
     def publish(self, name: str, index: int, texts: Sequence[str]) -> None:
         """Take the events and the changes of timers of the command at ``index``."""
-        events = []
-        for text in texts:
-            if text.startswith(CHANGE):
-                self.schedule.change(name, text)
-                self.due_changed.set()
-            else:
-                events.append(text)
-        if events:
+        if changes := [text for text in texts if text.startswith(CHANGE)]:
+            self.schedule.apply_changes(name, index, changes)
+            self.due_changed.set()
+        if events := [text for text in texts if not text.startswith(CHANGE)]:
             self.events.add(name, index, events, self.time.group_id)
-
-    def _take_timer(self, entry: Entry) -> Run | None:
-        """Return the call of the timer that an entry of ``$time`` runs, if it is still due."""
-        call = decode_call(entry.command)
-        name = self.schedule.current_name(call.arguments["machine"]) if call.method == "run" else ""
-        timers = self.schedule.timers.get(name)
-        timer = timers and timers.take(call.arguments["timer"], entry.clock_ms, self.time.offset_ms)
-        if not (timers and timer):
-            return None
-        if timer.every_ms:
-            self._periodic = entry.index, timers.changes
-        return name, [entry._replace(command=timer.call.encode())]
 
     def _change_time(self, entry: Entry) -> None:
         call = decode_call(entry.command)
@@ -308,10 +288,9 @@ class GroupMachine(StateMachine):
 
         settle = self._resolver.settle
         result = yield from settle(entry, failure, apply, effect_steps, is_stored=is_stored)
-        index, number = self._periodic
-        if index == entry.index and not (applied and applied[0] is result):
-            self.schedule.timers[name].remove(number)  # it would stop the group in each period
-            log.error("a periodic timer has ended with a failed or skipped command", index=index)
+        if not (applied and applied[0] is result):
+            is_skipped = self._resolver.is_skipped(entry.index)
+            self.schedule.command_failed(entry.index, is_skipped=is_skipped)
         self._router.used.update(self._router.adapters.keys() & {name})  # also if it has not run
         return result
 
@@ -326,8 +305,7 @@ class GroupMachine(StateMachine):
         hashes = (yield from self._hasher.memory_steps([name])).get(name)
         if hashes is None:
             return UNKNOWN_EFFECT
-        timers = self.schedule.timers.get(name)
-        state = sorted(hashes.items()), timers and timers.changes
+        state = sorted(hashes.items()), self.schedule.effect(name)
         return hashlib.sha256(repr(state).encode()).hexdigest()[:32]
 
     def _route(self, entries: Sequence[Entry]) -> tuple[list[Run], list[Any]]:
@@ -430,7 +408,7 @@ class GroupMachine(StateMachine):
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
         self._begun_index = position.index
-        records, events = CallRecords(), EventHistory()
+        records, events = CallRecords(self._router), EventHistory(self._router)
         schedule = Schedule(self._router, GroupTime())
         router, active = self._router, dict[str, int]()
 
@@ -462,7 +440,7 @@ class GroupMachine(StateMachine):
             versions.active = 1
         self._replay.cancel()
         self.schedule.replace(Schedule(self._router, GroupTime()))
-        self._replaced(CallRecords(), EventHistory(), Position())
+        self._replaced(CallRecords(self._router), EventHistory(self._router), Position())
 
     def _replaced(self, records: CallRecords, events: EventHistory, position: Position) -> None:
         self.records, self.events = records, events
@@ -471,7 +449,6 @@ class GroupMachine(StateMachine):
             self._replay.cancel()
         last = Entry(position.term, position.index, position.clock_ms, b"")
         self._applied_runs([(name, []) for name in self._router.adapters], last)
-        self._periodic = 0, 0
         self.due_changed.set()
         self._monitor.state_replaced()
         self._on_replaced()

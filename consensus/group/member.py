@@ -15,6 +15,7 @@ import attrs
 
 from consensus.checks.monitor import Monitor
 from consensus.checks.programs import is_current
+from consensus.checks.timers import TimerComparison
 from consensus.engine import Engine
 from consensus.errors import (
     ConfigError,
@@ -30,6 +31,7 @@ from consensus.group.admission import Admission
 from consensus.group.durable import MACHINES_DIRECTORY, DurableGroupMachine, machine_directory
 from consensus.group.events import Event, position_after
 from consensus.group.machine import GroupMachine, PlainGroupMachine
+from consensus.group.names import logged_name
 from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.durable import DurableAdapter
 from consensus.machines.large import LargeChecks, idle_timeout
@@ -182,6 +184,11 @@ class GroupMember:
         releases = (self._engine.peer_releases() or {}).items()
         return {name for name, each in releases if not is_at_least(each, NEWEST_FORMATS_RELEASE)}
 
+    def logged_name(self, name: str) -> str:
+        """Return the name by which all members know a machine, for entries of the framework."""
+        programs = self.monitor.exchange.table.programs().values()
+        return logged_name(self._router, programs, self._resolve(name))
+
     def _resolve(self, name: str) -> str:
         resolved = name or self._router.default()
         if resolved not in self._router.adapters:
@@ -308,6 +315,8 @@ class GroupMember:
         for adapter in self._running:
             adapter.is_running = True
         works = self.monitor.start(lambda: between_batches(self.machine.begin_hashing()))
+        if self.deduplicates:
+            works.append(TimerComparison(self.monitor, self.machine.schedule.take_frozen).run)
         if isinstance(self.machine, DurableGroupMachine):
             works.append(partial(self._write_checkpoints, between_batches))
         has_versions = any(each.declared > 1 for each in self._router.versions.values())

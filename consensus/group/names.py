@@ -6,6 +6,8 @@ in a set, everything that is stored under the former name belongs to the new nam
 
 from __future__ import annotations
 
+from collections.abc import Container, Iterable
+
 from consensus.machines.router import Router
 
 
@@ -23,3 +25,9 @@ def former_name(router: Router, name: str) -> str:
     """Return the name that a machine had as the only one; ``name`` if it cannot have been that."""
     former = router.adapters[name].default_name if name in router.adapters else name
     return former if current_name(router, former) == name else name
+
+
+def logged_name(router: Router, programs: Iterable[Container[str]], name: str) -> str:
+    """Return the name for a new entry: the former one while a member's program lacks the new."""
+    is_known = all(name in program for program in programs)
+    return name if is_known or name != router.unnamed else former_name(router, name)

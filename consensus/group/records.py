@@ -167,6 +167,10 @@ class CallRecords:
         """Return the encoded result of the command at ``index``, if it is kept."""
         return self._results.get(index) or None
 
+    def keyed_results(self) -> Iterator[str]:
+        """Yield the encoded results that are kept for calls with an idempotency key."""
+        return filter(None, (self._results.get(index) for index, _, _ in self._keys.values()))
+
     def _finish(self, caller: _CallerRecord, finished: int) -> None:
         indexes = caller.indexes
         few = finished - caller.finished <= len(indexes)

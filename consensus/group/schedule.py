@@ -2,7 +2,9 @@
 
 The leader changes it with calls of the machine ``$time``, which the group applies itself:
 
-- ``run(machine, timer)`` runs the timer with that number, if it is pending and due.
+- ``run(machine, key)`` runs the timer with that key, if it is pending and due. For a timer at a
+  local time it also has ``local``, and the ``day`` and ``due_ms`` that the leader has computed.
+  Before the activation of release 0.4 it has the timer's number as ``timer`` in place of ``key``.
 - ``set_offset(offset_ms, back)`` sets the difference between ``context.now()`` and
   ``Entry.clock_ms``. Without ``back`` the offset only grows.
 - ``resume(from_ms, offset_ms, group_id)`` is the entry at which ``Entry.clock_ms`` jumps from
@@ -11,15 +13,20 @@ The leader changes it with calls of the machine ``$time``, which the group appli
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+import zlib
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
+from consensus.checks.timers import FrozenTimers
 from consensus.group import names
 from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
 from consensus.machines.calls import decode_call, encode_call
+from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router, prefix_of
 from consensus.machines.timers import Timer, Timers
 from consensus.runtime.logs import get_logger
+from consensus.runtime.releases import RELEASE_0_4
 from consensus.statemachine import GroupTime, StateSnapshot, Steps
 from consensus.types import Entry
 
@@ -27,6 +34,7 @@ log = get_logger(__name__)
 
 TIME: Final = "$time"
 """The name of that machine, and of its section in snapshots."""
+MISSED_RUNS_MAX: Final = 1000
 
 
 def encode_command(method: str, **arguments: Any) -> bytes:
@@ -43,17 +51,13 @@ class Schedule:
         self.timers: dict[str, Timers] = {}
         self._periodic = 0, "", 0
         """The index at which a periodic timer has run last, its machine, and its new number."""
-        self.frozen: tuple[int, dict[str, list[Timer]]] | None = None
-        """An index and the timers at that index, until the comparison takes them."""
+        self._frozen: FrozenTimers | None = None
+        self.missed_runs: deque[int] = deque(maxlen=MISSED_RUNS_MAX)
+        """The last entries whose number has found no timer, although a timer was due. In a replay
+        that skips commands, they show that the numbers have changed."""
 
     def __bool__(self) -> bool:
         return bool(self.timers or self.time.offset_ms or self.time.group_id)
-
-    def change(self, machine: str, text: str) -> None:
-        """Apply a change that a command of ``machine`` has made."""
-        if machine not in self.timers:
-            self.timers[machine] = Timers()
-        self.timers[machine].change(text)
 
     def current_name(self, machine: str) -> str:
         """Return the name of a machine that may have been the only one; "" if it is skipped."""
@@ -61,8 +65,14 @@ class Schedule:
 
     def apply_changes(self, machine: str, index: int, texts: Sequence[str]) -> None:
         """Apply the changes that the command of ``machine`` at ``index`` has made."""
-        for text in texts:
-            self.change(machine, text)
+        self._timers_of(machine).apply_changes(index, texts)
+
+    def _timers_of(self, machine: str, changes: int = 0) -> Timers:
+        if machine not in self.timers:
+            adapter = self._router.adapters.get(machine)
+            classes = adapter.table.codec.classes if isinstance(adapter, MethodAdapter) else None
+            self.timers[machine] = Timers(changes, classes)
+        return self.timers[machine]
 
     def pending_calls(self) -> Iterator[tuple[str, bytes]]:
         """Yield the machine and the call of each pending timer, as a command is logged."""
@@ -70,33 +80,57 @@ class Schedule:
             for timer in timers.pending.values():
                 yield name, timer.call.encode()
 
+    def call_of(self, request: Mapping[str, Any], clock_ms: int) -> bytes:
+        """Return the call that a ``run`` with these arguments would apply; b"" if none."""
+        timers = self.timers.get(self.current_name(request["machine"]))
+        number = timers.find(request, clock_ms, self.time.offset_ms) if timers else 0
+        return timers.pending[number].call.encode() if timers and number else b""
+
     def take(self, entry: Entry) -> tuple[str, list[Entry]] | None:
         """Return the machine and the call of the timer that an entry runs, if it is still due."""
-        call = decode_call(entry.command)
+        call, offset_ms = decode_call(entry.command), self.time.offset_ms
         name = self.current_name(call.arguments["machine"]) if call.method == "run" else ""
-        timers = self.timers.get(name)
-        timer = timers and timers.take(call.arguments["timer"], entry.clock_ms, self.time.offset_ms)
-        if not (timers and timer):
+        if (timers := self.timers.get(name)) is None:
+            return None
+        if (timer := timers.take(call.arguments, entry.clock_ms, offset_ms)) is None:
+            is_due = any(due_ms <= entry.clock_ms for due_ms, _ in timers.earliest(offset_ms))
+            if is_due and "timer" in call.arguments:
+                self.missed_runs.append(entry.index)
             return None
         if timer.every_ms:
             self._periodic = entry.index, name, timers.changes
         return name, [entry._replace(command=timer.call.encode())]
 
     def command_failed(self, index: int, *, is_skipped: bool) -> None:
-        """End the periodic timer, if any, whose command at ``index`` has failed by a vote."""
+        """Note that the command at ``index`` was skipped, or has failed by a vote.
+
+        A vote ends the command's periodic timer, which would stop the group in each period.
+        """
         run_index, name, number = self._periodic
-        if run_index == index:
-            self.timers[name].remove(number)  # it would stop the group in each period
+        if run_index != index:
+            return
+        if is_skipped and self.time.release >= RELEASE_0_4:
+            log.warning("a run of a periodic timer was skipped; the timer continues", index=index)
+        else:
+            self.timers[name].remove(number)
             log.error("a periodic timer has ended with a failed or skipped command", index=index)
 
     def effect(self, machine: str) -> int | None:
         """Return what the timers of a machine add to the effect of a failed command."""
         timers = self.timers.get(machine)
-        return timers.changes if timers else None
+        if self.time.release < RELEASE_0_4:
+            return timers.changes if timers else None
+        pending = timers.pending.values() if timers else ()
+        return sum(zlib.crc32(f"{each.key} {each.due_ms}".encode()) for each in pending)
 
     def freeze(self, index: int) -> None:
         """Keep the timers for the comparison with other members; ``index`` is the applied one."""
-        self.frozen = index, {name: [*each.pending.values()] for name, each in self.timers.items()}
+        self._frozen = index, {name: [*each.pending.values()] for name, each in self.timers.items()}
+
+    def take_frozen(self) -> FrozenTimers | None:
+        """Return the result of the last ``freeze``, once."""
+        frozen, self._frozen = self._frozen, None
+        return frozen
 
     def next_ms(self) -> int | None:
         """Return the ``Entry.clock_ms`` at which the first timer is due."""
@@ -104,8 +138,13 @@ class Schedule:
         times = (ms for each in self.timers.values() for ms, _ in each.earliest(offset_ms))
         return min(times, default=None)
 
-    def due_commands(self, clock_ms: int, limit: int) -> list[bytes]:
-        """Return the commands that run the first timers that are due."""
+    def due_commands(
+        self, clock_ms: int, limit: int, logged_name: Callable[[str], str] = str
+    ) -> list[bytes]:
+        """Return the commands that run the first timers that are due.
+
+        ``logged_name`` returns the name by which all members know a machine.
+        """
         if (next_ms := self.next_ms()) is None or next_ms > clock_ms:
             return []
         due = sorted(
@@ -114,7 +153,12 @@ class Schedule:
             for due_ms, number in timers.earliest(self.time.offset_ms, limit)
             if due_ms <= clock_ms
         )
-        return [encode_command("run", machine=name, timer=each) for _, name, each in due[:limit]]
+        date_ms, by_key = clock_ms + self.time.offset_ms, self.time.release >= RELEASE_0_4
+        commands = []
+        for _, name, number in due[:limit]:
+            request = self.timers[name].request(number, date_ms, by_key=by_key)
+            commands.append(encode_command("run", machine=logged_name(name), **request))
+        return commands
 
     def set_offset(self, clock_ms: int, offset_ms: int, back: bool) -> None:
         """Apply ``set_offset`` at an entry with this timestamp."""
@@ -141,7 +185,7 @@ class Schedule:
                 numbers = list(pending)
                 for first in range(0, len(numbers) or 1, LINE_ITEMS):
                     part = numbers[first : first + LINE_ITEMS]
-                    yield name, changes, *([each, *pending[each]] for each in part)
+                    yield name, changes, *([each, *pending[each].stored_fields()] for each in part)
 
         return LinesSnapshot(lines)
 
@@ -153,11 +197,11 @@ class Schedule:
         if not machine:
             self.time.offset_ms, self.time.group_id = head["offset_ms"], head["group_id"]
         elif name := self.current_name(machine):
-            timers = self.timers.setdefault(name, Timers(head))
+            timers = self._timers_of(name, head)
             for number, *fields in rows:
                 timers.add(number, Timer(*fields))
 
     def replace(self, loaded: Schedule) -> None:
         """Take the state of another schedule. The machines keep their reference to ``time``."""
-        self.timers, self._periodic, self.frozen = loaded.timers, (0, "", 0), None
+        self.timers, self._periodic, self._frozen = loaded.timers, (0, "", 0), None
         self.time.offset_ms, self.time.group_id = loaded.time.offset_ms, loaded.time.group_id

@@ -142,11 +142,11 @@ class UnitTest:
     def record(self, running: RunningCommand) -> None:
         """Take the events and timers of a command that has succeeded."""
         machine = running.machine
-        for text in running.events:
-            if text.startswith(CHANGE):
-                self._timers.setdefault(id(machine), (machine, Timers()))[1].change(text)
-            else:
-                self.events.append(type(machine)._raftyard_methods.codec.loads(text))
+        codec = type(machine)._raftyard_methods.codec
+        self.events += [codec.loads(text) for text in running.events if not text.startswith(CHANGE)]
+        if changes := [text for text in running.events if text.startswith(CHANGE)]:
+            _, timers = self._timers.setdefault(id(machine), (machine, Timers(0, codec.classes)))
+            timers.apply_changes(running.entry.index, changes)
 
     def advance(self, duration: Duration) -> None:
         """Add seconds or a ``timedelta`` to ``now``, and run each timer at its time.
@@ -162,7 +162,8 @@ class UnitTest:
                 break
             self.now += timedelta(milliseconds=max(0, due_ms - _milliseconds(self.now)))
             machine, timers = self._timers[key]
-            if timer := timers.take(number, _milliseconds(self.now), 0):
+            now_ms = _milliseconds(self.now)
+            if timer := timers.take(timers.request(number, now_ms), now_ms, 0):
                 call = decode_call(timer.call.encode())
                 method, arguments = type(machine)._raftyard_methods.resolve(call)
                 method.function(machine, **arguments)

@@ -1,42 +1,67 @@
 """The pending timers of one machine, and the changes that its commands make to them.
 
+Invariants, once the group has activated release 0.4:
+
+- The log names a timer by its key, which no other timer affects. A timer without a key gets one
+  from the index of the command that sets it. So an entry finds its timer also on a member whose
+  program has made other changes, and in a replay that skips a command.
+- An entry runs a timer only if the timer is due, and a run removes the timer or moves it beyond
+  that time. So a repeated or outdated entry runs nothing twice, and nothing early.
+- A ``Timer`` depends only on the log. For a timer at a local time, each member estimates the next
+  run with its own time zone database, but the leader's entry decides.
+
+A timer's number counts the changes on this member. Entries of release 0.3.0 name timers by their
+numbers, so the counting must stay as it is; a timer that it stored without a key has no other name.
+
 A command records a change as a text among its events, so a change is undone, stored and repeated
-as events are. The text is ``CHANGE`` and a JSON list: ``[key]`` cancels a timer, and the fields of
-a ``Timer`` set one.
+as events are. The text is ``CHANGE`` or ``UNLESS_PENDING``, and a JSON list: ``[key]`` or
+``[key, enumerations]`` cancels a timer, and the fields of a ``Timer`` set one.
 """
 
 from __future__ import annotations
 
-import enum
+import hashlib
 import heapq
 import json
 import math
-from collections.abc import Iterator
-from datetime import UTC, date, datetime, timedelta
-from typing import Final, NamedTuple
-from uuid import UUID
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final, NamedTuple
+from zoneinfo import ZoneInfoNotFoundError
+
+from consensus.machines.codec.classes import ClassTable
+from consensus.machines.local_times import LocalTime
+from consensus.machines.timer_keys import same_enumerations
 
 CHANGE: Final = "@"
+UNLESS_PENDING: Final = f"{CHANGE}?"
 EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 DURATION_MAX: Final = timedelta(days=1000 * 365)
 
 _MILLISECOND: Final = timedelta(milliseconds=1)
 _STALE_MAX: Final = 64
+_LOGGED_KEY_CHARACTERS_MAX: Final = 200
+_FIELDS_OF_0_3: Final = 6
 
 Duration = float | timedelta
-Key = str | int | bytes | UUID | date | enum.Enum | tuple["Key", ...]
 
 
 class Timer(NamedTuple):
     """A call that waits for its time.
 
     Args:
-        key: the result of ``key_text``; empty if the timer has no key.
+        key: the result of ``key_text``. Without a key it is a name that begins with ``#``, or
+            empty if the timer was set before the activation of release 0.4.
         call: the call, as a command is logged.
         is_date: whether the times are those of ``context.now()``, not of ``Entry.clock_ms``.
-        due_ms: the time of the next run.
+        due_ms: the time of the next run. With ``local``, the time that the next run follows.
         every_ms: the period; 0 for a single run.
-        first_ms: the time of the first run.
+        first_ms: the first value of ``due_ms``.
+        enumerations: the result of ``enumerations_of``; None before that activation.
+        local: the text of a ``LocalTime``, or "".
+        last_day: with ``local``, the local day of the last run. No day has two runs, even if two
+            leaders disagree about the moment.
     """
 
     key: str
@@ -45,42 +70,56 @@ class Timer(NamedTuple):
     due_ms: int
     every_ms: int
     first_ms: int
+    enumerations: str | None = None
+    local: str = ""
+    last_day: int = 0
+
+    def stored_fields(self) -> tuple[Any, ...]:
+        """Return the fields. Release 0.3.0 can read those of a timer from before the activation."""
+        return self[:_FIELDS_OF_0_3] if self.enumerations is None else tuple(self)
+
+    @property
+    def method(self) -> str:
+        """The oldest name of the command, with which ``Call.encode`` ends."""
+        return self.call.rsplit('"', 2)[1]
 
     def after(self, now_ms: int) -> Timer:
         """Return a periodic timer with its first run after ``now_ms``."""
+        if self.local:
+            is_same_period = self.due_ms - now_ms < self.every_ms
+            return self._replace(due_ms=now_ms, last_day=self.last_day if is_same_period else 0)
         periods = max(0, (now_ms - self.first_ms) // self.every_ms + 1)
         return self._replace(due_ms=self.first_ms + periods * self.every_ms)
 
-    def due_clock_ms(self, offset_ms: int) -> int:
-        """Return the ``Entry.clock_ms`` of the next run, while dates are ``offset_ms`` ahead."""
-        return self.due_ms - offset_ms if self.is_date else self.due_ms
 
-
-def change_text(*fields: object) -> str:
+def change_text(*fields: object, unless_pending: bool = False) -> str:
     """Return the change that sets a timer with these fields, or cancels one with this key."""
-    return CHANGE + json.dumps(fields, separators=(",", ":"))
+    prefix = UNLESS_PENDING if unless_pending else CHANGE
+    return prefix + json.dumps(fields, separators=(",", ":"))
 
 
-def key_text(key: Key) -> str:
-    """Return the stored form of a key. It is part of the log's meaning and must never change."""
-    if isinstance(key, enum.Enum):
-        return key_text(key.value)
-    if isinstance(key, str | int):
-        return json.dumps(key)
-    if isinstance(key, tuple):
-        return f"({','.join(map(key_text, key))})"
-    if isinstance(key, bytes):
-        return f"b{key.hex()}"
-    if isinstance(key, UUID):
-        return f"u{key.hex}"
-    if isinstance(key, datetime) and key.utcoffset() is not None:
-        key = key.astimezone(UTC)
-    if isinstance(key, date):
-        return f"d{key.isoformat()}"
-    raise TypeError(
-        "the key of a timer is a str, int, bytes, UUID, date or Enum, or a tuple of these, "
-        f"not {type(key).__name__}"
-    )
+def _parse(text: str) -> list[Any]:
+    return list(json.loads(text.lstrip(UNLESS_PENDING)))
+
+
+def _logged_key(key: str) -> str:
+    if len(key) <= _LOGGED_KEY_CHARACTERS_MAX:
+        return key
+    return f"h{hashlib.sha256(key.encode()).hexdigest()}"
+
+
+def _name_timers(index: int, changes: list[list[Any]]) -> None:
+    """Give a key to each timer that the command at ``index`` sets without one.
+
+    The key stays the same if another release of the command sets its timers in another order, or
+    also sets timers for other commands.
+    """
+    counts = Counter[str]()
+    unnamed = [(Timer(*fields), fields) for fields in changes if not fields[0]]
+    for timer, fields in sorted(unnamed, key=lambda each: (each[0].is_date, each[0].due_ms)):
+        if timer.enumerations is not None:
+            counts[timer.method] += 1
+            fields[0] = f"#{index} {timer.method} {counts[timer.method]}"
 
 
 def date_ms(at: datetime) -> int:
@@ -106,47 +145,106 @@ def duration_ms(name: str, duration: Duration) -> int:
 class Timers:
     """The timers of one machine by number. Setting, cancelling and running one takes O(log n).
 
-    Each run has a new number, so a repeated request to run a timer has no effect.
+    Args:
+        changes: counts the changes; it is the number of the newest timer.
+        classes: those of the machine, for the enumerations in keys.
     """
 
-    def __init__(self, changes: int = 0) -> None:
+    def __init__(self, changes: int = 0, classes: ClassTable | None = None) -> None:
         self.changes = changes
-        """Counts the changes; it is the number of a new timer."""
+        self._classes = classes or ClassTable()
         self.pending: dict[int, Timer] = {}
-        self._numbers: dict[str, int] = {}
+        self._numbers: dict[str, tuple[int, ...]] = {}
+        """By the key in the log. Keys of different enumerations can share that key."""
         self._heaps: tuple[list[tuple[int, int]], ...] = ([], [])
         """The times and numbers for durations and for dates, also of timers that have ended."""
+        self.unknown_zones: dict[int, str] = {}
+        """By number, the zones that this host does not know. These timers are in no heap."""
+
+    def apply_changes(self, index: int, texts: Sequence[str]) -> None:
+        """Apply the results of ``change_text`` of the command at ``index``."""
+        changes = [_parse(text) for text in texts]
+        _name_timers(index, changes)
+        for text, fields in zip(texts, changes, strict=True):
+            self._change(fields, unless_pending=text.startswith(UNLESS_PENDING))
 
     def change(self, text: str) -> None:
-        """Apply a result of ``change_text``."""
-        key, *fields = json.loads(text[len(CHANGE) :])
+        """Apply a result of ``change_text`` for a timer with a key."""
+        self.apply_changes(0, [text])
+
+    def _change(self, fields: list[Any], *, unless_pending: bool) -> None:
+        key, *rest = fields
+        timer = Timer(*fields) if len(fields) >= _FIELDS_OF_0_3 else None
+        enumerations = timer.enumerations if timer else next(iter(rest), None)
+        equal = [
+            number
+            for number in self._numbers.get(_logged_key(key), ())
+            if same_enumerations(self.pending[number].enumerations, enumerations, self._classes)
+        ]
+        if equal and unless_pending:
+            return
         self.changes += 1
-        self.remove(self._numbers.get(key, 0))
-        if fields:
-            self.add(self.changes, Timer(key, *fields))
+        for number in equal:
+            self.remove(number)
+        if timer:
+            self.add(self.changes, timer)
 
     def add(self, number: int, timer: Timer) -> None:
         self.pending[number] = timer
-        if timer.key:
-            self._numbers[timer.key] = number
-        heapq.heappush(self._heaps[timer.is_date], (timer.due_ms, number))
+        if key := _logged_key(timer.key):
+            self._numbers[key] = (*self._numbers.get(key, ()), number)
+        self._push(number, timer)
 
     def remove(self, number: int) -> None:
         """Remove a timer, if it is pending."""
         if (timer := self.pending.pop(number, None)) is not None:
-            self._numbers.pop(timer.key, None)
+            key = _logged_key(timer.key)
+            if others := tuple(each for each in self._numbers.pop(key, ()) if each != number):
+                self._numbers[key] = others
+            self.unknown_zones.pop(number, None)
             if sum(map(len, self._heaps)) > 2 * len(self.pending) + _STALE_MAX:
                 self._sort()
 
-    def take(self, number: int, clock_ms: int, offset_ms: int) -> Timer | None:
-        """Remove and return a timer if it is due; a periodic one is set again as ``changes``."""
-        timer = self.pending.get(number)
-        if timer is None or timer.due_clock_ms(offset_ms) > clock_ms:
+    def request(self, number: int, date_ms: int, *, by_key: bool = True) -> dict[str, Any]:
+        """Return the arguments of the entry that runs a timer which is due at ``date_ms``."""
+        timer = self.pending[number]
+        if not (by_key and timer.key):
+            return {"timer": number}
+        if not timer.local:
+            return {"key": _logged_key(timer.key)}
+        due_ms, day = LocalTime.parse(timer.local).last_until(date_ms)
+        return {"key": _logged_key(timer.key), "local": timer.local, "due_ms": due_ms, "day": day}
+
+    def find(self, request: Mapping[str, Any], clock_ms: int, offset_ms: int) -> int:
+        """Return the number of the timer that a ``request`` runs at this time; 0 if none is due."""
+        numbers = self._numbers.get(request["key"], ()) if "key" in request else [request["timer"]]
+        due = []
+        for number in numbers:
+            timer = self.pending.get(number)
+            if timer is None or timer.local != request.get("local", ""):
+                continue
+            if timer.local and (
+                request["due_ms"] <= timer.due_ms or request["day"] <= timer.last_day
+            ):
+                continue
+            due_clock_ms = request.get("due_ms", timer.due_ms) - offset_ms * timer.is_date
+            if due_clock_ms <= clock_ms:
+                due.append((due_clock_ms, number))
+        return min(due)[1] if due else 0
+
+    def take(self, request: Mapping[str, Any], clock_ms: int, offset_ms: int) -> Timer | None:
+        """Remove and return the timer of ``find``; a periodic one is set again as ``changes``."""
+        if not (number := self.find(request, clock_ms, offset_ms)):
             return None
+        timer = self.pending[number]
         self.remove(number)
         if timer.every_ms:
             self.changes += 1
-            self.add(self.changes, timer.after(clock_ms + offset_ms * timer.is_date))
+            if timer.local:
+                following = timer._replace(due_ms=request["due_ms"], last_day=request["day"])
+            else:
+                following = timer.after(clock_ms + offset_ms * timer.is_date)
+            self.add(self.changes, following)
         return timer
 
     def earliest(self, offset_ms: int, limit: int = 1) -> list[tuple[int, int]]:
@@ -169,22 +267,33 @@ class Timers:
 
     def postpone(self, by_ms: int) -> None:
         """Move the timers with a duration, because ``Entry.clock_ms`` has jumped."""
-        for number, (key, call, is_date, due_ms, every_ms, first_ms) in self.pending.items():
-            if not is_date:
-                moved = Timer(key, call, False, due_ms + by_ms, every_ms, first_ms + by_ms)
-                self.pending[number] = moved
+        for number, timer in self.pending.items():
+            if not timer.is_date:
+                self.pending[number] = timer._replace(
+                    due_ms=timer.due_ms + by_ms, first_ms=timer.first_ms + by_ms
+                )
         self._sort()
 
     def date_set_back(self, now_ms: int) -> None:
         """Let the periodic timers with a date continue from ``now_ms``."""
         for number, timer in self.pending.items():
-            if timer.is_date and timer.every_ms and timer.due_ms > now_ms + timer.every_ms:
+            next_ms = timer.due_ms + (timer.every_ms if timer.local else 0)
+            if timer.is_date and timer.every_ms and next_ms > now_ms + timer.every_ms:
                 self.pending[number] = timer.after(now_ms)
         self._sort()
 
+    def _push(self, number: int, timer: Timer) -> None:
+        due_ms = timer.due_ms
+        if timer.local:
+            local = LocalTime.parse(timer.local)
+            try:
+                due_ms = local.first_after(due_ms, timer.last_day).date_ms
+            except (ZoneInfoNotFoundError, OSError, ValueError):
+                self.unknown_zones[number] = local.zone
+                return
+        heapq.heappush(self._heaps[timer.is_date], (due_ms, number))
+
     def _sort(self) -> None:
-        self._heaps = ([], [])
+        self._heaps, self.unknown_zones = ([], []), {}
         for number, timer in self.pending.items():
-            self._heaps[timer.is_date].append((timer.due_ms, number))
-        for heap in self._heaps:
-            heapq.heapify(heap)
+            self._push(number, timer)

@@ -2,7 +2,17 @@
 
 Each member stamps its own commands, so all clocks must agree. In each term the leader first decides
 the time. A follower asks for it, at once and then every ``INTERVAL_S``, and its request carries a
-``Reading`` of its own clocks. Commands wait until their member has the time. See docs/TIME.md.
+``Reading`` of its own clocks. See docs/TIME.md. The invariants:
+
+- A member stamps a command only while it has the time of the current term: as the leader after
+  ``_decide_time``, as a follower for ``VALID_S`` after an answer. Otherwise its proposals are held.
+- An answer sets a follower's clock only as precisely as its round trip allows. A clock within that
+  range stays as it is, and no clock is set before the last applied command.
+- The clock for durations never jumps unnoticed: if the state depends on it, the entry ``resume``
+  tells all members the size of the jump.
+- Dates change their offset only through the log, and only towards a majority of wall clocks.
+- Each time that includes a round trip grows with the election timeout, so that a link on which
+  Raft works is never too slow for the clock.
 """
 
 from __future__ import annotations
@@ -44,13 +54,14 @@ INTERVAL_S: Final = 1.0
 VALID_S: Final = 10.0
 """For so long after an answer, a follower stamps commands without asking again."""
 RETRY_S: Final = 0.02
+FIRST_TIMEOUT_S: Final = 0.3
 TIMEOUT_S: Final = 2.0
 ANSWER_WAIT_S: Final = 0.1
 READINGS_WAIT_S: Final = 2.0
 """Longest time for which a new leader waits for readings."""
-READING_VALID_MS: Final = 3500
+READING_VALID_S: Final = 3.5
 ROUND_TRIP_MS: Final = 100
-"""A slower answer does not set a clock. The limit doubles with each attempt."""
+"""A slower answer does not set a clock. The limit at least doubles with each attempt."""
 TOLERANCE_MS: Final = 100
 STEP_MS: Final = 1000
 """Dates that are further behind take a step. Smaller differences change the clock's rate."""
@@ -238,26 +249,29 @@ class Timekeeper:
 
     async def _follow(self, status: EngineStatus) -> None:
         failures, limit_ms, term = 0, ROUND_TRIP_MS, status.term
+        # The first request is lost if the connection to the leader is not open yet, so the timeout
+        # begins short.
+        timeout_s, timeout_max_s = FIRST_TIMEOUT_S, self._engine.scaled_timeout_s(TIMEOUT_S)
         while status.leader not in self._group.old_peers():
             sent_ms = self._clock.steady_ms()
             try:
-                # The first request is lost if the connection to the leader is not open yet.
-                timeout_s = min(TIMEOUT_S, 2 * ANSWER_WAIT_S * (1 + failures) + limit_ms / 1000)
                 answer = await self._ask(timeout_s, reading=self._reading())
             except Unsupported:
                 break
             except (ProposalDropped, ReadFailed):
-                answer = {}
+                waited_s = (self._clock.steady_ms() - sent_ms) / 1000
+                answer, timeout_s = {}, min(max(timeout_s, 2 * waited_s), timeout_max_s)
             if answer.get("term") != term:
                 failures += 1
                 await asyncio.sleep(min(RETRY_S * failures, ANSWER_WAIT_S))
                 continue
             round_trip_ms = max(0, self._clock.steady_ms() - sent_ms - answer["waited_ms"])
+            timeout_s = min(FIRST_TIMEOUT_S + 4 * round_trip_ms / 1000, timeout_max_s)
             if not self._take(answer["clock_ms"], round_trip_ms, term, limit_ms):
-                limit_ms *= 2
+                limit_ms = max(2 * limit_ms, round_trip_ms // 2)
                 continue
             failures, limit_ms, self._ahead_ms = 0, ROUND_TRIP_MS, answer["ahead_ms"]
-            self._agree(term, VALID_S)
+            self._agree(term, self._engine.scaled_timeout_s(VALID_S))
             if self._applier.applied.index >= answer["index"]:  # so it has the same offset
                 self._report()
             await self._sleep(INTERVAL_S)
@@ -337,7 +351,7 @@ class Timekeeper:
         """Return the recent readings of the voters."""
         steady_ms = self._clock.steady_ms()
         self._readings.add(self._engine.node_id, self._reading(), steady_ms)
-        recent_ms = steady_ms - READING_VALID_MS
+        recent_ms = steady_ms - round(self._engine.scaled_timeout_s(READING_VALID_S) * 1000)
         since_ms = recent_ms if since_ms is None else max(since_ms, recent_ms)
         return self._readings.current(self._voters(), since_ms, steady_ms)
 
@@ -360,8 +374,9 @@ class Timekeeper:
     async def _decide_time(self, term: int) -> None:
         """Continue the clock that stamped the last command, or else take the wall clocks."""
         applier, clock = self._applier, self._clock
-        is_recent = asyncio.get_running_loop().time() < self._agreed_s + VALID_S
-        index = await self._engine.read_index(TIMEOUT_S)
+        valid_s = self._engine.scaled_timeout_s(VALID_S)
+        is_recent = asyncio.get_running_loop().time() < self._agreed_s + valid_s
+        index = await self._engine.read_index(self._engine.scaled_timeout_s(TIMEOUT_S))
         if applier.delivered_index < index:
             await applier.wait_paused(index)
         last_term = max([applier.applied.term, *(run.term for run in applier.unapplied()[-1:])])
@@ -384,7 +399,7 @@ class Timekeeper:
     async def _wait_for_readings(self, last_term: int, term: int) -> None:
         """Wait for a majority, and for all voters if that would decide between wall clocks."""
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(READINGS_WAIT_S):
+            async with asyncio.timeout(self._engine.scaled_timeout_s(READINGS_WAIT_S)):
                 while True:
                     readings, voters = self._current(), self._voters()
                     if len(readings) >= len(voters - self._group.old_peers()):
@@ -459,8 +474,8 @@ class Timekeeper:
     async def _set_offset(self, date_ms: int, *, back: bool) -> int:
         step_ms, offset_ms = date_ms - self._date_ms(), date_ms - self._clock.now_ms()
         command = encode_command("set_offset", offset_ms=offset_ms, back=back)
-        loop = asyncio.get_running_loop()
-        (outcome,) = await self._proposals.propose_all([command], TIMEOUT_S, loop)
+        loop, timeout_s = asyncio.get_running_loop(), self._engine.scaled_timeout_s(TIMEOUT_S)
+        (outcome,) = await self._proposals.propose_all([command], timeout_s, loop)
         if isinstance(outcome, ConsensusError):
             raise outcome
         log.warning("the time of the group was set to the wall clocks", step_s=step_ms / 1000)

@@ -1,4 +1,9 @@
-"""Proposes the commands whose time has come: timers, and the expiries of ready-made machines."""
+"""Proposes the commands whose time has come: timers, and the expiries of ready-made machines.
+
+Only the leader proposes them, and it keeps no state of its own: what is due follows from the
+applied state. A proposal can be lost or repeated, because an entry runs only what is still due.
+Like a caller's command, a timer waits for the scripts and migrations that can be applied.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from consensus.errors import ConsensusError
+from consensus.errors import ConsensusError, ProposalDropped
 from consensus.group.member import NEWEST_FORMATS_RELEASE, GroupMember
 from consensus.node.proposals import ProposalQueue
 from consensus.runtime.clock import SLEW, SteadyClock
@@ -47,11 +52,14 @@ class TimerRunner:
         Raises:
             ConsensusError: a proposal has failed, so its command may still be due.
         """
-        now_ms = self._clock.now_ms()
-        schedule = self._group.machine.schedule
-        timers = [] if self._waits_for_upgrade() else schedule.due_commands(now_ms, BATCH_TIMERS)
+        group, timeout_s = self._group, self._group._engine.scaled_timeout_s(TIMEOUT_S)
+        if group.admission.needs_setup and self.next_timer_ms() is not None:
+            await group.admission.wait_for_setup(timeout_s, ProposalDropped)
+        now_ms, timers = self._clock.now_ms(), []
+        if not self._waits_for_upgrade():
+            timers = group.machine.schedule.due_commands(now_ms, BATCH_TIMERS, group.logged_name)
         loop = asyncio.get_running_loop()
-        for outcome in await self._proposals.propose_all(timers, TIMEOUT_S, loop):
+        for outcome in await self._proposals.propose_all(timers, timeout_s, loop):
             if isinstance(outcome, ConsensusError):
                 raise outcome
         if (propose := self.propose_expiry) is None:
@@ -67,8 +75,10 @@ class TimerRunner:
         while True:
             if not leading.is_set():
                 self._group.monitor.problems.report("timers", "")
+                self._group.monitor.problems.report("time zones", "")
                 await leading.wait()
             changed.clear()
+            self._report_unknown_zones()
             try:
                 if await self.propose_due():
                     continue
@@ -79,6 +89,15 @@ class TimerRunner:
                 async with asyncio.timeout(self._sleep_s()):
                     await changed.wait()
                     await asyncio.sleep(PAUSE_S)
+
+    def _report_unknown_zones(self) -> None:
+        machines = self._group.machine.schedule.timers.values()
+        zone = next((zone for each in machines for zone in each.unknown_zones.values()), "")
+        problem = (
+            f"warning: timers in the time zone {zone} wait, because the leader's host does not "
+            "know that zone. Install or update the package tzdata, and restart this member"
+        )
+        self._group.monitor.problems.report("time zones", problem if zone else "")
 
     def _waits_for_upgrade(self) -> bool:
         """Return and report whether there are timers whose runs would halt an older member."""

@@ -186,8 +186,8 @@ def test_a_forced_cluster_and_a_restored_one_have_new_identities(start, tmp_path
 
 class Repeating:
     @command
-    def begin(self, method, argument):
-        context.schedule(getattr(self, method), argument, every=0.05, key="k")
+    def begin(self, method, argument, every=0.05):
+        context.schedule(getattr(self, method), argument, after=0, every=every, key="k")
 
 
 class Halting(Repeating, Strict):
@@ -207,12 +207,12 @@ def pending(group):
 
 
 @pytest.mark.slow
-def test_a_periodic_timer_ends_when_its_command_is_skipped(start):
+def test_a_periodic_timer_continues_when_a_run_is_skipped(start):
     group = start(Halting, names="a")
-    group.proxies["a"].begin("add", "bad")
+    group.proxies["a"].begin("add", "bad", every=3600)
     wait_until_sync(lambda: group["a"].status().halted, 60)
     group["a"].skip_entry(2)
-    assert (group.states(), pending(group)) == ([[]], [[0]])
+    assert (group.states(), pending(group)) == ([[]], [[1]])
 
 
 @pytest.mark.slow
