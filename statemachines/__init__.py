@@ -26,6 +26,8 @@ from statemachines.recipes.locks import hold
 from statemachines.recipes.singletons import singleton
 from statemachines.recipes.subscribers import (
     Delivery,
+    move_subscription,
+    move_subscription_async,
     subscribe,
     subscriptions,
     subscriptions_async,
@@ -69,6 +71,8 @@ __all__ = [
     "TimedMachine",
     "consume",
     "hold",
+    "move_subscription",
+    "move_subscription_async",
     "singleton",
     "subscribe",
     "subscriptions",

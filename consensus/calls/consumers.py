@@ -6,11 +6,21 @@ import asyncio
 import contextlib
 from typing import Any, Final
 
+from consensus.calls.event_kinds import EventJudge
 from consensus.errors import EventsCompacted, FeatureUnavailable
 from consensus.group import headers
-from consensus.group.consumers import CONSUMERS, PREFIX, decode_command, encode_command
+from consensus.group.consumers import (
+    COMMANDS_OF_0_4,
+    CONSUMERS,
+    PREFIX,
+    decode_command,
+    encode_command,
+)
 from consensus.group.events import describe_missed
+from consensus.group.names import current_name
+from consensus.machines.method_adapter import MethodAdapter
 from consensus.node.node import Node
+from consensus.runtime.releases import RELEASE_0_4
 
 EVENTS_PER_POLL: Final = 256
 POLL_CHARACTERS: Final = 1024 * 1024
@@ -26,16 +36,21 @@ def prepare_command(node: Node, command: bytes) -> bytes:
     if not rest.startswith(PREFIX):
         return node.prepare_command(command)
     call = decode_command(rest.removeprefix(PREFIX))
-    _logged_name(node, call.arguments["machine"])  # refuses an unknown machine
-    is_used = node.group.machine.events.consumers(call.arguments["machine"])
+    machine = _own_name(node, call.arguments["machine"])  # refuses an unknown machine
+    is_used = node.group.machine.events.consumers(machine)
     if not (is_used or node.group.members_are_current()):
         raise FeatureUnavailable(NEEDS_UPGRADE)
+    if call.method in COMMANDS_OF_0_4 and node.group.machine.time.release < RELEASE_0_4:
+        raise FeatureUnavailable(
+            "a consumer can be moved, or begin at the present, once all members run Raftyard 0.4"
+        )
+    call.arguments["machine"] = node.group.logged_name(machine)
     return header + encode_command(call.method, **call.arguments)
 
 
 def describe(node: Node, machine: str) -> dict[str, Any]:
     """Return the name of a machine in the log, its consumers, and whether it can have any."""
-    machine, history = _logged_name(node, machine), node.group.machine.events
+    machine, history = _own_name(node, machine), node.group.machine.events
     consumers = {
         name: {
             "position": state.position,
@@ -45,12 +60,13 @@ def describe(node: Node, machine: str) -> dict[str, Any]:
         }
         for name, state in history.consumers(machine).items()
     }
-    return {"machine": machine, "consumers": consumers, "ready": node.group.members_are_current()}
+    ready = node.group.members_are_current()
+    return {"machine": node.group.logged_name(machine), "consumers": consumers, "ready": ready}
 
 
 async def wait_until_free(node: Node, machine: str, name: str) -> None:
     """Return when no process owns a consumer, or when the owner's claim has expired."""
-    machine, group = _logged_name(node, machine), node.group
+    machine, group = _own_name(node, machine), node.group
     while (state := group.machine.events.consumers(machine).get(name)) and state.owner:
         node.check_state()
         if (left_ms := state.expires_ms - node.clock_ms()) <= 0:
@@ -70,7 +86,7 @@ async def next_events(
     Raises:
         EventsCompacted: the next event was dropped.
     """
-    machine, group = _logged_name(node, machine), node.group
+    machine, group = _own_name(node, machine), node.group
     state = group.machine.events.consumers(machine).get(name)
     if state is None or state.owner != owner or state.missed:
         await node.read_index()  # this member may be behind
@@ -91,6 +107,19 @@ async def next_events(
         await group.wait_changed(machine, index)
 
 
-def _logged_name(node: Node, name: str) -> str:
+async def next_judged_events(
+    node: Node, machine: str, kinds: list[list[str]], name: str, owner: str, after: int
+) -> list[tuple[int, str, str, bool | None]]:
+    """Like ``next_events``, with the result of ``EventJudge.belongs`` for each event."""
+    found = await next_events(node, machine, name, owner, after)
+    adapter = node.group._router.adapters[_own_name(node, machine)]
+    if not isinstance(adapter, MethodAdapter):
+        return [(*each, None) for each in found]
+    judge = EventJudge(adapter.table.codec, kinds)
+    return [(*each, judge.belongs(each[1])) for each in found]
+
+
+def _own_name(node: Node, name: str) -> str:
+    """Return this member's name for a machine; a running consumer may use the former one."""
     node.group.event_position()  # refuses a machine without events
-    return node.group._resolve(name)
+    return node.group._resolve(name and (current_name(node.group._router, name) or name))

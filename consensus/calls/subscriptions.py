@@ -93,6 +93,29 @@ def decode_event(codec: ValueCodec, text: str, kind: type[Any]) -> Any:
     return value if isinstance(value, kind) else SKIP
 
 
+def select_event(codec: ValueCodec, text: str, kind: Any, belongs: bool | None) -> Any:
+    """Like ``decode_event`` for a named consumer; ``belongs`` is from ``EventJudge``.
+
+    Raises:
+        InvalidValue: the event belongs to the consumer, or may do so, and cannot be delivered.
+    """
+    try:
+        value = codec.loads(text)
+    except InvalidValue:
+        own = codec.class_of(text)
+        is_foreign = belongs is False if own is None else not (belongs or issubclass(own, kind))
+        if is_foreign:
+            return SKIP
+        raise
+    if value is None and text != "null":  # the program has declared that its class is dropped
+        return SKIP
+    if isinstance(value, kind):
+        return value
+    if belongs:
+        raise InvalidValue(f"only the member's program counts {type(value).__name__} as its kind")
+    return SKIP
+
+
 @attrs.frozen(slots=True)
 class GroupStatus:
     """What one member knows about its group.

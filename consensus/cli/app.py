@@ -16,6 +16,7 @@ import click
 from consensus import __version__
 from consensus.cli import inspection, operations
 from consensus.cli.common import EXIT_UNKNOWN, fail, timeout_s, with_client
+from consensus.cli.consumers import consumer
 from consensus.cli.members import member
 from consensus.cli.serve import serve
 from consensus.errors import ChangeRefused, ConfigError, ConsensusError, OutcomeUnknown
@@ -154,7 +155,14 @@ def query(
 
 
 operations.backup.add_command(inspection.extract)
-for command in (serve, member, inspection.show_log, inspection.state, *operations.COMMANDS):
+for command in (
+    serve,
+    member,
+    consumer,
+    inspection.show_log,
+    inspection.state,
+    *operations.COMMANDS,
+):
     main.add_command(command)
 
 

@@ -18,6 +18,12 @@ PREFIX: Final = f"{CONSUMERS} ".encode()
 CONSUMERS_MAX: Final = 100
 """Consumers of one machine."""
 TEXT_CHARACTERS_MAX: Final = 256
+PRESENT: Final = 2**63 - 1
+"""The position of a ``move`` that passes all events so far."""
+COMMANDS_OF_0_4: Final = frozenset({"create", "move"})
+"""They are logged only with or after the activation of that release."""
+_MOVED: Final = "moved"
+"""In place of a group's identity, which it never equals."""
 
 _ARGUMENTS: Final[Mapping[str, Mapping[str, type]]] = {
     "claim": {"owner": str, "ttl_ms": int},
@@ -25,6 +31,8 @@ _ARGUMENTS: Final[Mapping[str, Mapping[str, type]]] = {
     "skip": {"owner": str},
     "release": {"owner": str},
     "remove": {},
+    "create": {},
+    "move": {"position": int},
 }
 """The arguments of each command, besides ``machine`` and ``name``."""
 
@@ -50,6 +58,14 @@ class ConsumerState:
     ttl_ms: int = 0
     group: str = ""
 
+    def moved(self, position: int) -> ConsumerState:
+        """Return the state after a move.
+
+        The owner can no longer store a position, so it claims the consumer again. Until then, or
+        until its claim expires, no other process gets events.
+        """
+        return attrs.evolve(self, position=position, missed=0, group=_MOVED)
+
     def after(self, call: Call, now_ms: int, group: str) -> ConsumerState | None:
         """Return the state after a command of a process, or None if the command is refused."""
         arguments = call.arguments
@@ -63,6 +79,15 @@ class ConsumerState:
         if call.method == "release" and is_owner:
             return ConsumerState(self.position, self.missed)
         return None
+
+
+def logged_position(after: int | str) -> int:
+    """Return the ``position`` of a ``move`` for a user's value, or raise ``ValueError``."""
+    if after in ("oldest", "now"):
+        return PRESENT if after == "now" else 0
+    if type(after) is not int or not 0 <= after < PRESENT:
+        raise ValueError(f'{after!r} is not the position of an event, "now" or "oldest"')
+    return after
 
 
 def encode_command(method: str, machine: str, name: str, **arguments: Any) -> bytes:

@@ -14,7 +14,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.errors import EventsCompacted
-from consensus.group.consumers import CONSUMERS_MAX, ConsumerState, decode_command
+from consensus.group.consumers import CONSUMERS_MAX, PRESENT, ConsumerState, decode_command
 from consensus.group.names import current_name
 from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
 from consensus.machines.results import refusal_result
@@ -133,13 +133,24 @@ class EventHistory:
             return state is not None
         if call.method == "skip":
             call.method, call.arguments["position"] = "advance", history.dropped
-        if state is None and call.method == "claim":
+        oldest, present = max(history.dropped, self._start), position_after(entry.index)
+        if state is None and call.method in ("claim", "create"):
             if len(history.consumers) >= CONSUMERS_MAX:
                 return refusal_result(f"{machine} has {CONSUMERS_MAX} consumers; remove some first")
-            state = ConsumerState(max(history.dropped, self._start))
+            state = ConsumerState(oldest if call.method == "claim" else present)
             if not history.groups:
                 history.groups, history.since_ms = [(0, group)], entry.clock_ms
-        if state is None or (state := state.after(call, entry.clock_ms, group)) is None:
+        if call.method == "move":
+            position = call.arguments["position"]
+            position = {0: oldest, PRESENT: present}.get(position, position)
+            if state is None:
+                return refusal_result(f"{machine} has no consumer {name!r}")
+            if not oldest <= position <= present:
+                return refusal_result(f"{machine} has only the positions {oldest} to {present}")
+            state = state.moved(position)
+        elif state is not None and call.method != "create":
+            state = state.after(call, entry.clock_ms, group)
+        if state is None:
             return None
         if state.position >= history.dropped:  # it had received the events before they were dropped
             state = attrs.evolve(state, missed=0)

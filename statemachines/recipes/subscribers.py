@@ -6,19 +6,22 @@ import asyncio
 import contextlib
 import json
 import math
+import shlex
 import sys
 from collections import deque
 from collections.abc import AsyncIterator, Iterator
-from typing import Any, Final, Generic, NamedTuple, TypeVar, overload
+from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar, overload
 
 from consensus.calls.consumers import NEEDS_UPGRADE
 from consensus.calls.dispatcher import PendingCommand, Target
+from consensus.calls.event_kinds import kind_names
 from consensus.calls.polls import Poll
 from consensus.calls.proxies import channel_of
 from consensus.calls.streams import SKIP
-from consensus.calls.subscriptions import check_kind, decode_event
+from consensus.calls.subscriptions import check_kind, select_event
 from consensus.errors import ConsensusError, EventsCompacted, FeatureUnavailable, Refused
-from consensus.group.consumers import TEXT_CHARACTERS_MAX, encode_command
+from consensus.group.consumers import TEXT_CHARACTERS_MAX, encode_command, logged_position
+from consensus.machines.codec import InvalidValue
 from consensus.machines.method_machine import MethodMachine
 from consensus.machines.results import raise_error
 from consensus.runtime.logs import get_logger
@@ -69,6 +72,7 @@ def subscribe(
     ttl_s: float = TTL_S,
     idle_s: float | None = None,
     skip_missed: bool = False,
+    start: Literal["oldest", "now"] = "oldest",
 ) -> Subscriber[Any]: ...
 @overload
 def subscribe(
@@ -79,6 +83,7 @@ def subscribe(
     ttl_s: float = TTL_S,
     idle_s: float | None = None,
     skip_missed: bool = False,
+    start: Literal["oldest", "now"] = "oldest",
 ) -> Subscriber[T]: ...
 def subscribe(
     proxy: MethodMachine,
@@ -88,6 +93,7 @@ def subscribe(
     ttl_s: float = TTL_S,
     idle_s: float | None = None,
     skip_missed: bool = False,
+    start: Literal["oldest", "now"] = "oldest",
 ) -> Subscriber[Any]:
     """Return the events of a machine at least once and in order, in one process at a time.
 
@@ -96,8 +102,7 @@ def subscribe(
         for sale in subscribe(auction, Sold, name="billing"):
             charge(sale.value, idempotency_key=sale.id)
 
-    An event counts as handled when the loop asks for the next one. A new consumer begins with the
-    oldest event that the group keeps.
+    An event counts as handled when the loop asks for the next one.
 
     Args:
         proxy: of the machine.
@@ -106,17 +111,23 @@ def subscribe(
         ttl_s: seconds after which another process replaces a dead one.
         idle_s: end the loop after so many seconds without an event; None waits without a limit.
         skip_missed: continue with the oldest event that is kept if unhandled events were dropped.
+        start: where a new consumer begins: with the oldest event that the group keeps, or with the
+            first one after the start of its loop. An existing consumer keeps its position.
 
     Raises:
+        InvalidValue: in the loop, if the next event may belong to ``kind`` and this program cannot
+            decode it. The consumer stays before that event; see ``move_subscription``.
         EventsCompacted: in the loop, if the consumer was so far behind that events were dropped.
     """
     _check_consumer("subscribe", proxy, name)
     check_kind(kind)
     check_seconds("ttl_s", ttl_s)
+    if start not in ("oldest", "now"):
+        raise ValueError(f'start must be "oldest" or "now", not {start!r}')
     if idle_s is not None:
         check_seconds("idle_s", idle_s, 0)
         proxy = limited(proxy, max(idle_s, ANSWER_S))
-    return Subscriber(_Settings(proxy, kind, name, ttl_s, idle_s, skip_missed))
+    return Subscriber(_Settings(proxy, kind, name, ttl_s, idle_s, skip_missed, start))
 
 
 def unsubscribe(proxy: MethodMachine, name: str) -> bool:
@@ -132,6 +143,32 @@ async def unsubscribe_async(proxy: MethodMachine, name: str) -> bool:
     """Like ``unsubscribe``, without blocking the running event loop."""
     _check_consumer("unsubscribe_async", proxy, name)
     return await portal_of(proxy).run_async(_remove(proxy, name))
+
+
+def move_subscription(
+    proxy: MethodMachine, name: str, *, after: int | Literal["oldest", "now"]
+) -> int:
+    """Let a consumer continue at another event, also while it runs; return its new position.
+
+    Args:
+        proxy: of the machine.
+        name: of the consumer.
+        after: the position of the last event that counts as handled; "now" for all events so far;
+            or "oldest" to deliver all events that are kept again.
+
+    Raises:
+        Refused: there is no such consumer, or the group does not have that position.
+    """
+    _check_consumer("move_subscription", proxy, name)
+    return portal_of(proxy).run(_move(proxy, name, logged_position(after)))
+
+
+async def move_subscription_async(
+    proxy: MethodMachine, name: str, *, after: int | Literal["oldest", "now"]
+) -> int:
+    """Like ``move_subscription``, without blocking the running event loop."""
+    _check_consumer("move_subscription_async", proxy, name)
+    return await portal_of(proxy).run_async(_move(proxy, name, logged_position(after)))
 
 
 def subscriptions(proxy: MethodMachine) -> dict[str, dict[str, Any]]:
@@ -155,6 +192,7 @@ class _Settings(NamedTuple):
     ttl_s: float
     idle_s: float | None
     skip_missed: bool
+    start: str
 
 
 class Subscriber(Generic[T]):
@@ -198,7 +236,9 @@ class _Reader:
         self._closed = closed
         self._machine = self._owner = ""
         self._lease = Lease("", 0)
-        self._received: deque[tuple[int, str, str]] = deque()
+        self._codec = channel_of(settings.proxy, "subscribe")[0].machine._raftyard_methods.codec
+        self._kinds = kind_names(settings.kind, self._codec)
+        self._received: deque[tuple[int, str, str, bool | None]] = deque()
         self._position = self._stored_position = 0
         """Of the last event that was delivered or skipped, and of the last one in the group."""
         self._releasing: asyncio.Task[None] | None = None
@@ -226,8 +266,7 @@ class _Reader:
         self.portal.call_soon(self._start_release)
 
     async def _receive(self) -> Delivery[Any] | None:
-        proxy, kind, name, _, idle_s, _ = self._settings
-        codec = channel_of(proxy, "subscribe")[0].machine._raftyard_methods.codec
+        proxy, name, idle_s = self._settings.proxy, self._settings.name, self._settings.idle_s
         loop = asyncio.get_running_loop()
         ends_s = None if idle_s is None else loop.time() + idle_s
         while True:
@@ -236,8 +275,8 @@ class _Reader:
                 if not await self._claim(ends_s):
                     return None
             while self._received and not self._lease.lost:
-                position, text, identity = self._received[0]
-                value = decode_event(codec, text, kind)
+                position, text, identity, belongs = self._received[0]
+                value = self._select(position, text, belongs)
                 self._position = self._received.popleft()[0]
                 if value is not SKIP:
                     return Delivery(position, value, identity, self._lease)
@@ -250,10 +289,24 @@ class _Reader:
                     return None
                 await until(self._lease.wait_lost_async(), self._fetch())
 
-    async def _fetch(self) -> None:
-        proxy, name = self._settings.proxy, self._settings.name
+    def _select(self, position: int, text: str, belongs: bool | None) -> Any:
         try:
-            found = await _poll(proxy, "events", name, self._owner, self._position, waits=True)
+            return select_event(self._codec, text, self._settings.kind, belongs)
+        except InvalidValue as error:
+            name = self._settings.name
+            raise InvalidValue(
+                f"the consumer {name!r} stays before the event at position {position}: {error}. "
+                "Run it with the members' program, or pass over the event with "
+                f"`raftyard consumer move {shlex.quote(name)} --after {position}`"
+            ) from None
+
+    async def _fetch(self) -> None:
+        proxy, cursor = self._settings.proxy, (self._settings.name, self._owner, self._position)
+        try:
+            found = await _poll(proxy, "judged events", self._kinds, *cursor, waits=True)
+            if found and isinstance(found[0], dict):  # a member of release 0.3.0 cannot judge
+                events = await _poll(proxy, "events", *cursor, waits=True)
+                found = [(*each, None) for each in events]
         except EventsCompacted as error:
             if not self._settings.skip_missed:
                 raise
@@ -266,10 +319,12 @@ class _Reader:
 
     async def _claim(self, ends_s: float | None) -> bool:
         """Wait until this loop owns the consumer; return False if ``ends_s`` comes first."""
-        proxy, _, name, ttl_s, _, _ = self._settings
+        proxy, name, ttl_s = self._settings.proxy, self._settings.name, self._settings.ttl_s
         while True:
             described = await _describe(proxy)
             self._machine = described["machine"]
+            if self._settings.start == "now" and name not in described["consumers"]:
+                await _propose(proxy, "create", self._machine, name)
             if not described["consumers"].get(name, {}).get("owner") and await self._try(ttl_s):
                 return True
             try:
@@ -298,7 +353,7 @@ class _Reader:
         if self._position == self._stored_position:
             return
         self._stored_position = self._position
-        proxy, _, name, ttl_s, _, _ = self._settings
+        proxy, name, ttl_s = self._settings.proxy, self._settings.name, self._settings.ttl_s
         arguments = limited(proxy, max(ttl_s, ANSWER_S)), "advance", self._machine, name
         try:
             if await _propose(*arguments, owner=self._owner, position=self._position) is not None:
@@ -354,6 +409,11 @@ async def _propose(proxy: object, method: str, machine: str, name: str, **argume
     await dispatcher.portal.wait_async(command)
     raise_error(result := command.outcome().result)
     return result
+
+
+async def _move(proxy: object, name: str, position: int) -> int:
+    machine = (await _describe(proxy))["machine"]
+    return int(await _propose(proxy, "move", machine, name, position=position))
 
 
 async def _remove(proxy: object, name: str) -> bool:

@@ -1,0 +1,92 @@
+"""``raftyard consumer``: list, move and remove the named consumers of events."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import click
+
+from consensus.calls.dispatcher import Target
+from consensus.calls.options import CallOptions
+from consensus.calls.polls import Poll
+from consensus.cli.common import fail, print_table, timeout_s, with_client
+from consensus.errors import Refused
+from consensus.group.consumers import encode_command, logged_position
+from consensus.machines.results import raise_error
+from consensus.remote.client import SyncClient
+from consensus.types import Consistency
+
+_machine = click.option("--machine", default="", help="The machine's name, if there are several.")
+
+
+@click.group()
+def consumer() -> None:
+    """List, move and remove the named consumers of events."""
+
+
+@consumer.command("list")
+@_machine
+@with_client
+def list_consumers(client: SyncClient, machine: str) -> None:
+    """Print each consumer with the position of the last event that it has handled."""
+    columns = "position", "pending", "missed", "owner"
+    rows = [
+        [name, *("" if state[each] is None else str(state[each]) for each in columns)]
+        for name, state in sorted(_describe(client, machine)["consumers"].items())
+    ]
+    print_table(["name", *columns], rows)
+
+
+@consumer.command()
+@click.argument("name")
+@click.option(
+    "--after",
+    required=True,
+    metavar="POSITION|now|oldest",
+    help="Continue after this position, with new events only, or with the oldest one that is kept.",
+)
+@_machine
+@with_client
+def move(client: SyncClient, name: str, after: str, machine: str) -> None:
+    """Let the consumer NAME continue at another event, also while it runs.
+
+    It never gets the events that it is moved past. Moving it back delivers events again.
+    """
+    try:
+        position = logged_position(int(after) if after.isdecimal() else after)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--after") from None
+    position = _propose(client, "move", machine, name, position=position)
+    click.echo(f"the consumer {name!r} continues after position {position}")
+
+
+@consumer.command()
+@click.argument("name")
+@_machine
+@with_client
+def remove(client: SyncClient, name: str, machine: str) -> None:
+    """Remove the consumer NAME, so that no events are kept for it. End its loops first."""
+    if not _propose(client, "remove", machine, name):
+        fail(f"there is no consumer {name!r}; `raftyard consumer list` prints the names")
+    click.echo(f"removed the consumer {name!r}")
+
+
+def _describe(client: SyncClient, machine: str) -> dict[str, Any]:
+    poll = Poll("consumer", linearizable=True, request=json.dumps(["describe"]).encode())
+    dispatcher = client._get_dispatcher()
+    options = CallOptions(Consistency.LINEARIZABLE, timeout_s())
+    reading = dispatcher.read(Target.named(machine), poll, options)
+    (described,), cursor = dispatcher.portal.run(reading, writes=False)
+    if cursor != poll.kind:
+        fail("this member runs a release without named consumers")
+    return dict(described)
+
+
+def _propose(client: SyncClient, method: str, machine: str, name: str, **arguments: Any) -> Any:
+    command = encode_command(method, _describe(client, machine)["machine"], name, **arguments)
+    try:
+        raise_error(result := client.propose(command, timeout_s()).result)
+    except Refused as error:
+        fail(f"refused: {error}")
+    return result
