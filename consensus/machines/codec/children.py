@@ -86,7 +86,9 @@ def children_of(group: Siblings, codec: ValueCodec) -> Iterable[Any]:
         return _flatten(objects)
     if (form := codec.form_of(kind)) is None or not form.has_children:
         return ()
-    return _attributes_of(group, codec) if form.is_record else list(map(form.content_of, objects))
+    if form.is_record:
+        return _attributes_of(group, codec)
+    return [codec.content_of(form, each) for each in objects]
 
 
 def known_children(group: Siblings, codec: ValueCodec) -> Iterable[Any]:

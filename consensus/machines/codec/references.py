@@ -87,6 +87,8 @@ class ReadObjects:
 
     def __init__(self, complete: Callable[[Any, Any], None], owner: dict[int, Any]) -> None:
         self._complete = complete
+        self.has_graphs = False
+        """Whether a row of a table had references, which shows that the group may store them."""
         self.by_number: dict[int, Any] = {}
         self._empty: dict[int, Any] = dict(zip([MACHINE], owner.values(), strict=False))
 

@@ -6,23 +6,44 @@ open rows are encoded and closed when the command ends. A snapshot has the texts
     {"$":"table","$":[{"$":"rows","$":[["ann",31],["bob",47]]}, ...]}
 
 Other texts, such as results, have the pairs of key and row directly in the list.
+
+A row that has a mutable object in several places is a *graph*. Its text has a hash, and a string
+with the row's own ``references``, so that the text means the same in any snapshot::
+
+    {"$":"graph","$":["9f86d0...","TEXT WITH REFERENCES"]}
 """
 
 from __future__ import annotations
 
+import contextlib
 import copy
-import enum
 import hashlib
-from collections.abc import Iterable, Iterator, Mapping, MutableMapping
-from datetime import UTC, date, datetime, timedelta
-from decimal import Decimal
+import json
+import operator
+import threading
+from collections.abc import (
+    ItemsView,
+    Iterable,
+    Iterator,
+    KeysView,
+    Mapping,
+    MutableMapping,
+    ValuesView,
+)
+from contextvars import Context
+from itertools import islice
 from typing import Any, Final, NamedTuple, Protocol, Self, TypeVar
-from uuid import UUID
 
-from consensus.machines.codec import rowtree
+from consensus.machines.codec import keys, rowtree
+from consensus.machines.codec.corrections import are_corrected
+from consensus.machines.codec.keys import HIGHEST, LOWEST, order_in
+from consensus.machines.codec.keys import order_of as order_of
 from consensus.machines.codec.pieces import nests_deeper
 from consensus.machines.codec.rowtree import Order, Tree
 from consensus.machines.current import CURRENT, TableUser
+from consensus.runtime.logs import get_logger
+
+log = get_logger("consensus.methods")
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -31,13 +52,14 @@ ROW_DEPTH_MAX: Final = 100
 GROUP_CHARACTERS: Final = 16 * 1024
 READS_MAX: Final = 1000
 """A query that reads more keys and ranges than this counts as reading its tables completely."""
+GRAPH_START: Final = '{"$":"graph","$":["'
 
 _SEPARATOR: Final = "\n"
 """Between the texts of key and row. JSON does not contain it."""
+_GRAPH_ROW: Final = _SEPARATOR + GRAPH_START
 _UNWRITTEN: Final = ""
-_LOWEST: Final[Order] = ()
-_HIGHEST: Final[Order] = (100,)
-_RANKS: Final[dict[type, int]] = {int: 1, bool: 1, str: 2, bytes: 3, date: 5, timedelta: 8}
+_FIRST_ROWS_CHECKED: Final = 100
+_replay: Final = threading.local()
 
 
 class RowCodec(Protocol):
@@ -45,42 +67,39 @@ class RowCodec(Protocol):
 
     def dumps(self, value: Any) -> str: ...
     def loads(self, text: str) -> Any: ...
-
-
-def order_of(key: Any) -> Order:
-    """Return a value by which keys of all types are compared. Equal keys have equal values."""
-    kind = type(key)
-    if kind in _RANKS:
-        return _RANKS[kind], key
-    if kind is UUID:
-        return 4, key.int
-    if isinstance(key, tuple):
-        return 9, *map(order_of, key)
-    if isinstance(key, enum.Enum):
-        is_value = isinstance(key, int | str)
-        return order_of(key.value) if is_value else (10, order_of(key.value))
-    if kind is datetime:
-        is_naive = key.utcoffset() is None
-        return (6, key) if is_naive else (7, key - datetime.min.replace(tzinfo=UTC))
-    if key is None:
-        return (0,)
-    if (kind is float and key == key) or (kind is Decimal and not key.is_nan()):
-        return 1, Decimal.from_float(key) if kind is float else key
-    raise TypeError(
-        "a key of a Table must be text, a number, bytes, a UUID, a date, a datetime, a timedelta, "
-        f"a member of an enumeration, None, or a tuple of these; this {kind.__name__} is not"
-    )
+    def graph_text(self, value: Any) -> tuple[str, bool]: ...
 
 
 def _digest(text: str | None) -> int:
-    return int.from_bytes(hashlib.sha256(text.encode()).digest()) if text else 0
+    """Return the hash of a key and its row. It ignores whether equal objects are one object."""
+    if not text:
+        return 0
+    if _GRAPH_ROW in text:
+        return int(text.partition(_GRAPH_ROW)[2].partition('"')[0], 16)
+    return int.from_bytes(hashlib.sha256(text.encode()).digest())
 
 
-def _row_text(row: Any, codec: RowCodec) -> str:
-    text = codec.dumps(row)
+def _pair_text(key_text: str, row: Any, codec: RowCodec, shares: bool) -> str:
+    """Return the text of a key and its row; with ``shares``, one object stays one object."""
+    graph, is_cyclic = codec.graph_text(row) if shares else ("", False)
+    row_text = graph if is_cyclic else codec.dumps(row)
+    text = f"{key_text}{_SEPARATOR}{row_text}"
+    if not graph:
+        return text
+    return f'{key_text}{_GRAPH_ROW}{_digest(text):x}",{json.dumps(graph)}]}}'
+
+
+def _check_pair(text: str, codec: RowCodec) -> None:
+    """Raise ``TypeError`` if a snapshot with a result of ``_pair_text`` could not be read."""
     if len(text) > ROW_DEPTH_MAX and nests_deeper(text.encode(), ROW_DEPTH_MAX):
         raise TypeError(f"a row of a Table nests deeper than {ROW_DEPTH_MAX} levels")
-    return text
+    if '{"$":' in (row_text := text.partition(_SEPARATOR)[2]):
+        try:
+            codec.loads(row_text)
+        except MemoryError:
+            raise
+        except Exception as error:
+            raise TypeError(f"a row of a Table could not be read back: {error}") from None
 
 
 class Rows(NamedTuple):
@@ -109,13 +128,45 @@ class Rows(NamedTuple):
 
 
 class RowGroup:
-    """Rows of a snapshot, encoded again because their classes may have changed since."""
+    """Consecutive rows of a snapshot."""
 
-    def __init__(self, pairs: list[list[Any]], codec: RowCodec) -> None:
-        texts = [f"{codec.dumps(key)}{_SEPARATOR}{codec.dumps(row)}" for key, row in pairs]
-        self.leaves = rowtree.nodes_of(0, [order_of(key) for key, _ in pairs], texts)
-        self.size = len(texts)
+    def __init__(self, decoded_keys: list[Any], texts: list[str]) -> None:
+        self.orders = list(map(order_of, decoded_keys))
+        self.texts = texts
         self.digest = sum(map(_digest, texts))
+
+    @classmethod
+    def of_pairs(cls, pairs: list[list[Any]], codec: RowCodec, shares: bool) -> RowGroup:
+        """Encode decoded keys and rows again, because their classes may have changed."""
+        texts = [_pair_text(codec.dumps(key), row, codec, shares) for key, row in pairs]
+        return cls([key for key, _ in pairs], texts)
+
+    @classmethod
+    def of_texts(cls, key_texts: list[str], row_texts: list[str], codec: RowCodec) -> RowGroup:
+        """Keep the stored texts of keys and rows whose classes are unchanged."""
+        texts = list(map(_SEPARATOR.join, zip(key_texts, row_texts, strict=True)))
+        return cls(codec.loads(f"[{','.join(key_texts)}]"), texts)
+
+
+class _ItemsView(ItemsView[K, V]):
+    _mapping: Table[K, V]
+
+    def __reversed__(self) -> Iterator[tuple[K, V]]:
+        return self._mapping.range(reverse=True)
+
+
+class _KeysView(KeysView[K]):
+    _mapping: Table[K, Any]
+
+    def __reversed__(self) -> Iterator[K]:
+        return reversed(self._mapping)
+
+
+class _ValuesView(ValuesView[V]):
+    _mapping: Table[Any, V]
+
+    def __reversed__(self) -> Iterator[V]:
+        return (row for _, row in self._mapping.range(reverse=True))
 
 
 class Table(MutableMapping[K, V]):
@@ -131,14 +182,14 @@ class Table(MutableMapping[K, V]):
             def pay(self, number: int) -> None:
                 self.orders[number].paid = True
 
-    It differs from a ``dict`` in two ways. Iteration is in the order of the keys. A row belongs to
-    the table only until the command ends; the next command gets a new object.
+    It differs from a ``dict`` mainly in two ways. Iteration is in the order of the keys. A row
+    belongs to the table only until the command ends; the next command gets a new object.
 
     Args:
         rows: the first rows, as a mapping or as pairs of key and row.
     """
 
-    __slots__ = ("_before", "_codec", "_is_replicated", "_open", "_rows", "_writer")
+    __slots__ = ("_before", "_codec", "_is_replicated", "_open", "_rows", "_shares", "_writer")
 
     def __init__(self, rows: Mapping[K, V] | Iterable[tuple[K, V]] = (), /) -> None:
         self._open: dict[Order, tuple[K, V]] = {}
@@ -146,8 +197,15 @@ class Table(MutableMapping[K, V]):
         self._writer: TableUser | None = None
         self._is_replicated = False
         """Whether other threads may read it, so that no row is opened outside a command."""
+        self._shares = False
+        """Whether rows that are encoded outside a command can be graphs. The rows of a machine's
+        ``__init__`` cannot: members encode them at different indexes, before or after the group's
+        activation, and must get the same result."""
+        first_orders: dict[Order, Order] = {}
         for key, row in rows.items() if isinstance(rows, Mapping) else rows:
             order = order_of(key)
+            if keys.classes_in(order) and not are_corrected():
+                order = first_orders.setdefault(keys.without_classes(order), order)
             self._open[order] = self._open.get(order, (key,))[0], row
         orders = sorted(self._open)
         tree = rowtree.of_nodes(rowtree.nodes_of(0, orders, [_UNWRITTEN] * len(orders)))
@@ -158,7 +216,7 @@ class Table(MutableMapping[K, V]):
         """The content to which a command returns if one of its rows cannot be encoded."""
 
     def __getitem__(self, key: K) -> V:
-        order = order_of(key)
+        order = order_in(self._rows.tree, key)
         opens = self._use(order)
         if (text := rowtree.find(self._rows.tree, order)) is None:
             raise KeyError(key)
@@ -172,20 +230,20 @@ class Table(MutableMapping[K, V]):
         return row
 
     def __setitem__(self, key: K, row: V) -> None:
-        self._use_to_change(order := order_of(key))
+        self._use_to_change(order := order_in(self._rows.tree, key))
         if rowtree.find(self._rows.tree, order) is None:
             self._rows = self._rows.with_text(order, None, _UNWRITTEN)
         self._open[order] = self._open.get(order, (key,))[0], row
 
     def __delitem__(self, key: K) -> None:
-        self._use_to_change(order := order_of(key))
+        self._use_to_change(order := order_in(self._rows.tree, key))
         if (text := rowtree.find(self._rows.tree, order)) is None:
             raise KeyError(key)
         self._rows = self._rows.with_text(order, text, None)
         self._open.pop(order, None)
 
     def __contains__(self, key: object) -> bool:
-        self._use(order := order_of(key))
+        self._use(order := order_in(self._rows.tree, key))
         return rowtree.find(self._rows.tree, order) is not None
 
     def __len__(self) -> int:
@@ -193,10 +251,10 @@ class Table(MutableMapping[K, V]):
         return self._rows.size
 
     def __iter__(self) -> Iterator[K]:
-        return self._keys(_LOWEST, _HIGHEST, False)
+        return self._keys(LOWEST, HIGHEST, False)
 
     def __reversed__(self) -> Iterator[K]:
-        return self._keys(_LOWEST, _HIGHEST, True)
+        return self._keys(LOWEST, HIGHEST, True)
 
     def __repr__(self) -> str:
         return f"<Table with {len(self)} rows>"
@@ -210,19 +268,59 @@ class Table(MutableMapping[K, V]):
             start: the lowest key; None for no limit. It need not exist.
             stop: the key after the highest one; None for no limit. It need not exist.
             reverse: begin with the highest key.
+
+        Raises:
+            TypeError: the table has keys, and none of them is of the kind of a limit.
         """
-        first = _LOWEST if start is None else order_of(start)
-        end = _HIGHEST if stop is None else order_of(stop)
-        return ((key, self[key]) for key in self._keys(first, end, reverse))
+        first = LOWEST if start is None else self._limit(start)
+        end = HIGHEST if stop is None else self._limit(stop)
+        classes = keys.common_classes(start, stop) if keys.classes_in(first) else ()
+        return ((key, self[key]) for key in self._keys(first, end, reverse, classes))
 
     def prefix(self, *parts: Any, reverse: bool = False) -> Iterator[tuple[K, V]]:
-        """Yield the keys that are tuples and begin with ``parts``, each with its row."""
-        first = order_of(parts)
-        return ((key, self[key]) for key in self._keys(first, (*first, _HIGHEST), reverse))
+        """Yield the keys that are tuples and begin with ``parts``, each with its row.
+
+        Raises:
+            TypeError: the table has keys, and none of them has parts of these kinds.
+        """
+        order = self._limit(parts)
+        first, classes = keys.without_classes(order), keys.classes_in(order)
+        return ((key, self[key]) for key in self._keys(first, (*first, HIGHEST), reverse, classes))
+
+    def keys(self) -> _KeysView[K]:
+        """Return a view of the keys."""
+        return _KeysView(self)
+
+    def values(self) -> _ValuesView[V]:
+        """Return a view of the rows."""
+        return _ValuesView(self)
+
+    def items(self) -> _ItemsView[K, V]:
+        """Return a view of the pairs of key and row."""
+        return _ItemsView(self)
+
+    @classmethod
+    def fromkeys(cls, iterable: Iterable[K], value: Any = None, /) -> Self:
+        """Return a table with the same row under each key."""
+        return cls((key, value) for key in iterable)
+
+    def copy(self) -> Self:
+        """Return a table with copies of the rows."""
+        return copy.copy(self)
+
+    def __or__(self, other: Mapping[K, V]) -> Self:
+        return self.copy().__ior__(other) if isinstance(other, Mapping) else NotImplemented
+
+    def __ror__(self, other: Mapping[K, V]) -> Self:
+        return type(self)(other).__ior__(self) if isinstance(other, Mapping) else NotImplemented
+
+    def __ior__(self, other: Mapping[K, V]) -> Self:
+        self.update(other)
+        return self
 
     def clear(self) -> None:
         """Remove all rows."""
-        self._use_to_change(_LOWEST)
+        self._use_to_change(LOWEST)
         self._rows, self._open = Rows(), {}
 
     def __copy__(self) -> Self:
@@ -230,9 +328,10 @@ class Table(MutableMapping[K, V]):
 
     def __deepcopy__(self, copies: dict[int, Any]) -> Self:
         """Return a table that shares the encoded rows."""
-        self._note((_LOWEST, _HIGHEST))
+        self._note((LOWEST, HIGHEST))
         other = copies[id(self)] = object.__new__(type(self))
         other._rows, other._before, other._codec = self._rows, self._rows, self._codec
+        other._shares = self._shares
         other._open = copy.deepcopy(self._open, copies) if self._open else {}
         running: TableUser | None = CURRENT.get()
         is_of_command = running is not None and running.may_change
@@ -242,11 +341,30 @@ class Table(MutableMapping[K, V]):
             other._before = self._before
         return other
 
-    def _keys(self, start: Order, stop: Order, reverse: bool) -> Iterator[K]:
-        """Yield the keys that existed at the first step and still exist."""
+    def _limit(self, key: Any) -> Order:
+        """Return the order of a limit or prefix."""
+        order = order_of(key)
+        if not are_corrected():
+            return keys.without_classes(order)
+        try:
+            keys.check_limit(self._rows.tree, order)
+        except TypeError:
+            self._note((LOWEST, HIGHEST))
+            raise
+        return order
+
+    def _keys(
+        self, start: Order, stop: Order, reverse: bool, classes: tuple[str, ...] = ()
+    ) -> Iterator[K]:
+        """Yield the keys that existed at the first step and still exist.
+
+        ``classes`` selects the keys whose first enumerations have these names.
+        """
         self._use((start, stop), is_range=True)
         tree = self._rows.tree
         for order, first_text in rowtree.items(tree, start, stop, reverse):
+            if classes and keys.classes_in(order)[: len(classes)] != classes:
+                continue
             rows = self._rows
             text = first_text if rows.tree is tree else rowtree.find(rows.tree, order)
             if text:
@@ -279,7 +397,7 @@ class Table(MutableMapping[K, V]):
             if running.reads is None:
                 running.reads = {}
             reads = running.reads.setdefault(id(self), set())
-            reads.add(read if len(reads) < READS_MAX else (_LOWEST, _HIGHEST))
+            reads.add(read if len(reads) < READS_MAX else (LOWEST, HIGHEST))
 
     def _join(self, running: TableUser) -> None:
         self._writer, self._before = running, self._rows
@@ -289,16 +407,17 @@ class Table(MutableMapping[K, V]):
         running.tables._is_encoded = False
 
     def _close(self, running: TableUser) -> None:
-        self._encoded(self._codec or type(running.machine)._raftyard_methods.codec.for_rows())
+        codec = self._codec or type(running.machine)._raftyard_methods.codec.for_rows()
+        Context().run(self._encoded, codec)  # as a snapshot or hash would have encoded them
 
     def _with_open_rows(self, codec: RowCodec) -> Rows:
+        shares = self._shares if self._writer is None else are_corrected()
         rows, changes = self._rows, {}
         for order, (key, row) in self._open.items():
             old = rowtree.find(rows.tree, order)
-            row_text = _row_text(row, codec)
-            key_text = old.partition(_SEPARATOR)[0] if old else _row_text(key, codec)
-            if (text := f"{key_text}{_SEPARATOR}{row_text}") != old:
-                _check_readable(row_text, codec)
+            key_text = old.partition(_SEPARATOR)[0] if old else codec.dumps(key)
+            if (text := _pair_text(key_text, row, codec, shares)) != old:
+                _check_pair(text, codec)
                 changes[order] = old, text
         if len(changes) == rows.size > 1:
             orders = sorted(changes)
@@ -310,9 +429,15 @@ class Table(MutableMapping[K, V]):
         return rows
 
     def _encoded(self, codec: RowCodec) -> Rows:
-        self._note((_LOWEST, _HIGHEST))
+        self._note((LOWEST, HIGHEST))
         rows = self._with_open_rows(codec) if self._open else self._rows
         if self._writer is None:
+            first_rows = () if self._shares else islice(self._open.values(), _FIRST_ROWS_CHECKED)
+            if any(codec.graph_text(row)[0] for _, row in first_rows):
+                log.warning(
+                    "a row that no command has stored, such as one from __init__, has one object "
+                    "in several places. The Table stores copies. Store that row in a command"
+                )
             self._rows, self._open, self._codec = rows, {}, codec
         return rows
 
@@ -321,25 +446,26 @@ Read = tuple[Order, Order | None] | None
 """A range of keys, one key with None, or None for the size."""
 
 
-def _check_readable(text: str, codec: RowCodec) -> None:
-    if '{"$":' in text:
-        try:
-            codec.loads(text)
-        except MemoryError:
-            raise
-        except Exception as error:
-            raise TypeError(f"a row of a Table could not be read back: {error}") from None
-
-
-def table_of(content: list[Any], codec: RowCodec) -> Table[Any, Any]:
-    """Return the table for the content of its tag."""
+def table_of(content: list[Any], codec: RowCodec, shares: bool) -> Table[Any, Any]:
+    """Return the table for the content of its tag; see ``Table._shares``."""
+    table: Table[Any, Any]
     if not content or type(content[0]) is not RowGroup:
-        return Table(content)
-    table: Table[Any, Any] = Table()
-    tree = rowtree.of_nodes([leaf for group in content for leaf in group.leaves])
-    size, digest = sum(each.size for each in content), sum(each.digest for each in content)
-    table._rows = table._before = Rows(tree, size, digest)
-    table._codec, table._is_replicated = codec, True
+        table = Table(content)
+        table._shares = shares
+        return table
+    orders = [order for group in content for order in group.orders]
+    texts = [text for group in content for text in group.texts]
+    digest = sum(group.digest for group in content)
+    if not all(map(operator.lt, orders, islice(orders, 1, None))):  # a class of keys has changed
+        by_order = dict(zip(orders, texts, strict=True))
+        orders = sorted(by_order)
+        texts = [by_order[order] for order in orders]
+        digest = sum(map(_digest, texts))
+    table = Table()
+    tree = rowtree.of_nodes(rowtree.nodes_of(0, orders, texts))
+    table._rows = table._before = Rows(tree, len(texts), digest)
+    table._codec, table._shares = codec, True
+    mark_replicated(table)
     return table
 
 
@@ -353,8 +479,21 @@ def encoded_rows(table: Table[Any, Any], codec: RowCodec) -> Rows:
 
 
 def mark_replicated(table: Table[Any, Any]) -> None:
-    """Note that a table is a part of a member's state."""
-    table._is_replicated = True
+    """Note that a table is a part of a member's state, unless this thread runs a replay."""
+    table._is_replicated = not getattr(_replay, "is_running", False)
+
+
+@contextlib.contextmanager
+def replaying() -> Iterator[None]:
+    """Let the program change the tables that this thread loads or uses in the block.
+
+    No other thread reads the state of a replay, so its rows can stay open outside commands.
+    """
+    _replay.is_running = True
+    try:
+        yield
+    finally:
+        _replay.is_running = False
 
 
 def current_rows(table: Table[Any, Any]) -> Rows | None:
@@ -407,6 +546,8 @@ class UsedTables:
             for table in self.tables:
                 opened += [row for _, row in table._open.values()]
                 table._before, table._open, table._writer = table._rows, {}, None
-                table._is_replicated = adapter.context is not None
+                table._is_replicated, table._shares = False, True
+                if adapter.context is not None:
+                    mark_replicated(table)
         if opened:
             adapter.kept_rows.check(running.machine, opened)

@@ -19,9 +19,10 @@ import json
 import marshal
 import math
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, KeysView
 from datetime import timezone
 from itertools import chain, repeat
+from types import NoneType
 from typing import Any, Final
 
 from consensus.machines.codec import columns, models, protocol, records, registry
@@ -32,6 +33,7 @@ from consensus.machines.codec.conversions import (
     FIRST_FACTORIES,
     own_name,
 )
+from consensus.machines.codec.corrections import are_corrected
 from consensus.machines.codec.errors import (
     ENDLESS,
     ITEM,
@@ -45,8 +47,16 @@ from consensus.machines.codec.levels import TAG, TRAILERS, Level
 from consensus.machines.codec.pieces import is_large, joined_text
 from consensus.machines.codec.pieces import no_garbage_collection as no_garbage_collection
 from consensus.machines.codec.references import ReadObjects, References, tag_start
-from consensus.machines.codec.table import RowGroup, Rows, Table, encoded_rows, table_of
+from consensus.machines.codec.table import (
+    GRAPH_START,
+    RowGroup,
+    Rows,
+    Table,
+    encoded_rows,
+    table_of,
+)
 from consensus.runtime.logs import get_logger
+from consensus.runtime.releases import RELEASE_0_4
 
 log = get_logger("consensus.methods")
 
@@ -60,6 +70,7 @@ dumps_json: Final = ENCODER.encode
 
 _CLASS_FAMILIES: Final = ("class", "record", "type", "object", "copy", "error")
 _FILLED: Final = (list, deque, set, dict, OrderedDict, Counter, defaultdict)
+_FACTORIES: Final = {**FACTORIES, "Table": Table}
 _NOT_FILLED: Final = "a {} contains itself; refer to the outer object by a key instead"
 _WORDS: Final = {None: "null", True: "true", False: "false"}
 _set_attribute: Final = object.__setattr__
@@ -88,6 +99,13 @@ def _is_small_json(value: Any, depth: int) -> bool:
         if type(item) not in SCALARS and not (depth and _is_small_json(item, depth - 1)):
             return False
     return True
+
+
+def _in_declared_order(kind: type, content: dict[str, Any]) -> dict[str, Any]:
+    """Undo the sorting of a row's attributes, as far as their class declares them."""
+    layout = records.layout_of(kind)
+    fields = (layout.stored_names.get(name, name) for name in layout.fields)
+    return {name: content[name] for name in fields if name in content} | content
 
 
 class ValueCodec:
@@ -120,7 +138,7 @@ class ValueCodec:
         self.level = level
         self.canonical = canonical
         self.strict = strict
-        self._simple: dict[str, tuple[type, frozenset[str]]] = {}
+        self._simple: dict[str, tuple[type, KeysView[str]]] = {}
         """By tag, the classes whose instances need nothing but their fields, and those fields."""
         self.owner: dict[int, Any] = {}
         """The machine of ``for_state_of``, by its ``id``."""
@@ -153,6 +171,54 @@ class ValueCodec:
         """Return the encoded content of a table."""
         self._require(Level.TAGGED_3, "a Table")
         return encoded_rows(table, self.for_rows())
+
+    def graph_text(self, value: Any) -> tuple[str, bool]:
+        """Return the text of a row with references, and whether the row contains itself.
+
+        The text is empty if the row has no mutable object in several places.
+        """
+        if type(value) in SCALARS:
+            return "", False
+        references, places = References(self.empty_text, {}), dict[int, Any]()
+        try:
+            is_cyclic = self._find_shared([value], places, set(), references.shared)
+        except RecursionError:
+            raise TypeError(ENDLESS) from None
+        except TypeError:  # ``dumps`` reports it, with the path
+            return "", False
+        return self.tagged_text(value, references) if references.shared else "", is_cyclic
+
+    def _find_shared(
+        self, values: Iterable[Any], seen: dict[int, Any], outer: set[int], shared: dict[int, Any]
+    ) -> bool:
+        """Add the mutable objects that occur again to ``shared``; return whether there is a cycle.
+
+        ``outer`` has the objects around ``values``. Immutable objects are written at each place.
+        """
+        is_cyclic = False
+        for value in values:
+            if (kind := type(value)) in SCALARS:
+                continue
+            if (key := id(value)) in seen:
+                shared[key], is_cyclic = value, is_cyclic or key in outer
+                continue
+            children: Iterable[Any] = ()
+            is_mutable = kind not in (tuple, frozenset)
+            if kind in _FILLED or not is_mutable:
+                children = chain(value, value.values()) if isinstance(value, dict) else value
+            elif (form := self.form_of(kind)) and form.is_record:
+                children = self.attributes_of(value).values()
+                is_mutable = not records.layout_of(kind).is_frozen
+            elif form and form.has_children:
+                children = [form.content_of(value)]
+            elif kind not in (bytearray, Table):
+                continue
+            if is_mutable:
+                seen[key] = value
+            outer.add(key)
+            is_cyclic |= self._find_shared(children, seen, outer, shared)
+            outer.discard(key)
+        return is_cyclic
 
     def dumps(self, value: Any) -> str:
         """Return the text of a value.
@@ -210,10 +276,10 @@ class ValueCodec:
                 raise TypeError("JSON changes the value")
         return text
 
-    def tagged_text(self, value: Any) -> str:
+    def tagged_text(self, value: Any, references: References | None = None) -> str:
         """Return the text of any value; see ``dumps``."""
         try:
-            return self.text(value)
+            return self.text(value, references)
         except RecursionError:
             raise TypeError(ENDLESS) from None
         except TypeError as error:
@@ -259,6 +325,14 @@ class ValueCodec:
                 del content[name]  # it is computed again
         return content
 
+    def content_of(self, form: Form, value: Any) -> Any:
+        """Return the content of an object that is not a record."""
+        content = form.content_of(value)
+        if form.family in ("copy", "error") and (self.canonical or not are_corrected()):
+            with_corrections = are_corrected() and self is self.classes.row_codec
+            return protocol.sorted_content(value, content, with_corrections)
+        return content
+
     def split(self, value: Any) -> tuple[str, Any]:
         """Return the tag and the content of a value that JSON does not have."""
         kind = self.stored_type(type(value))
@@ -287,7 +361,7 @@ class ValueCodec:
         if kind is list or (kind is dict and self.are_names(value)):
             text = self.container_text(value, references, ITEM)
         elif kind is Table:
-            text = f"{tag_start('table')}[{','.join(self.rows_of(value).groups())}]}}"
+            text = f"{tag_start('table')}{self._pairs_text(value)}}}"
         else:
             tag, content = self.split(value)
             if kind in SETS and not references:
@@ -300,6 +374,13 @@ class ValueCodec:
                 text = self.container_text(content, references, step)
             text = f"{tag_start(tag)}{text}}}"
         return f"{start}{text}{references.end(value)}" if references and start else text
+
+    def _pairs_text(self, table: Table[Any, Any]) -> str:
+        """Return the content of a table outside a snapshot. Only rows can contain graphs."""
+        text = f"[{','.join(self.rows_of(table).groups())}]"
+        if self.canonical or GRAPH_START not in text:
+            return text
+        return self.text(self.for_rows().loads(text))
 
     def order_key(self, item: Any) -> str:
         """Return a text by which the items of a set are ordered, also if they refer to the set.
@@ -404,7 +485,7 @@ class ValueCodec:
         try:
             if (simple := self._simple.get(tag)) and content.keys() == simple[1]:
                 record: Any = object.__new__(simple[0])
-                for name in content:
+                for name in simple[1] if self.canonical and are_corrected() else content:
                     _set_attribute(record, name, content[name])
                 return record
             if tag == "defaultdict" or tag == "factory":
@@ -423,6 +504,12 @@ class ValueCodec:
         """Return ``object_of`` for one snapshot. Calls cannot contain references, with which a
         short text could stand for a huge value."""
         return functools.partial(self.object_of, shared=ReadObjects(self._complete, self.owner))
+
+    def _graph_hook(self) -> Callable[[list[tuple[str, Any]]], Any]:
+        """Return ``object_of`` for one row with references."""
+        shared = ReadObjects(self._complete, {})
+        shared.has_graphs = True
+        return functools.partial(self.object_of, shared=shared)
 
     def _try_reading(self, value: Any, tag: str, content: Any) -> None:
         """Raise ``TypeError`` now if the first value of a class would fail at the next restart."""
@@ -460,7 +547,10 @@ class ValueCodec:
 
     def _split(self, value: Any, kind: type) -> tuple[str, Any]:
         if kind is defaultdict and (factory := self.factory_name(value)) not in FIRST_FACTORIES:
-            if factory:
+            if factory == "Table" and not self._may_name_table():
+                if self.exact:
+                    raise NeedsUpgrade("a defaultdict of tables")
+            elif factory:
                 return "factory", [factory, dict(value)]
             kind = dict
         if (form := self.form_of(kind)) is None:
@@ -470,7 +560,7 @@ class ValueCodec:
                 f"an object of type {kind.__name__} cannot be replicated; use a built-in type or a "
                 "class of the machine's module, or call register_type"
             )
-        content = self.attributes_of(value) if form.is_record else form.content_of(value)
+        content = self.attributes_of(value) if form.is_record else self.content_of(form, value)
         if self.level < Level.TAGGED_3 and form.is_record:
             for name in content.keys() - {records.UNSET, *models.KEYS}:
                 if name.startswith("__"):
@@ -485,6 +575,11 @@ class ValueCodec:
             or (isinstance(value, tuple) and len(content) > len(value))
         )
         return f"{'record' if beyond_level_1 else 'class'} {self._name_of(kind)}", content
+
+    def _may_name_table(self) -> bool:
+        """Return whether all members know ``Table`` as the factory of a ``defaultdict``."""
+        releases = (machine._raftyard_adapter.time.release for machine in self.owner.values())
+        return are_corrected() and all(release >= RELEASE_0_4 for release in releases)
 
     def _name_of(self, kind: type) -> str:
         name = self.classes.name_of(kind)
@@ -508,6 +603,9 @@ class ValueCodec:
         for name, known in FACTORIES.items():
             if factory is known:
                 return name
+        # Without ``exact``, release 0.3 hashes such a dictionary as one without a stored factory.
+        if factory is Table and (self.exact or not self.canonical):
+            return "Table"
         if isinstance(factory, type) and factory in registry.BY_TYPE:
             return f"type {registry.BY_TYPE[factory].name}"
         if isinstance(factory, type) and (
@@ -532,18 +630,26 @@ class ValueCodec:
             case "columns" if shared is not None:
                 return columns.values_of(name, content, self.object_of, shared)
             case "rows" if shared is not None:
-                return RowGroup(content, self.for_rows())
+                return RowGroup.of_pairs(content, self.for_rows(), shared.has_graphs)
+            case "texts" if shared is not None:
+                return RowGroup.of_texts(content[0], content[1], self.for_rows())
+            case "graph" if shared is not None or self.canonical:
+                if shared is not None:
+                    shared.has_graphs = True
+                return json.loads(content[1], object_pairs_hook=self._graph_hook())
             case "table":
-                return table_of(content, self.for_rows())
+                shares = shared.has_graphs if shared else self.canonical
+                return table_of(content, self.for_rows(), shares)
             case "zone":
                 return timezone(*content)
             case "factory":
                 stored, items = content
-                factory = self._class(stored) if " " in stored else FACTORIES[stored]
+                factory = self._class(stored) if " " in stored else _FACTORIES[stored]
                 return defaultdict(factory, items)
             case "pydantic":
                 return models.wrap(name, content)
-        kind = self._class(tag)
+        if (kind := self._class(tag)) is NoneType:
+            return None
         form = registry.BY_TYPE.get(kind) if family != "class" and family != "record" else None
         form = form or standard_form(kind) or self.classes.form_of(kind)
         if form is None or (family == "copy" and form.family not in ("copy", "object", "type")):
@@ -551,10 +657,22 @@ class ValueCodec:
         if family == "copy":  # also if the class has lost its hooks
             return protocol.instance_of(kind, content)
         if family == "class" and form.is_record and records.is_simple(kind):
-            self._simple[tag] = kind, frozenset(records.layout_of(kind).fields)
+            self._simple[tag] = kind, records.layout_of(kind).fields.keys()
+        if form.is_record and self.canonical and are_corrected():
+            content = _in_declared_order(kind, content)
         if form.is_record or form.family == "copy":
             return records.instance_of(kind, self._without_removed(kind, content))
-        return form.value_of(content)
+        try:
+            return form.value_of(content)
+        except ValueError:
+            members = (each.rpartition(".")[0] for each in self._dropped_names())
+            if issubclass(kind, enum.Enum) and not {name, kind.__name__}.isdisjoint(members):
+                return None
+            raise
+
+    def _dropped_names(self) -> Iterable[str]:
+        """Return the classes and members of enumerations whose stored values are read as None."""
+        return () if self.strict else getattr(self.classes.machine, "__dropped__", ())
 
     def _without_removed(self, kind: type, content: dict[str, Any]) -> dict[str, Any]:
         """Drop the fields that a class with slots has no place for."""
@@ -574,6 +692,8 @@ class ValueCodec:
         try:
             return self.classes.find(name if family in _CLASS_FAMILIES else tag)
         except TypeError:
+            if name in self._dropped_names():
+                return NoneType
             if family == "type":
                 raise TypeError("call register_type for it in the machine's module") from None
             raise
