@@ -4,11 +4,14 @@
 """
 
 from consensus.backup.file import BackupInfo, BackupWriter, encode_backup, open_backup
+from consensus.calls.proxies import channel_of
 from consensus.group.snapshots import machine_states
 from consensus.machines.calls import encode_call
 from consensus.machines.durable import DurableMethodMachine, RolledBack
+from consensus.machines.exceptions import hidden_failure
 from consensus.machines.frames import FileSnapshot
 from consensus.machines.running import timer_savepoint
+from consensus.machines.versions import logged_migration
 from consensus.runtime.stats import Durations, EngineStats, PeerTraffic
 from consensus.runtime.threads import Flag, start_thread, unpatched
 from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX, Hashes, Step, Steps, run_steps
@@ -28,8 +31,11 @@ __all__ = [
     "RolledBack",
     "Step",
     "Steps",
+    "channel_of",
     "encode_backup",
     "encode_call",
+    "hidden_failure",
+    "logged_migration",
     "machine_states",
     "open_backup",
     "run_steps",

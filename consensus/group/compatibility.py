@@ -37,7 +37,6 @@ from consensus.group.events import EventHistory
 from consensus.group.records import CallRecords
 from consensus.group.schedule import TIME, Schedule
 from consensus.group.snapshots import CALLS, EVENTS, VERSIONS, read_lines
-from consensus.machines.adapter import Adapter
 from consensus.machines.calls import Call, decode_call
 from consensus.machines.codec import read_steps
 from consensus.machines.codec.levels import TAG
@@ -45,7 +44,7 @@ from consensus.machines.frames import read_sections
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import PROGRAM, Router, missing_machine
 from consensus.machines.state import renamed_attributes
-from consensus.machines.stored_rows import classes_to_decode, replace_groups
+from consensus.machines.stored_rows import classes_to_decode, has_json_state, replace_groups
 from consensus.machines.versions import PREFIX, missing_version
 from consensus.statemachine import GroupTime, run_steps
 from consensus.types import Entry
@@ -101,13 +100,6 @@ def unresolved_call(adapter: MethodAdapter, call: Call, skipped: Collection[str]
     )
 
 
-def _has_json_state(adapter: Adapter) -> bool:
-    """Return whether a machine's snapshot is in the format of the codec."""
-    own = adapter.own
-    is_plain = type(adapter).prepare_restore is MethodAdapter.prepare_restore
-    return is_plain and not (adapter.is_durable or own.snapshot or own.restore or own.restore_steps)
-
-
 class CompatibilityCheck:
     """One check of the machines of an open router against stored data."""
 
@@ -138,7 +130,7 @@ class CompatibilityCheck:
             self._check_events()
             self._check_results()
         for name, adapter in self._adapters.items():
-            if not _has_json_state(adapter) and name in self._last:
+            if not has_json_state(adapter) and name in self._last:
                 for _, change in changed_classes({name: self._last[name]}, self._program):
                     self.findings.add(change, "")
         return self.findings
@@ -177,7 +169,7 @@ class CompatibilityCheck:
                 self._described = self._by_current_names(json.loads(b"".join(section.chunks)))
             elif name in readers:
                 run_steps(readers[name](section.chunks))
-            elif name in self._adapters and _has_json_state(self._adapters[name]):
+            elif name in self._adapters and has_json_state(self._adapters[name]):
                 self._check_state(name, section.chunks)
             elif section.used and name not in {*self._router.adapters, *self._router.skipped}:
                 self._add("the snapshot", True, _lacks_machine(name), Severity.FATAL)

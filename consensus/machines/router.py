@@ -19,6 +19,12 @@ from consensus.machines.calls import decode_call, encode_call
 from consensus.machines.frames import FORMAT, FramedSnapshot, read_sections
 from consensus.machines.machine_record import MachineRecord
 from consensus.machines.results import refusal_result
+from consensus.machines.stored_rows import (
+    as_texts,
+    classes_to_decode,
+    has_json_state,
+    replace_groups,
+)
 from consensus.machines.unknown_calls import UnknownCall
 from consensus.machines.versions import Versions
 from consensus.statemachine import BytesSnapshot, MachineIdentity, StateSnapshot, Steps
@@ -47,6 +53,14 @@ def missing_machine(name: str) -> str:
         "machine was removed on purpose, discard its "
         f'state with skip_calls=["{name}"] (--skip-call {name}) on every member'
     )
+
+
+def _keeping_rows(adapter: Adapter, described: Any, chunks: Iterable[bytes]) -> Iterable[bytes]:
+    """Return a machine's section in a form in which its unchanged rows are not decoded."""
+    classes = classes_to_decode(described, adapter.description)
+    if classes is None or not has_json_state(adapter):
+        return chunks
+    return replace_groups(chunks, classes, as_texts)
 
 
 class Router:
@@ -250,7 +264,8 @@ class Router:
                 described = json.loads(b"".join(section.chunks))
                 program = {self.current_name(key): each for key, each in described.items()}
             elif name in self.adapters:
-                steps = self.adapters[name].prepare_restore(section.chunks, position)
+                state = _keeping_rows(self.adapters[name], program.get(name), section.chunks)
+                steps = self.adapters[name].prepare_restore(state, position)
                 prepared.append((yield from steps))
                 used |= {name} if section.used else set()
             elif extra and name in extra:

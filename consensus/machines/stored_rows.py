@@ -13,14 +13,23 @@ import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any, Final
 
+from consensus.machines.adapter import Adapter
 from consensus.machines.codec.references import tag_start
 from consensus.machines.codec.table import GROUP_CHARACTERS
+from consensus.machines.method_adapter import MethodAdapter
 
 _START: Final = f"{tag_start('rows')}["
 _scan: Final = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
 
 ReplaceGroup = Callable[[list[str], list[str]], str]
 """Returns what is read in place of a group, from the texts of its keys and of its rows."""
+
+
+def has_json_state(adapter: Adapter) -> bool:
+    """Return whether a machine's snapshot is in the format of the codec."""
+    own = adapter.own
+    is_plain = type(adapter).prepare_restore is MethodAdapter.prepare_restore
+    return is_plain and not (adapter.is_durable or own.snapshot or own.restore or own.restore_steps)
 
 
 def classes_to_decode(
@@ -31,7 +40,7 @@ def classes_to_decode(
     Args:
         stored, own: the descriptions of one machine in a snapshot and in this program.
     """
-    if not stored or not own or stored.get("release") != own["release"]:
+    if not stored or not own or not own.get("release") or stored.get("release") != own["release"]:
         return None
     return {
         name

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import sqlite3
+import sys
 from collections import deque
 from collections.abc import Callable
-from typing import Any, NoReturn
+from typing import Any
 
 from statemachines.sqlite.dbapi.calls import Calls
 from statemachines.sqlite.dbapi.options import Keywords, resolve
@@ -18,10 +19,11 @@ RowFactory = Callable[[Any, Any], Any]
 
 
 class BaseConnection:
-    """A connection to a replicated database, for one thread or task at a time.
+    """A connection to a replicated database, whose calls run one after another.
 
     Attributes:
         row_factory: the ``row_factory`` of new cursors, such as ``Row``; None for tuples.
+        text_factory: makes each fetched text from its UTF-8 bytes, unless it is ``str``.
     """
 
     Warning, Error, InterfaceError = sqlite3.Warning, sqlite3.Error, sqlite3.InterfaceError
@@ -33,8 +35,14 @@ class BaseConnection:
     def __init__(self, target: Any, keywords: Keywords) -> None:
         database, options = resolve(target, keywords, self)
         self.row_factory: RowFactory | None = None
-        self._calls = Calls(database, options.name)
+        self.text_factory: Callable[[bytes], Any] = str
         self._session = Session(options)
+        self._calls = Calls(database, options.name, self._session)
+
+    def __del__(self) -> None:
+        """Roll the transaction back, without waiting for the group."""
+        if hasattr(self, "_calls") and not sys.is_finalizing():
+            self._calls.send_later(self._session.release("its connection was garbage collected"))
 
     @property
     def in_transaction(self) -> bool:
@@ -57,16 +65,6 @@ class BaseConnection:
         if category not in LIMITS:
             raise sqlite3.NotSupportedError("this limit depends on how a member's SQLite was built")
         return LIMITS[category]
-
-    def create_function(self, *args: Any, **options: Any) -> NoReturn:
-        """Refuse to define a function or a collation, because the members run the statements."""
-        raise sqlite3.NotSupportedError(
-            "functions and collations run on the members: define them in a subclass of Database, "
-            "with define_functions()"
-        )
-
-    create_aggregate = create_window_function = create_collation = create_function
-    """Raise ``NotSupportedError``. Use ``define_functions`` in a subclass of ``Database``."""
 
 
 class BaseCursor:
@@ -93,6 +91,7 @@ class BaseCursor:
         connection._session.check_open()
         self.row_factory = connection.row_factory
         self._calls, self._session = connection._calls, connection._session
+        self._connection = connection
         self._rows: deque[Any] = deque()
         self._is_closed = False
 
@@ -118,9 +117,20 @@ class BaseCursor:
         detect_types = self._session.options.detect_types
         if "columns" in answer:
             self.description = description_of(answer["columns"], detect_types)
-        self._rows, self.rowcount = deque(converted(answer, detect_types)), answer["rowcount"]
+        self._rows, self.rowcount = deque(self._converted(answer)), answer["rowcount"]
         if answer.get("lastrowid") is not None:
             self.lastrowid = answer["lastrowid"]
+
+    def _converted(self, answer: Answer) -> list[tuple[Any, ...]]:
+        """Return the rows after the converters, and ``text_factory`` for the remaining text."""
+        rows = converted(answer, self._session.options.detect_types)
+        if (factory := self._connection.text_factory) is str:
+            return rows
+
+        def text(stored: Any, value: Any) -> Any:
+            return factory(value.encode()) if value is stored and type(value) is str else value
+
+        return [tuple(map(text, *pair)) for pair in zip(answer["rows"], rows, strict=True)]
 
     def _take(self, count: int | None) -> list[Any]:
         self._check_open()

@@ -11,12 +11,12 @@ from click.testing import CliRunner
 from consensus import MachineSet, Replica, with_options
 from consensus.cli.app import main
 from consensus.errors import IncompatibleProgram
-from consensus.launcher.ports import ReservedPorts
+from consensus.launcher.ports import free_addresses
 from consensus.machines.codec import ValueCodec
 from consensus.machines.router import Router
 from consensus.testing import ReplicaGroup, check_release
 from statemachines import SqliteMachine, subscribe
-from tests.waiting import wait_until
+from tests.waiting import wait_until_sync
 
 SHOP = """
 import enum
@@ -101,22 +101,21 @@ def release(tmp_path, monkeypatch):
 
 @pytest.fixture
 def member(tmp_path):
-    """Return a function that stops the only member, starts it with a program and returns a proxy."""
-    with ReservedPorts() as ports:
-        address = f"127.0.0.1:{ports.take()}"
+    """Return a function that restarts the only member with a program, and returns a proxy."""
+    address = free_addresses(1)[0]
 
-        def start(module, directory=tmp_path / "data", **options):
-            start.stop()
-            start.replica = replica = Replica("a", {"a": address}, directory, **options)
-            shop = replica.replicate(module.Shop())
-            replica.start()
-            replica.wait_ready()
-            return shop
-
-        start.replica, start.directory = None, tmp_path / "data"
-        start.stop = lambda: start.replica and start.replica.stop()
-        yield start
+    def start(module, directory=tmp_path / "data", **options):
         start.stop()
+        start.replica = replica = Replica("a", {"a": address}, directory, **options)
+        shop = replica.replicate(module.Shop())
+        replica.start()
+        replica.wait_ready()
+        return shop
+
+    start.replica, start.directory = None, tmp_path / "data"
+    start.stop = lambda: start.replica and start.replica.stop()
+    yield start
+    start.stop()
 
 
 def files_in(directory):
@@ -192,7 +191,7 @@ def test_skipped_calls_and_a_pause_are_honoured(member, release):
     without = release(("remind", "notify"))
     assert check_release(without.Shop(), member.directory, skip_calls=["remind"]) == []
     member(without, pause_at=1000)
-    wait_until(lambda: "pending timers" in "".join(member.replica.status().problems))
+    wait_until_sync(lambda: "pending timers" in "".join(member.replica.status().problems))
 
 
 def test_the_key_of_a_timer_keeps_its_spelling(member, release):
@@ -237,7 +236,7 @@ def test_only_unhandled_events_count(member, release):
     shop.emit(first.Person("ann@"))
     member.replica.backup(without_consumer := member.directory.with_name("backup"))
     assert check_release(renamed.Shop(), without_consumer) == []
-    with subscribe(shop, "mailer") as events:
+    with subscribe(shop, name="mailer") as events:
         next(iter(events))
     shop.emit(first.Person("bob@"))
     assert_refused(member, renamed, "the class Person is missing", "events that wait for 'mailer'")
@@ -287,12 +286,11 @@ def test_the_checkpoint_beside_a_machine_on_disk_is_checked(release, tmp_path):
         return MachineSet(shop=module.Shop(), db=SqliteMachine())
 
     first = release()
-    with ReservedPorts() as ports:
-        replica = Replica("a", {"a": f"127.0.0.1:{ports.take()}"}, tmp_path / "data")
-        shop = replica.replicate(first.Shop(), "shop")
-        replica.replicate(SqliteMachine(), "db")
-        with replica:
-            shop.keep(first.Person("ann@"))
+    replica = Replica("a", {"a": free_addresses(1)[0]}, tmp_path / "data")
+    shop = replica.replicate(first.Shop(), "shop")
+    replica.replicate(SqliteMachine(), "db")
+    with replica:
+        shop.keep(first.Person("ann@"))
     assert check_release(machines(first), tmp_path / "data") == []
     with pytest.raises(IncompatibleProgram, match="1 in the state of shop"):
         check_release(machines(release(RENAMED_FIELD)), tmp_path / "data")
@@ -304,14 +302,13 @@ def test_the_command_has_exit_codes(member, release, tmp_path):
         return CliRunner().invoke(main, arguments)
 
     first = release()
-    with ReservedPorts() as ports:
-        address = f"127.0.0.1:{ports.take()}"
-        member(first, client_address=address).keep(first.Person("ann@"))
-        member.replica.backup(tmp_path / "backup")
-        for against in address, tmp_path / "backup", member.directory:
-            assert check(first, against).exit_code == 0
-            refused = check(release(RENAMED_FIELD), against)
-            assert (refused.exit_code, "Person had mail" in refused.output) == (1, True)
+    address = free_addresses(1)[0]
+    member(first, client_address=address).keep(first.Person("ann@"))
+    member.replica.backup(tmp_path / "backup")
+    for against in address, tmp_path / "backup", member.directory:
+        assert check(first, against).exit_code == 0
+        refused = check(release(RENAMED_FIELD), against)
+        assert (refused.exit_code, "Person had mail" in refused.output) == (1, True)
     other_type = release(("mail: str", "mail: bytes"))
     assert check(other_type, tmp_path / "backup").exit_code == 0
     assert check(other_type, tmp_path / "backup", "--strict").exit_code == 1
@@ -321,13 +318,13 @@ def test_the_command_has_exit_codes(member, release, tmp_path):
 @pytest.mark.slow
 def test_a_mixed_group_reports_a_timer_that_one_program_cannot_run(release, tmp_path):
     second = release(NEW_ARGUMENT, ("self.remind, user,", "self.remind, user, 'en',"))
-    with ReplicaGroup(release().Shop, directory=tmp_path / "group") as group:
+    with ReplicaGroup(release().Shop, parent=tmp_path) as group:
         a, b, _ = group.replicas
         group.stop(a)
         group.start(a, machines=second.Shop)
         group.proxy(b).order("ann")
         text = f"member {a} requires the argument 'language'"
-        wait_until(lambda: text in "".join(group.replicas[b].status().problems))
+        wait_until_sync(lambda: text in "".join(group.replicas[b].status().problems))
 
 
 def test_unchanged_rows_are_not_decoded_at_a_start(member, release, monkeypatch):
