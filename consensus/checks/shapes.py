@@ -37,6 +37,8 @@ class Shape(TypedDict):
     types: NotRequired[dict[str, list[str]]]
     defaults: NotRequired[dict[str, str]]
     """A short hash of each default."""
+    equals_values: NotRequired[bool]
+    """Whether the members equal their values, as those of an ``IntEnum`` do."""
     is_tuple: NotRequired[bool]
     runs_own_code: NotRequired[bool]
     storage: NotRequired[str]
@@ -96,6 +98,8 @@ def _with_storage(shape: Shape, kind: type, codec: ValueCodec) -> Shape:
     details = family, codec.classes.full_names.get(kind), sorted(stored_names.items())
     shape["storage"] = repr((*details, sorted(caches_of(kind)), sorted(slots_of(kind))))
     shape["runs_own_code"] = codec.runs_own_code(kind)
+    if issubclass(kind, enum.Enum):
+        shape["equals_values"] = issubclass(kind, int | str)
     if form is None or not form.is_record:
         return shape
     fields = fields_of(kind)

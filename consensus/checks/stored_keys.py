@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import json
 import re
+from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from consensus.checks.findings import Change, Severity, or_drop
 from consensus.checks.shapes import Shape
+from consensus.machines.timers import Timer
 
 _TOKEN: Final = re.compile(r'"(?:[^"\\]|\\.)*"|[()]|[^(),]+')
 
@@ -23,7 +25,7 @@ class ChangedKeys:
     def __init__(
         self, former: Mapping[str, Shape], present: Mapping[str, Shape], dropped: Collection[str]
     ) -> None:
-        self._values: dict[str, Change] = {}
+        self._values: defaultdict[str, list[tuple[bool, Change]]] = defaultdict(list)
         self._tuples: list[tuple[list[list[str]], Change, Severity]] = []
         for name in sorted(former.keys() & present.keys()):
             before, after = former[name], present[name]
@@ -32,10 +34,12 @@ class ChangedKeys:
             for member, value in before.get("members", {}).items():
                 is_dropped = f"{name}.{member}" in dropped
                 if after.get("members", {}).get(member, value) != value and not is_dropped:
-                    self._values[json.dumps(value)] = Change(
+                    change = Change(
                         f"{name}.{member} has another value, so a key with it finds no timer",
                         f"Give it its former value, {or_drop(f'{name}.{member}')}",
                     )
+                    is_named = not before.get("equals_values", True)
+                    self._values[json.dumps(value)].append((is_named, change))
             if after.get("is_tuple"):
                 self._add_tuple(name, before, after)
 
@@ -51,10 +55,10 @@ class ChangedKeys:
             severity = Severity.HARMFUL if is_reordered else Severity.WARNING
             self._tuples.append((types, change, severity))
 
-    def changes_of(self, key: str) -> Iterator[tuple[Change, Severity]]:
-        """Yield the changes that may concern a result of ``key_text``."""
+    def changes_of(self, timer: Timer) -> Iterator[tuple[Change, Severity]]:
+        """Yield the changes that may concern the key of a timer."""
         tuples: list[list[str]] = [[]]
-        for token in _TOKEN.findall(key) if self._values or self._tuples else ():
+        for token in _TOKEN.findall(timer.key) if self._values or self._tuples else ():
             if token == ")":
                 items = tuples.pop()
                 for types, change, severity in self._tuples:
@@ -64,8 +68,9 @@ class ChangedKeys:
             tuples[-1].append(token)
             if token == "(":
                 tuples.append([])
-            elif token in self._values:
-                yield self._values[token], Severity.HARMFUL
+            for is_named, change in self._values.get(token, ()):
+                if not is_named or timer.enumerations != "":  # None: they were not recorded
+                    yield change, Severity.HARMFUL
 
 
 def _may_be(token: str, types: list[str]) -> bool:

@@ -238,7 +238,7 @@ class CompatibilityCheck:
         if former and name in self._schedule.timers:
             keys = ChangedKeys(former["classes"], present["classes"], present["dropped"])
             for timer in self._schedule.timers[name].pending.values():
-                for change, severity in keys.changes_of(timer.key):
+                for change, severity in keys.changes_of(timer):
                     self._add("keys of timers", name in self._described, change, severity)
 
     def _check_events(self) -> None:

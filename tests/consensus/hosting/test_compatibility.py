@@ -201,6 +201,14 @@ def test_the_key_of_a_timer_keeps_its_spelling(member, release):
     assert_refused(member, release(swapped), "Key had the fields (number, customer)", "keys of")
 
 
+def test_only_a_key_with_an_enumeration_depends_on_its_values(member, release):
+    first, renumbered = release(), release(("RED = 1", "RED = 3"))
+    member(first).order("ann", 1)
+    member(renumbered)
+    member(first).order("ann", (first.Color.RED, "ann"))
+    assert_refused(member, renumbered, "Color.RED has another value", "1 in keys of timers")
+
+
 def test_a_stored_member_of_an_enumeration_keeps_its_meaning(member, release):
     first = release()
     member(first).put(1, first.Color.RED)
@@ -236,8 +244,8 @@ def test_only_unhandled_events_count(member, release):
     shop.emit(first.Person("ann@"))
     member.replica.backup(without_consumer := member.directory.with_name("backup"))
     assert check_release(renamed.Shop(), without_consumer) == []
-    with subscribe(shop, name="mailer") as events:
-        next(iter(events))
+    for _ in subscribe(shop, name="mailer"):
+        break
     shop.emit(first.Person("bob@"))
     assert_refused(member, renamed, "the class Person is missing", "events that wait for 'mailer'")
 
@@ -321,7 +329,7 @@ def test_a_mixed_group_reports_a_timer_that_one_program_cannot_run(release, tmp_
     with ReplicaGroup(release().Shop, parent=tmp_path) as group:
         a, b, _ = group.replicas
         group.stop(a)
-        group.start(a, machines=second.Shop)
+        group.start(a, machines=[second.Shop])
         group.proxy(b).order("ann")
         text = f"member {a} requires the argument 'language'"
         wait_until_sync(lambda: text in "".join(group.replicas[b].status().problems))
