@@ -255,6 +255,13 @@ class Engine(abc.ABC):
         """
         return None
 
+    def require_release(self, release: str) -> None:
+        """Refuse the connections of members with an earlier release of Raftyard, such as "0.4".
+
+        The node calls it when its group has activated that release. The default does nothing.
+        """
+        return
+
     def all_members_run(self, release: str) -> bool:
         """Return whether every member is known to run this Raftyard release or a later one.
 

@@ -18,6 +18,7 @@ from consensus.backup.history import StoredHistory, paced, read_history
 from consensus.backup.untagged import loads_untagged
 from consensus.errors import ConfigError, InvalidCommand
 from consensus.group import headers
+from consensus.group.activation import split_header
 from consensus.group.schedule import TIME
 from consensus.machines.calls import decode_call
 from consensus.machines.machine_record import MachineRecord
@@ -244,7 +245,7 @@ def describe_call(command: bytes) -> dict[str, Any]:
 
 def _split(command: bytes) -> tuple[bytes, bytes]:
     try:
-        return headers.split(command)
+        return headers.split(split_header(command)[1])
     except InvalidCommand:  # an entry of the framework, or the bytes of a plain machine
         return b"", command
 

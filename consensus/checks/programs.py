@@ -53,11 +53,6 @@ class MachineDescription(TypedDict):
 Program = dict[str, MachineDescription]
 
 
-def is_current(program: Program | None) -> bool:
-    """Return whether a member has reported its program with this release or a later one."""
-    return bool(program and all(each.get("format", 1) >= FORMAT for each in program.values()))
-
-
 def describe_program(adapters: Mapping[str, Adapter]) -> Program:
     """Return the description of this member's machines."""
     return {name: _describe_machine(adapter) for name, adapter in adapters.items()}

@@ -45,6 +45,8 @@ class MemberReport(TypedDict):
     """The attributes of each machine that only a snapshot has, as after a rollback."""
     skipped: NotRequired[list[str]]
     """The member's ``skip_calls``. Release 0.2.0 does not report them."""
+    release: NotRequired[str]
+    """The member's release of Raftyard. Release 0.3.0 does not report it."""
 
 
 class ReportTable:

@@ -20,6 +20,7 @@ from consensus.checks.reports import MemberReport
 from consensus.engine import Engine
 from consensus.errors import ConsensusError, InvalidCommand, ProposalDropped, ReadFailed
 from consensus.group import headers
+from consensus.group.activation import Activation
 from consensus.group.consumers import CONSUMERS
 from consensus.machines.calls import Call, decode_call
 from consensus.machines.durable import DurableAdapter, durable_adapters
@@ -39,7 +40,11 @@ REPORTS_S: Final = 1.0
 class Admission:
     """The conditions for new commands of one member. Until ``open`` there are none."""
 
-    def __init__(self, engine: Engine, router: Router, exchange: Exchange) -> None:
+    def __init__(
+        self, engine: Engine, router: Router, exchange: Exchange, activation: Activation
+    ) -> None:
+        self._activation = activation
+        self._awaits_founders = False
         self._engine = engine
         self._router = router
         self._exchange = exchange
@@ -57,6 +62,7 @@ class Admission:
         self._exchange.table.own["skipped"] = sorted(self._router.skipped)
         self._exchange.listeners.append(self._update)
         self._update()
+        self._awaits_founders = True
 
     def close(self) -> None:
         """Let no call wait for setup commands any more."""
@@ -64,7 +70,17 @@ class Admission:
         self.update_setup()
 
     def _update(self) -> None:
-        self.admits_all = self._exchange.uniform and not self.needs_setup
+        if self._awaits_founders and (self._router.used or not self._activation.lacks_releases()):
+            self._awaits_founders = False
+        must_wait = self.needs_setup or self._awaits_founders
+        self.admits_all = self._exchange.uniform and not must_wait
+
+    async def _wait_for_founders(self) -> None:
+        """Let a new group activate its release with its first command, if all founders run."""
+        if self._awaits_founders and not self._router.used:
+            await self._activation.wait_for_founders()
+            self._awaits_founders = False
+        self._update()
 
     async def admit(
         self, commands: Sequence[bytes], timeout_s: float
@@ -86,6 +102,10 @@ class Admission:
                         await asyncio.sleep(0 if is_current else RETRY_S)
             refused = await refusals()
             timeout_s = max(timeout_s / 2, timeout_s - (time.monotonic() - began_s))
+        if self._awaits_founders and exchange.known.is_set():
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(timeout_s / 2):
+                    await self._wait_for_founders()
         if self.needs_setup and len(refused) < len(commands):
             try:
                 timeout_s = await self.wait_for_setup(timeout_s, ProposalDropped)
@@ -171,6 +191,7 @@ class Admission:
         ``catch_up`` applies all committed commands, or raises ``ReadFailed``.
         """
         await self._exchange.known.wait()
+        await self._wait_for_founders()
         self._known_at_s = time.monotonic()
         while True:
             self.update_setup()
@@ -239,6 +260,17 @@ class Admission:
             versions = adapter.versions
             if versions.active < versions.declared and (problems := adapter.store.problems()):
                 raise InvalidCommand(f"{name} stays at version {versions.active}: {problems[0]}")
+
+    def problem(self) -> str:
+        """Return a warning that names the members for which a migration waits, or ""."""
+        if not self.needs_setup or self._awaits_reports() or not (silent := self._silent_members()):
+            return ""
+        if not any(map(is_migration, self._setup_commands())):
+            return ""
+        return (
+            f"warning: the activation of a machine's version waits for {', '.join(silent)}, whose "
+            "program is not known. Start each such member, or remove it"
+        )
 
     def _silent_members(self) -> list[str]:
         """Return the members that have never reported their programs."""

@@ -21,6 +21,7 @@ from consensus.errors import InvalidCommand
 from consensus.failures.resolver import Resolver
 from consensus.failures.votes import NO_EFFECT, UNKNOWN_EFFECT
 from consensus.group import headers
+from consensus.group.activation import RELEASE, Activation, has_header, supported
 from consensus.group.consumers import CONSUMERS
 from consensus.group.events import EventHistory
 from consensus.group.records import CallRecords
@@ -38,6 +39,7 @@ from consensus.machines.router import Router
 from consensus.machines.timers import CHANGE
 from consensus.machines.unknown_calls import UnknownCall
 from consensus.runtime.logs import get_logger
+from consensus.runtime.releases import RELEASE_0_3
 from consensus.statemachine import (
     SLICE_S,
     GroupTime,
@@ -76,17 +78,25 @@ class GroupMachine(StateMachine):
         router: the user's machines.
         monitor: its hashes and comparisons pause the commands at certain entries.
         resolver: decides about commands that have failed on this member, or are skipped.
+        activation: receives the entries that activate a release.
         replaced: called after the state was replaced.
     """
 
     part_entries = PART_ENTRIES
+    has_headers = True
     lost_state = 0, ""
     """The highest index that a state on disk may have had when it was lost, and the reason."""
 
     def __init__(
-        self, router: Router, monitor: Monitor, resolver: Resolver, replaced: Callable[[], None]
+        self,
+        router: Router,
+        monitor: Monitor,
+        resolver: Resolver,
+        activation: Activation,
+        replaced: Callable[[], None],
     ) -> None:
         self._router = router
+        self._activation = activation
         self._monitor = monitor
         self._resolver = resolver
         self._hasher = monitor.hasher
@@ -100,7 +110,7 @@ class GroupMachine(StateMachine):
         }
         self.records = CallRecords()
         self.events = EventHistory()
-        self.time = GroupTime()
+        self.time = GroupTime(release=RELEASE_0_3)
         self.schedule = Schedule(router, self.time)
         self.due_changed = asyncio.Event()
         """Set when the time of the next timer or expiry may have changed."""
@@ -143,9 +153,12 @@ class GroupMachine(StateMachine):
         _, index, clock_ms, _ = entries[-1]
         self._begun_index = index
         is_due = clock_ms >= self._hasher.due_ms or index >= self._replay.index
-        if len(entries) <= self.part_entries and not is_due:
-            return self._apply_part(entries)
-        return self._apply_parts(entries)
+        if is_due or len(entries) > self.part_entries or self._activates(entries):
+            return self._apply_parts(entries)
+        return self._apply_part(entries)
+
+    def _activates(self, entries: Sequence[Entry]) -> bool:
+        return self.has_headers and has_header(entries)
 
     def _apply_parts(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         results: list[Any] = []
@@ -157,7 +170,10 @@ class GroupMachine(StateMachine):
                 yield from self.begin_hashing()
             part = part[:before] or part
             before = bisect.bisect_right(part, self._replay.index, key=_index_of)
-            results += yield from self._apply_part(part[:before] or part)
+            part = part[:before] or part
+            if self._activates(part):
+                part = self._activation.begin(part)
+            results += yield from self._apply_part(part)
             if self.applied_index == self._replay.index:
                 self._replay.compare(self._applied_ms, (yield from self._hasher.memory_steps()))
             elif self.applied_index > self._replay.index:
@@ -408,12 +424,16 @@ class GroupMachine(StateMachine):
         return self._codecs.get(name, _PLAIN_CODEC)
 
     def snapshot(self) -> StateSnapshot:
-        if self.records or self.events or self.schedule or self._activated():
+        has_release = self.time.release > RELEASE_0_3
+        if has_release or self.records or self.events or self.schedule or self._activated():
             return self._snapshot_without(())
         return self._router.snapshot()
 
     def _snapshot_without(self, omitted: Collection[str]) -> StateSnapshot:
-        sections = {CALLS: self.records.snapshot(), EVENTS: self.events.snapshot()}
+        sections: dict[str, StateSnapshot] = {}
+        if (release := self.time.release) > RELEASE_0_3:  # first: other sections depend on it
+            sections[RELEASE] = LinesSnapshot(lambda: [release])
+        sections |= {CALLS: self.records.snapshot(), EVENTS: self.events.snapshot()}
         if self.schedule:
             sections[TIME] = self.schedule.snapshot()
         if activated := self._activated():
@@ -431,7 +451,8 @@ class GroupMachine(StateMachine):
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
         self._begun_index = position.index
         records, events = CallRecords(), EventHistory()
-        schedule = Schedule(self._router, GroupTime())
+        loaded_time = GroupTime(release=RELEASE_0_3)
+        schedule = Schedule(self._router, loaded_time)
         router, active = self._router, dict[str, int]()
 
         def load_version(stored_name: str, version: int) -> None:
@@ -439,13 +460,18 @@ class GroupMachine(StateMachine):
                 router.versions[name].check(version)  # before the state is decoded
                 active[name] = version
 
+        def load_release(major: int, minor: int) -> None:
+            loaded_time.release = supported((major, minor))
+
         readers = {
+            RELEASE: lambda lines: read_lines(lines, load_release),
             CALLS: records.load_steps,
             EVENTS: events.load_steps,
             TIME: schedule.load_steps,
             VERSIONS: lambda lines: read_lines(lines, load_version),
         }
         replace_states: ReplaceState = yield from router.prepare_restore(chunks, position, readers)
+        self._activation.restore(loaded_time.release)
         replace_states()
         self.schedule.replace(schedule)
         for name, versions in router.versions.items():
@@ -461,6 +487,7 @@ class GroupMachine(StateMachine):
         for versions in self._router.versions.values():
             versions.active = 1
         self._replay.cancel()
+        self._activation.restore(RELEASE_0_3)
         self.schedule.replace(Schedule(self._router, GroupTime()))
         self._replaced(CallRecords(), EventHistory(), Position())
 
@@ -488,13 +515,12 @@ class PlainGroupMachine(GroupMachine):
     """
 
     part_entries = sys.maxsize
+    has_headers = False
 
-    def __init__(
-        self, router: Router, monitor: Monitor, resolver: Resolver, replaced: Callable[[], None]
-    ) -> None:
-        super().__init__(router, monitor, resolver, replaced)
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*args)
         self.time.has_timers = False
-        self._adapter: Adapter = router.adapters[router.unnamed]
+        self._adapter: Adapter = self._router.adapters[self._router.unnamed]
 
     def open_storage(self, directory: Path) -> None:
         self._adapter.open_storage(directory)

@@ -14,7 +14,6 @@ from typing import Any, Final
 import attrs
 
 from consensus.checks.monitor import Monitor
-from consensus.checks.programs import is_current
 from consensus.engine import Engine
 from consensus.errors import (
     ConfigError,
@@ -26,6 +25,7 @@ from consensus.errors import (
     Unsupported,
 )
 from consensus.failures.resolver import Resolver
+from consensus.group.activation import Activation
 from consensus.group.admission import Admission
 from consensus.group.durable import MACHINES_DIRECTORY, DurableGroupMachine, machine_directory
 from consensus.group.events import Event, position_after
@@ -107,7 +107,8 @@ class GroupMember:
         """Writes the member's small files, in order."""
         adapters = self._router.adapters
         self.monitor = Monitor(adapters, engine, context.clock_ms, self.files, checking)
-        self.admission = Admission(engine, self._router, self.monitor.exchange)
+        self.activation = Activation(engine, self.monitor.exchange.table)
+        self.admission = Admission(engine, self._router, self.monitor.exchange, self.activation)
         self.machine = self._new_machine()
         """What the node applies."""
         self._between_batches: BetweenBatches | None = None
@@ -162,20 +163,15 @@ class GroupMember:
         return [
             *self.monitor.problems.texts(),
             *self.machine.events.problems(),
-            *filter(None, failures),
+            *filter(None, (*failures, self.activation.problem(), self.admission.problem())),
         ]
 
     def members_are_current(self) -> bool:
-        """Return whether all members can read the formats of this release."""
-        with contextlib.suppress(ConsensusError):  # the engine does not run
-            if self._engine.all_members_run(NEWEST_FORMATS_RELEASE):
-                return True
-            if self._engine.peer_releases() is None:  # only the members' reports tell
-                programs = self.monitor.exchange.table.programs()
-                return all(
-                    is_current(programs.get(each.id)) for each in self._engine.status().members
-                )
-        return False
+        """Return whether all members can read the formats of release 0.3.0.
+
+        A member whose release is not known counts as current, because an older one is refused.
+        """
+        return not self.old_peers()
 
     def old_peers(self) -> set[NodeId]:
         """Return the peers that have connected with a release that lacks these formats."""
@@ -211,6 +207,8 @@ class GroupMember:
         if self.is_compared:
             self.monitor.open(only_warns=not self.deduplicates)
         self.machine = self._new_machine()
+        if self.deduplicates:
+            self.activation.open(self.machine.time)
         for name, adapter in self._router.adapters.items():
             self._attach(name, adapter)
 
@@ -229,7 +227,8 @@ class GroupMember:
     def _new_machine(self) -> GroupMachine:
         kind = DurableGroupMachine if self.adapter.is_durable else GroupMachine
         kind = kind if self.deduplicates else PlainGroupMachine
-        return kind(self._router, self.monitor, self._resolver, self.admission.update_setup)
+        replaced = self.admission.update_setup
+        return kind(self._router, self.monitor, self._resolver, self.activation, replaced)
 
     def _attach(self, name: str, adapter: Adapter) -> None:
         router, record = self._router, self._record
@@ -324,6 +323,7 @@ class GroupMember:
         while self._running:
             self._running.pop().is_running = False
         self.monitor.close()
+        self.activation.close()
         self.admission.close()
         for task in self._tasks:
             task.cancel()

@@ -3,7 +3,7 @@
 The first frame is a header with the version and the names of the sections. Each section is the
 snapshot of a machine, followed by an empty frame. Version 2 also has sections of the framework,
 whose names begin with ``$``. Version 3 has sections that release 0.2.0 would ignore, so that it
-refuses the snapshot.
+refuses the snapshot. Version 4 has the section ``$release``, so that release 0.3.0 refuses it.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ FORMAT: Final = "MachineSet"
 FRAME_BYTES: Final = 32 * 1024
 FRAME_BYTES_MAX: Final = 252 * 1024
 _LENGTH: Final = struct.Struct("<I")
-_SECTIONS_OF_VERSION_2: Final = frozenset({"$calls", "$events"})
+_VERSIONS_OF_SECTIONS: Final = {"$calls": 2, "$events": 2, "$release": 4}
 _MAGIC: Final = f'["{FORMAT}", '.encode()
 
 
@@ -52,7 +52,7 @@ class FramedSnapshot(StateSnapshot):
 
     def chunks(self) -> Iterator[bytes]:
         own = {name for name in self._sections if name.startswith("$")}
-        version = 3 if own - _SECTIONS_OF_VERSION_2 else 2 if own else 1
+        version = max((_VERSIONS_OF_SECTIONS.get(name, 3) for name in own), default=1)
         yield _frame(json.dumps([FORMAT, version, list(self._sections), self._used]).encode())
         for snapshot in self._sections.values():
             # Frames have a fixed size, so that equal states have equal bytes on all members.
@@ -89,7 +89,7 @@ def read_sections(chunks: Iterable[bytes]) -> Iterator[Section]:
         return
     frames = _read_frames(whole)
     _, version, names, used, *_ = json.loads(next(frames))
-    if version not in (1, 2, 3):
+    if version not in (1, 2, 3, 4):
         raise ValueError(f"a snapshot of version {version} needs a later release of Raftyard")
     for name in names:
         section = iter(frames.__next__, b"")

@@ -108,6 +108,7 @@ class NodeLifecycle:
             machine, engine, context, resolver, checking=checking, compare=compare
         )
         self._admission = self.group.admission
+        self._proposals.header = self.group.activation.header
         self._timekeeper = timekeeper.Timekeeper(
             engine, self._clock, self._proposals, self._applier, self.group
         )

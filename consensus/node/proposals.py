@@ -97,6 +97,8 @@ class ProposalQueue:
         """While it is set, only votes are sent. It returns the reason for the other callers."""
         self.unapplied: Callable[[], Sequence[Committed]] = tuple
         """Returns the committed commands that wait to be applied."""
+        self.header: Callable[[], bytes] = bytes
+        """Returns the bytes to log in front of each command of a batch; usually none."""
         self._votes: set[bytes] = set()
         self._clock_valid_until_s = math.inf
         self._held: dict[int, bytes] = {}
@@ -248,12 +250,20 @@ class ProposalQueue:
             now_ms = self._hold(unsent)
             if not unsent:
                 return
+        if header := self.header():
+            self._add_header(unsent, header)
         self._engine.propose(
             [
                 _new(Proposal, (_new(ProposalId, (member, incarnation, sequence)), now_ms, command))
                 for sequence, command in unsent.items()
             ]
         )
+
+    def _add_header(self, unsent: dict[int, bytes], header: bytes) -> None:
+        room = self._engine.command_bytes_max - len(header)
+        for sequence, command in unsent.items():
+            if command not in self._votes and len(command) <= room:
+                unsent[sequence] = header + command
 
     def resolve(self, batch: Sequence[Committed], results: Sequence[Any]) -> None:
         """Return the results of applied commands to the callers on this node."""

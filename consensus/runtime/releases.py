@@ -13,6 +13,13 @@ RELEASE_0_3: Final[Release] = (0, 3)
 """Active in a group until its log activates a later release."""
 RELEASE_0_4: Final[Release] = (0, 4)
 NEWEST_RELEASE: Final = RELEASE_0_4
+OLDEST_RELEASE: Final = "0.3"
+"""Members of earlier releases are refused in every group."""
+
+
+def release_name(release: Release) -> str:
+    """Return a release as text, such as "0.4"."""
+    return ".".join(map(str, release))
 
 
 @functools.lru_cache(maxsize=64)

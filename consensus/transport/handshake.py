@@ -10,6 +10,7 @@ from typing import Final, NamedTuple, Protocol
 import attrs
 
 from consensus import __version__
+from consensus.runtime.releases import OLDEST_RELEASE, is_at_least
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import WIRE_VERSION, BadFrame, pack
 from consensus.transport.dialling import connect, unreachable_reason
@@ -94,11 +95,13 @@ class PeerRegistry(Protocol):
 
 
 def answer_hello(
-    config: TransportConfig, registry: PeerRegistry, envelope: wire.Envelope
+    config: TransportConfig, registry: PeerRegistry, envelope: wire.Envelope, oldest_release: str
 ) -> wire.Welcome:
     """Return the response to the first message on a connection."""
     hello = envelope.hello
     refusal = _refusal(config, envelope)
+    if not refusal and hello.purpose != wire.Hello.DESCRIBE:
+        refusal = release_refusal(hello.sender, hello.release, oldest_release)
     if refusal:
         return wire.Welcome(refusal=refusal, cluster=config.cluster)
     if registry.was_removed(hello.sender):
@@ -122,12 +125,24 @@ def answer_hello(
     return wire.Welcome(refusal=refusal, receipts=True)
 
 
+def release_refusal(peer: NodeId, release: str, oldest_release: str) -> str:
+    """Return why a member with that release is refused; "" if it has at least the oldest one."""
+    if not is_at_least(release, OLDEST_RELEASE):
+        return too_old(peer)
+    if not is_at_least(release, oldest_release):
+        return (
+            f"{peer} runs Raftyard {release}, and the group has activated {oldest_release}. An "
+            f"activation cannot be undone: start {peer} with {oldest_release} or a later release"
+        )
+    return ""
+
+
 def too_old(peer: NodeId) -> str:
-    """Return why no message is exchanged with a member of release 0.1.0."""
+    """Return why no message is exchanged with a member of a release before the previous one."""
     return (
-        f"{peer} runs Raftyard 0.1.0, which cannot form a group with {__version__}. Either upgrade "
-        "all members to 0.2.0 first, one by one, or stop all members and then start them with "
-        f"{__version__}"
+        f"{peer} runs a release of Raftyard before {OLDEST_RELEASE}, which cannot form a group "
+        f"with {__version__}. Either upgrade all members to {OLDEST_RELEASE} first, one by one, or "
+        f"stop all members and then start them with {__version__}"
     )
 
 
@@ -148,8 +163,6 @@ def _refusal(config: TransportConfig, envelope: wire.Envelope) -> str:
             "group, delete the data directory of the one that was added, then start it with "
             "--initial-cluster-state existing (in Python: join=True)"
         )
-    if not hello.release and hello.purpose != wire.Hello.DESCRIBE:
-        return too_old(hello.sender)
     if hello.group:
         return f"group {hello.group}; this member is of group 0"
     if hello.receiver != config.node_id and hello.purpose != wire.Hello.DESCRIBE:

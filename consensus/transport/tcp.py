@@ -23,6 +23,7 @@ from typing import Protocol
 from consensus.runtime import forksafety
 from consensus.runtime.descriptors import Acceptor
 from consensus.runtime.logs import get_logger
+from consensus.runtime.releases import OLDEST_RELEASE
 from consensus.runtime.sockets import client_host
 from consensus.runtime.stats import PeerTraffic
 from consensus.runtime.verification import VerifyingContext
@@ -79,6 +80,7 @@ class TcpTransport:
         self._incoming: set[asyncio.Task[None]] = set()
         self._senders: dict[asyncio.Task[None], NodeId] = {}
         self.releases: dict[NodeId, str] = {}  # of members that have connected
+        self.oldest_release = OLDEST_RELEASE  # of members that may connect
         self._readers: dict[NodeId, list[FrameReader]] = {}
         self._ending: set[asyncio.Task[None]] = set()
         self._is_stopped = False
@@ -226,7 +228,9 @@ class TcpTransport:
             welcome = wire.Welcome(refusal=await self._source_refusal(writer))
         hello = envelope.hello
         if not welcome.refusal:
-            welcome = answer_hello(self._config, self._receiver.peers, envelope)
+            welcome = answer_hello(
+                self._config, self._receiver.peers, envelope, self.oldest_release
+            )
         if not welcome.refusal and hello.purpose == wire.Hello.MESSAGES:
             # The peer sends nothing before the welcome, so the stream has no unread bytes.
             messages = FrameReader(hello.sender, self._received, PeerTraffic(), writer.transport)

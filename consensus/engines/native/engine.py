@@ -22,7 +22,7 @@ from consensus.engines.native.startup.repair import repair_instructions
 from consensus.errors import ProposalDropped, SnapshotFailed, Stopped, Unsupported
 from consensus.raft.changes import available_members, expect_rebuild
 from consensus.runtime import forksafety
-from consensus.runtime.releases import is_at_least
+from consensus.runtime.releases import OLDEST_RELEASE, is_at_least
 from consensus.runtime.stats import EngineStats
 from consensus.storage.directory import DataDirectory
 from consensus.transport import wire_pb2 as wire
@@ -60,6 +60,7 @@ class NativeEngine(Engine):
         self._data: DataDirectory | None = None
         self._member: RunningMember | None = None
         self._state_requests = 0
+        self._oldest_release = OLDEST_RELEASE
 
     @property
     def capabilities(self) -> Capabilities:
@@ -90,6 +91,7 @@ class NativeEngine(Engine):
         try:
             self._data = self._policy.open_directory(self._config)
             self._member = RunningMember(self._config, self._policy, self._data, host)
+            self.require_release(self._oldest_release)
             self.forced_term = self._data.forced_term
             await self._member.start()
         except BaseException:
@@ -167,6 +169,11 @@ class NativeEngine(Engine):
             self._state_requests -= 1
             if not self._state_requests:
                 driver.cancel_state_request()
+
+    def require_release(self, release: str) -> None:
+        self._oldest_release = release
+        if self._member is not None:
+            self._member.transport.oldest_release = release
 
     def all_members_run(self, release: str) -> bool:
         """Compare the releases at the latest connections, which the data directory remembers."""

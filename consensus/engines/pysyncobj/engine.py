@@ -17,7 +17,6 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from consensus import __version__
 from consensus.engine import Capabilities, Engine, EngineHost, Fault
 from consensus.engines.pysyncobj.config import GROUP_ID, MemberConfig, PeerNode, check_addresses
 from consensus.engines.pysyncobj.driver import PySyncObjDriver
@@ -35,7 +34,7 @@ from consensus.errors import (
     Stopped,
 )
 from consensus.runtime import forksafety
-from consensus.runtime.releases import is_at_least
+from consensus.runtime.releases import OLDEST_RELEASE
 from consensus.storage.directory import DataDirectory
 from consensus.types import EngineStatus, Member, NodeId, Proposal, Role
 
@@ -137,6 +136,7 @@ class PySyncObjEngine(Engine):
         self._directory: DataDirectory | None = None
         self._journal: SegmentJournal | None = None
         self._driver: PySyncObjDriver | None = None
+        self._oldest_release = OLDEST_RELEASE
         self._stopped = False
         self._status_changed = asyncio.Event()
 
@@ -178,6 +178,7 @@ class PySyncObjEngine(Engine):
             self._driver = PySyncObjDriver(
                 self._config, host, path, self._journal, delivery, self._notify_watchers
             )
+            self.require_release(self._oldest_release)
         except BaseException:
             await self.stop()
             raise
@@ -272,12 +273,13 @@ class PySyncObjEngine(Engine):
 
     # -- status -------------------------------------------------------------------------------
 
-    def all_members_run(self, release: str) -> bool:
-        """Compare the releases of the peers, which must have connected since this start."""
-        if self._driver is None:
-            return False
-        known = {**self._driver.raft.transport.handshakes.releases, self.node_id: __version__}
-        return all(is_at_least(known.get(each.id, ""), release) for each in self.status().members)
+    def require_release(self, release: str) -> None:
+        self._oldest_release = release
+        if self._driver is not None:
+            self._driver.raft.transport.handshakes.oldest_release = release
+
+    def peer_releases(self) -> Mapping[NodeId, str]:
+        return {} if self._driver is None else dict(self._driver.raft.transport.handshakes.releases)
 
     def status(self) -> EngineStatus:
         driver = self._driver

@@ -1,21 +1,15 @@
-"""The beginning of a link: refuses other clusters and release 0.1.0, and logs why there is none.
-
-The hellos of 0.1.0 and 0.2.0 are equal, so this member cannot refuse the former by itself. Its own
-hello names a class that exists since 0.2.0. A member of 0.1.0 cannot unpickle that, and closes the
-connection before it has sent or read another message.
-"""
+"""The beginning of a link: refuses other clusters and old releases, and logs why there is none."""
 
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
 from typing import Final
 
 from consensus import __version__
 from consensus.engines.pysyncobj.append_entries import Message
 from consensus.engines.pysyncobj.config import MemberConfig, PeerNode
-from consensus.errors import EventsCompacted
 from consensus.runtime.logs import get_logger
+from consensus.runtime.releases import OLDEST_RELEASE
 from consensus.transport.dialling import (
     DIAL_TIMEOUT_S,
     UNREACHABLE_S,
@@ -23,14 +17,12 @@ from consensus.transport.dialling import (
     connect,
     unreachable_reason,
 )
-from consensus.transport.handshake import too_old
+from consensus.transport.handshake import release_refusal
 
 log = get_logger(__name__)
 
 WIRE_VERSION: Final = 1
 HELLO: Final = "raftyard_hello"
-SILENT_LINKS: Final = 3
-"""A peer without a release runs 0.1.0 if so many links in a row have ended after its hello."""
 
 
 class Handshakes:
@@ -43,12 +35,10 @@ class Handshakes:
             "cluster": config.cluster_digest,
             "name": config.node.name,
             "release": __version__,
-            "requires": EventsCompacted,
         }
         self.releases: dict[str, str] = {}
-        """The release of each peer at its latest connection; empty before 0.3.0."""
-        self.silent: Counter[PeerNode] = Counter()
-        """The links of peers without a release, since their last message other than a hello."""
+        """The release of each peer at its latest connection."""
+        self.oldest_release = OLDEST_RELEASE
         self._throttle = LogThrottle()
 
     def accept(self, node: PeerNode, hello: Message) -> bool:
@@ -63,24 +53,18 @@ class Handshakes:
                     ours=self.hello[name],
                 )
                 return False
-        self.releases[node.name] = str(hello.get("release", ""))
-        self.silent[node] = 0 if self.releases[node.name] else self.silent[node] + 1
-        if self.silent[node] <= SILENT_LINKS:
-            log.info("peer connected", peer=node.name, address=node.address)
+        release = str(hello.get("release", ""))
+        if reason := release_refusal(node.name, release, self.oldest_release):
+            if self._throttle.is_due(node):
+                log.error("refused a peer", peer=node.name, address=node.address, reason=reason)
+            return False
+        self.releases[node.name] = release
+        log.info("peer connected", peer=node.name, address=node.address)
         return True
-
-    def confirm(self, node: PeerNode) -> None:
-        """Note that a peer in ``silent`` has read this member's hello."""
-        if self.silent.pop(node) > SILENT_LINKS:
-            log.info("peer connected", peer=node.name, address=node.address)
 
     def closed(self, node: PeerNode) -> None:
         """Log the end of a link."""
-        if self.silent[node] < SILENT_LINKS:
-            log.info("peer disconnected", peer=node.name, address=node.address)
-        elif self._throttle.is_due(node):
-            reason = too_old(node.name)
-            log.error("refused a peer", peer=node.name, address=node.address, reason=reason)
+        log.info("peer disconnected", peer=node.name, address=node.address)
 
 
 class UnreachablePeers:

@@ -183,7 +183,7 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
 
     def _onNodeConnected(self, node: PeerNode) -> None:
         # The member that connects waits for the other's hello. It would lose a hello that arrives
-        # together with the end of the connection, as that of release 0.1.0 does.
+        # together with the end of the connection, as that of a refused member does.
         if not self._shouldConnect(node):
             self._connections[node].send(self.handshakes.hello)
 
@@ -291,8 +291,6 @@ class PeerTransport(TCPTransport):  # type: ignore[misc]
             return
         if node not in self._links:
             return
-        if node in self.handshakes.silent:
-            self.handshakes.confirm(node)
         if kind == "append_entries":
             self._on_append_entries(node, message)
         elif kind == "next_node_idx":

@@ -1,0 +1,194 @@
+"""Activates a release of Raftyard in the log, so that all members change their results together.
+
+A release may correct the result of a command, or add a format. Members that apply one log must
+agree, so they follow the *active release*, which is replicated state (``GroupTime.release``):
+
+- A member that knows that all members run a later release puts a header in front of the commands
+  that it proposes. The group activates that release at the first such command, before it applies
+  the command. So a new group needs no further entry, and skipping the command changes nothing.
+- A member knows a release only from a connection since its own start. A release that it remembers
+  from an earlier run may have been rolled back since.
+- The active release never decreases. Members of an earlier release are refused as peers. They also
+  refuse the header and the snapshot's section, so they never apply a command in their own way.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import struct
+import time
+from collections.abc import Iterable, Sequence
+from itertools import repeat
+from operator import attrgetter
+from typing import Final
+
+from consensus import __version__
+from consensus.checks.reports import ReportTable
+from consensus.engine import Engine
+from consensus.errors import ConsensusError, StorageError
+from consensus.group.headers import MAGIC
+from consensus.runtime.logs import get_logger
+from consensus.runtime.releases import (
+    NEWEST_RELEASE,
+    RELEASE_0_3,
+    Release,
+    is_at_least,
+    release_name,
+)
+from consensus.statemachine import GroupTime
+from consensus.types import Entry, NodeId
+
+log = get_logger(__name__)
+
+RELEASE: Final = "$release"
+"""The section of a snapshot. Its only line has the numbers of the active release."""
+
+HEADER_KIND: Final = MAGIC + b"a"
+HEADER: Final = struct.Struct("<4sBB")
+"""The kind, and the numbers of a release. The command follows with its other headers."""
+
+FOUNDERS_S: Final = 0.5
+"""For so long, the first command of a new group waits for founders that have not connected."""
+POLL_S: Final = 0.01
+REPORT_AFTER_S: Final = 5.0
+"""For so long after its start, a member does not report peers that have not connected."""
+
+_command_of: Final = attrgetter("command")
+
+
+def has_header(entries: Iterable[Entry]) -> bool:
+    """Return whether any of the entries activates a release."""
+    return any(map(bytes.startswith, map(_command_of, entries), repeat(HEADER_KIND)))
+
+
+def split_header(command: bytes) -> tuple[Release, bytes]:
+    """Return the release that a logged command activates, at least the oldest, and the rest."""
+    if not command.startswith(HEADER_KIND) or len(command) < HEADER.size:
+        return RELEASE_0_3, command
+    _, major, minor = HEADER.unpack_from(command)
+    return (major, minor), command[HEADER.size :]
+
+
+def supported(release: Release) -> Release:
+    """Return an active release; raise ``StorageError`` if it is later than this member's."""
+    if release > NEWEST_RELEASE:
+        raise StorageError(
+            f"the group has activated Raftyard {release_name(release)}, and this member runs "
+            f"{__version__}. An activation cannot be undone: start the member with the later "
+            "release. Its data are intact"
+        )
+    return release
+
+
+class Activation:
+    """One member's part in the activation. Until ``open``, the member proposes no header.
+
+    Args:
+        engine: knows the members and their releases.
+        reports: tells the releases if the engine cannot.
+    """
+
+    def __init__(self, engine: Engine, reports: ReportTable) -> None:
+        self._engine = engine
+        self._reports = reports
+        self._time = GroupTime()
+        self._is_closed = False
+        self._opened_s = 0.0
+        self._founders_until_s: float | None = None
+
+    def open(self, group_time: GroupTime) -> None:
+        """Keep the active release in ``group_time``, whose state has applied no entry yet."""
+        self._time, self._opened_s = group_time, time.monotonic()
+        self._reports.own["release"] = __version__
+
+    def close(self) -> None:
+        """Propose no further header."""
+        self._is_closed = True
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether this member runs, and the group has not activated its release yet."""
+        return self._time.release < NEWEST_RELEASE and not self._is_closed
+
+    # -- proposing -----------------------------------------------------------------------------
+
+    def header(self) -> bytes:
+        """Return the header for the commands that are proposed now; usually it is empty."""
+        if self.is_pending and self._is_member() and not self._awaited_members():
+            return HEADER.pack(HEADER_KIND, *NEWEST_RELEASE)
+        return b""
+
+    async def wait_for_founders(self) -> None:
+        """Let founders that have started together connect, before the first command."""
+        if self._founders_until_s is None:
+            self._founders_until_s = time.monotonic() + self._engine.scaled_timeout_s(FOUNDERS_S)
+        while self.lacks_releases() and time.monotonic() < self._founders_until_s:
+            await asyncio.sleep(POLL_S)
+
+    def lacks_releases(self) -> bool:
+        """Return whether the activation waits for a member whose release is not known."""
+        return self.is_pending and not (self._is_member() and all(self._awaited_members().values()))
+
+    def problem(self) -> str:
+        """Return a warning that names the members for which the activation waits, or ""."""
+        if not self.is_pending or time.monotonic() < self._opened_s + REPORT_AFTER_S:
+            return ""
+        members = ", ".join(
+            f"{name} (runs {release})" if release else f"{name} (has not connected)"
+            for name, release in self._awaited_members().items()
+        )
+        return members and (
+            f"warning: the activation of Raftyard {release_name(NEWEST_RELEASE)} waits for "
+            f"{members}. Start each with this release, or remove it. Until then the group keeps "
+            f"the behaviour of {release_name(self._time.release)}"
+        )
+
+    def _is_member(self) -> bool:
+        return self._engine.node_id in self._members()
+
+    def _members(self) -> list[NodeId]:
+        with contextlib.suppress(ConsensusError):  # the engine does not run
+            return [each.id for each in self._engine.status().members]
+        return []
+
+    def _awaited_members(self) -> dict[NodeId, str]:
+        """Return the members with an earlier release; the release is "" if it is not known."""
+        engine = self._engine
+        if engine.data_directory is None:  # all members are in this process
+            return {}
+        known = engine.peer_releases()
+        if known is None:
+            others = self._reports.others.items()
+            known = {name: each.get("release", release_name(RELEASE_0_3)) for name, each in others}
+        return {
+            name: known.get(name, "")
+            for name in self._members()
+            if name != engine.node_id
+            and not is_at_least(known.get(name, ""), release_name(NEWEST_RELEASE))
+        }
+
+    # -- applying ------------------------------------------------------------------------------
+
+    def begin(self, entries: Sequence[Entry]) -> list[Entry]:
+        """Activate the release of the first entry, which is about to be applied.
+
+        Returns:
+            the entries before the next activation, without their headers.
+        """
+        release = split_header(entries[0].command)[0]
+        if release > self._time.release:
+            self.restore(supported(release))
+            log.info("activated a release", release=release_name(release), index=entries[0].index)
+        part = []
+        for entry in entries:
+            release, command = split_header(entry.command)
+            if release > self._time.release:
+                break
+            part.append(entry._replace(command=command))
+        return part
+
+    def restore(self, release: Release) -> None:
+        """Make a release the active one, and refuse the peers that lack it."""
+        self._time.release = release
+        self._engine.require_release(release_name(release))
