@@ -47,6 +47,8 @@ class MemberReport(TypedDict):
     """The member's ``skip_calls``. Release 0.2.0 does not report them."""
     release: NotRequired[str]
     """The member's release of Raftyard. Release 0.3.0 does not report it."""
+    timers: NotRequired[list[tuple[int, dict[str, int]]]]
+    """The latest indexes, with a hash of the pending timers of each command."""
 
 
 class ReportTable:
@@ -80,7 +82,8 @@ class ReportTable:
 
     def file_text(self, **more: float) -> str:
         reports = {
-            name: {**report, "hashes": [], "trace": []} for name, report in self._reports().items()
+            name: {**report, "hashes": [], "trace": [], "timers": []}
+            for name, report in self._reports().items()
         }
         return json.dumps(
             {"format": 1, "upgraded": True, "reports": reports, "original": self.original, **more}

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import sqlite3
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from random import Random
@@ -78,8 +79,13 @@ class Writer(Session):
         self._seed: Random | str | None = None
         self.is_needed = False
         """Interrupts the statement of an open transaction; see ``Batches``."""
+        self.is_abandoned: Callable[[], bool] | None = None
+        """While a statement of an open transaction runs: whether that has lost its lease."""
         self.schema_changes = 0
         """Counts the commits that may have changed the schema or the statistics."""
+        self._set_up()
+
+    def _set_up(self) -> None:
         try:
             self._times = replicate_functions(self._raw, self._refuse, self._now, self._random)
             self._raw.create_function(guards.READS_CLOCK, -1, reads_clock)
@@ -106,12 +112,22 @@ class Writer(Session):
         """
         return (
             self._commit_can_fail
+            or self.is_spoiled
             or self._foreign_keys != self.settings.foreign_keys
             or not self._raw.in_transaction
         )
 
+    @property
+    def must_yield(self) -> bool:
+        """Whether the running statement is interrupted for a reason that only this member has."""
+        if self.is_abandoned is not None and self.is_abandoned():
+            return True
+        return self.is_interrupted or self.is_needed
+
     def begin(self, foreign_keys: bool | None = None) -> None:
         """Begin a transaction; ``foreign_keys`` overrides the machine's setting for it."""
+        if self.is_spoiled:
+            self._reconnect()
         foreign_keys = self.settings.foreign_keys if foreign_keys is None else foreign_keys
         if foreign_keys != self._foreign_keys:
             self.run(f"PRAGMA foreign_keys = {bool(foreign_keys):d}")
@@ -122,6 +138,13 @@ class Writer(Session):
             self._commit_can_fail = self._finds_deferred_work()
             self._schema_changed = False
             self._types.clear()
+
+    def _reconnect(self) -> None:
+        """Replace the connection. Closing it first would remove the write-ahead log."""
+        with contextlib.closing(self._raw), contextlib.closing(self._times):
+            self._connect()
+            self._foreign_keys = self.settings.foreign_keys
+            self._set_up()
 
     def store_batches(self, batches: Iterable[tuple[Position, bytes]], obsolete_index: int) -> None:
         """Write positions and outcomes into the transaction."""
@@ -156,6 +179,7 @@ class Writer(Session):
             seed: None for a statement that is not repeated.
         """
         self._time_ms, self._seed = time_ms, super()._random() if seed is None else seed
+        self._set_logged(seed is not None)
 
     def _now(self) -> datetime:
         if self._time_ms is None:
@@ -186,6 +210,7 @@ class Writer(Session):
 
     def begin_command(self) -> None:
         self.failure = self._time_ms = self._seed = None
+        self._set_logged(True)
         if self.is_interrupted:
             raise StorageError("the batch was interrupted")
         try:
@@ -242,9 +267,7 @@ class Writer(Session):
 
     def explain(self, error: sqlite3.Error | MemoryError) -> Exception:
         explained: Exception
-        if code_of(error) == sqlite3.SQLITE_INTERRUPT and not (
-            self.is_interrupted or self.is_needed
-        ):
+        if code_of(error) == sqlite3.SQLITE_INTERRUPT and not self.must_yield:
             self.failure = explained = sqlite3.OperationalError(
                 f"a statement took more than {self.settings.statement_steps_max} steps "
                 f"(statement_steps_max)"
@@ -288,7 +311,7 @@ class Writer(Session):
             return True
         return self.settings.foreign_keys and bool(
             self.run("PRAGMA defer_foreign_keys")[0][0]
-            or self.run("SELECT 1 FROM sqlite_master WHERE sql LIKE '%initially%deferred%'")
+            or self.run("SELECT 1 FROM sqlite_master WHERE lower(sql) LIKE '%initially%deferred%'")
         )
 
     def _reload_schema(self) -> None:
@@ -300,6 +323,4 @@ class Writer(Session):
         if self._is_own:
             return False
         self._steps += _PROGRESS_STEPS
-        return (
-            self.is_interrupted or self.is_needed or self._steps > self.settings.statement_steps_max
-        )
+        return self.must_yield or self._steps > self.settings.statement_steps_max
