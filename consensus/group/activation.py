@@ -123,7 +123,8 @@ class Activation:
         """Let founders that have started together connect, before the first command."""
         if self._founders_until_s is None:
             self._founders_until_s = time.monotonic() + self._engine.scaled_timeout_s(FOUNDERS_S)
-        while self.lacks_releases() and time.monotonic() < self._founders_until_s:
+        # No engine reports new connections, so this loop polls.
+        while self.lacks_releases() and time.monotonic() < self._founders_until_s:  # noqa: ASYNC110
             await asyncio.sleep(POLL_S)
 
     def lacks_releases(self) -> bool:
