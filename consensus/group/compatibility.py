@@ -32,6 +32,7 @@ from consensus.checks.stored_keys import ChangedKeys
 from consensus.checks.stored_values import Inspector, changed_type
 from consensus.errors import IncompatibleProgram, InvalidCommand, StorageError
 from consensus.group import headers
+from consensus.group.activation import split_header
 from consensus.group.consumers import CONSUMERS
 from consensus.group.events import EventHistory
 from consensus.group.records import CallRecords
@@ -223,7 +224,7 @@ class CompatibilityCheck:
     def _logged_commands(self) -> Iterator[tuple[Entry, str, bytes]]:
         for entry in self._stored.entries:
             try:
-                command = headers.split(entry.command)[1]
+                command = headers.split(split_header(entry.command)[1])[1]
             except InvalidCommand:  # an entry of the framework
                 continue
             yield entry, *self._router.route_logged(command)

@@ -62,7 +62,7 @@ class PendingCallWatch:
             if differing != others or (may_change and machine.applied_index != searched_index):
                 searched_index, others = machine.applied_index, differing
                 warnings = await self._search(others)
-                problems.warn(PENDING_TIMERS, warnings)
+                problems.warn("pending calls", warnings)
             await asyncio.sleep(INTERVAL_S)
 
     async def _search(self, others: dict[NodeId, Program]) -> dict[Change, str]:

@@ -325,14 +325,16 @@ def test_the_command_has_exit_codes(member, release, tmp_path):
 
 @pytest.mark.slow
 def test_a_mixed_group_reports_a_timer_that_one_program_cannot_run(release, tmp_path):
+    first = release()
     second = release(NEW_ARGUMENT, ("self.remind, user,", "self.remind, user, 'en',"))
-    with ReplicaGroup(release().Shop, parent=tmp_path) as group:
+    with ReplicaGroup(first.Shop, parent=tmp_path) as group:
         a, b, _ = group.replicas
         group.stop(a)
         group.start(a, machines=[second.Shop])
-        group.proxy(b).order("ann")
+        group.proxy(first.Shop, member=b).order("ann")
         text = f"member {a} requires the argument 'language'"
         wait_until_sync(lambda: text in "".join(group.replicas[b].status().problems))
+        group.problems()  # the changed code is reported too
 
 
 def test_unchanged_rows_are_not_decoded_at_a_start(member, release, monkeypatch):
