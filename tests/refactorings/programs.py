@@ -1,0 +1,286 @@
+"""A program that stores values in one chosen place, and the refactorings of its source.
+
+``make(number)`` creates a value, and ``view(item)`` returns its meaning as plain data. A
+refactoring changes both functions together with the classes, as a developer would. So in every
+release the meaning of a stored value must be ``meaning(number)``.
+"""
+
+import itertools
+import linecache
+import sys
+import types
+from typing import NamedTuple
+
+SOURCE = """
+import enum
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from consensus import MethodMachine, Table, command, context, query
+
+
+class Color(enum.Enum):
+    RED = 1
+    GREEN = 2
+
+
+@dataclass
+class Item:
+    mail: str = ""
+    count: int = 0
+    color: Color = Color.RED
+    remark: str = ""
+    # item
+
+
+def make(number):
+    return Item(mail=f"m{9 - number}", count=number, color=Color.GREEN, remark="r")
+
+
+def view(item):
+    return [item.mail, int(item.count), item.color.name]
+
+
+class Shop(MethodMachine):
+    # shop
+
+    def __init__(self):
+        self.items = []
+        self.rows = Table()
+        self.delivered = []
+
+    @command
+    def store(self, place: str, number: int):
+        if place == "attribute":
+            self.items.append(make(number))
+        elif place == "row":
+            self.rows[number] = make(number)
+        elif place == "table key":
+            self.rows[make(number)] = number
+        elif place == "timer call":
+            context.schedule(self.deliver, item=make(number), text="t", spare=1, after=3600)
+        elif place == "timer key":
+            context.schedule(self.ring, number, after=3600, key=make(number))
+        elif place == "event":
+            context.emit(make(number))
+        elif place == "consumer":
+            context.emit(number)
+        elif place == "keyed result":
+            self.delivered.append(view(make(number)))
+            return make(number)
+
+    @command
+    def deliver(self, item: Item, text: str, spare: int):
+        self.delivered.append(view(item) if text in ("t", 5) else text)
+
+    @command
+    def ring(self, number: int):
+        self.delivered.append(number)
+
+    @command
+    def replace_timer(self, number: int):
+        context.schedule(self.record, number, after=60, key=make(number))
+
+    @command
+    def record(self, number: int):
+        self.delivered.append(view(make(number)))
+
+    @query
+    def stored(self, place: str, numbers: list):
+        if place == "attribute":
+            return [view(each) for each in self.items]
+        if place == "row":
+            return [view(each) for each in self.rows.values()]
+        if place == "table key":
+            found = [self.rows.get(make(each)) for each in numbers]
+            return [view(key) for key in self.rows] if found == numbers else found
+        return self.delivered
+
+
+class Other(MethodMachine):
+    @command
+    def nothing(self):
+        pass
+
+
+def send(shop, number):
+    shop.deliver(item=make(number), text="t", spare=1)
+
+
+SHOP = Shop
+MACHINES = (Shop,)
+"""
+
+KEY_PLACES = ("table key", "timer key")
+"""Their records are named tuples, because other records cannot be keys."""
+VALUE_PLACES = ("attribute", "row", "timer call", "event", "keyed result", "log", *KEY_PLACES)
+CALL_PLACES = ("timer call", "log")
+PLACES = (*VALUE_PLACES, "consumer")
+RECORD_PLACES = tuple(each for each in VALUE_PLACES if each not in KEY_PLACES)
+
+
+def meaning(number):
+    return [f"m{9 - number}", number, "GREEN"]
+
+
+class Refactoring(NamedTuple):
+    """A change of ``SOURCE``: each text in ``edits`` is replaced wherever it occurs.
+
+    In the places ``allowed``, the manual allows the change, so no member may refuse it.
+    """
+
+    name: str
+    places: tuple
+    edits: dict
+    allowed: tuple = ()
+
+
+def _safe(name, places, edits, allowed=None):
+    return Refactoring(name, places, edits, places if allowed is None else allowed)
+
+
+_RENAME_FIELD = {"mail": "email"}
+_REMOVE_FIELD = {'    remark: str = ""\n': "", ', remark="r"': ""}
+_RENAME_CLASS = {"Item": "Article"}
+_RENAME_ARGUMENT = {"text": "message"}
+_REMOVE_ARGUMENT = {", spare=1": "", ", spare: int": ""}
+_DELIVER = "@command\n    def deliver("
+_RENAME_COMMAND = {"deliver(": "hand_over(", "self.deliver,": "self.hand_over,"}
+_RENAME_MACHINE = {"Shop": "Store"}
+
+REFACTORINGS = (
+    _safe("change nothing", PLACES, {}),
+    Refactoring("rename a field", VALUE_PLACES, _RENAME_FIELD),
+    _safe(
+        "rename a field, declared",
+        VALUE_PLACES,
+        {**_RENAME_FIELD, "# item": '__renamed_fields__ = {"mail": "email"}'},
+    ),
+    _safe("remove a field", VALUE_PLACES, _REMOVE_FIELD, RECORD_PLACES),
+    _safe("add a field", VALUE_PLACES, {"# item": "size: int = 3"}, RECORD_PLACES),
+    Refactoring(
+        "add a field without a default",
+        VALUE_PLACES,
+        {
+            "    mail: str": "    size: int\n    mail: str",
+            "Item(mail": "Item(size=0, mail",
+            "int(item.count)": "int(item.count) + item.size",
+        },
+    ),
+    _safe(
+        "reorder fields",
+        VALUE_PLACES,
+        {'    mail: str = ""\n    count: int = 0\n': '    count: int = 0\n    mail: str = ""\n'},
+        RECORD_PLACES,
+    ),
+    _safe(
+        "change the type of a field",
+        VALUE_PLACES,
+        {"count: int = 0": "count: float = 0.0", "count=number": "count=float(number)"},
+        (),
+    ),
+    Refactoring("rename a class", VALUE_PLACES, _RENAME_CLASS),
+    _safe(
+        "rename a class, declared",
+        VALUE_PLACES,
+        {**_RENAME_CLASS, "def make(": "Item = Article\n\n\ndef make("},
+    ),
+    _safe("add a class", VALUE_PLACES, {"def make(": "@dataclass\nclass New: ...\ndef make("}),
+    _safe(
+        "add a subclass",
+        RECORD_PLACES,
+        {
+            "def make(": "@dataclass\nclass Special(Item):\n    level: int = 0\ndef make(",
+            "return Item(": "return (Special if number > 9 else Item)(",
+        },
+    ),
+    _safe("add slots", RECORD_PLACES, {"@dataclass": "@dataclass(slots=True)"}),
+    Refactoring(
+        "turn a dataclass into a named tuple",
+        RECORD_PLACES,
+        {"@dataclass\nclass Item:": "class Item(NamedTuple):"},
+    ),
+    Refactoring("rename an enumeration", VALUE_PLACES, {"Color": "Shade"}),
+    _safe(
+        "rename a member",
+        VALUE_PLACES,
+        {"GREEN": "LIME", "item.color.name": 'item.color.name.replace("LIME", "GREEN")'},
+    ),
+    _safe("add a member", VALUE_PLACES, {"GREEN = 2": "GREEN = 2\n    BLUE = 3"}),
+    Refactoring("reorder members", VALUE_PLACES, {"RED = 1": "RED = 2", "GREEN = 2": "GREEN = 1"}),
+    Refactoring("give a member another value", VALUE_PLACES, {"GREEN = 2": "GREEN = 7"}),
+    Refactoring(
+        "remove a member",
+        tuple(each for each in VALUE_PLACES if each not in ("keyed result", "timer key")),
+        {
+            "    GREEN = 2\n": "",
+            "Color.GREEN": "Color.RED",
+            "item.color.name": '"GREEN"',
+        },
+    ),
+    Refactoring("rename an attribute", ("attribute",), {"self.items": "self.goods"}),
+    Refactoring("rename a table", ("row", "table key"), {"self.rows": "self.table"}),
+    _safe("add an attribute", PLACES, {"self.items = []": "self.items, self.new = [], 0"}),
+    Refactoring("rename an argument", CALL_PLACES, _RENAME_ARGUMENT | {"conmessage": "context"}),
+    _safe(
+        "rename an argument, declared",
+        CALL_PLACES,
+        {
+            **_RENAME_ARGUMENT,
+            "conmessage": "context",
+            _DELIVER: '@command(renamed_arguments={"text": "message"})\n    def deliver(',
+        },
+    ),
+    Refactoring("remove an argument", CALL_PLACES, _REMOVE_ARGUMENT),
+    _safe("add an argument", CALL_PLACES, {"spare: int": "spare: int, language: str = 'en'"}),
+    Refactoring(
+        "add an argument without a default",
+        CALL_PLACES,
+        {"spare: int": "spare: int, language: str", "spare=1": "spare=1, language='en'"},
+    ),
+    _safe("reorder arguments", CALL_PLACES, {"text: str, spare: int": "spare: int, text: str"}),
+    Refactoring(
+        "change the type of an argument",
+        CALL_PLACES,
+        {"text: str": "text: int", 'text="t"': "text=5"},
+    ),
+    Refactoring("rename a command", CALL_PLACES, _RENAME_COMMAND),
+    _safe(
+        "rename a command, declared",
+        CALL_PLACES,
+        {_DELIVER: '@command(renamed_from="deliver")\n    def deliver(', **_RENAME_COMMAND},
+    ),
+    Refactoring("remove a command", CALL_PLACES, {_DELIVER: "def deliver("}),
+    _safe("add a command", PLACES, {"# shop": "@command\n    def new(self): ..."}),
+    Refactoring("rename a machine", PLACES, _RENAME_MACHINE),
+    _safe(
+        "rename a machine, declared",
+        PLACES,
+        {**_RENAME_MACHINE, "Store(MethodMachine": 'Store(MethodMachine, renamed_from="Shop"'},
+    ),
+    Refactoring("remove a machine", PLACES, {"(Shop,)": "(Other,)"}),
+    _safe("add a second machine", PLACES, {"(Shop,)": "(Shop, Other)"}),
+    _safe("add a machine before the first", PLACES, {"(Shop,)": "(Other, Shop)"}),
+)
+
+_numbers = itertools.count()
+
+
+def source_of(place, refactoring=None):
+    source = SOURCE
+    if place in KEY_PLACES:
+        source = source.replace("@dataclass\nclass Item:", "class Item(NamedTuple):")
+    for before, after in refactoring.edits.items() if refactoring else ():
+        assert before in source, f"{refactoring.name}: the source lacks {before!r}"
+        source = source.replace(before, after)
+    return source
+
+
+def load(source):
+    """Return the source as a new module, whose code ``inspect`` can read."""
+    module = types.ModuleType(f"refactored_{next(_numbers)}")
+    module.__file__ = f"/{module.__name__}.py"
+    linecache.cache[module.__file__] = len(source), None, source.splitlines(True), module.__file__
+    sys.modules[module.__name__] = module
+    exec(compile(source, module.__file__, "exec"), vars(module))
+    return module
