@@ -27,8 +27,10 @@ FIRST_COMMIT: Final = "c247021"
 SECOND_COMMIT: Final = "5603f06"
 COMMITS: Final = (FIRST_COMMIT, SECOND_COMMIT)
 """The releases that report the version 0.1.0. Their data and clients work; their members do not."""
-PREVIOUS_COMMIT: Final = "864be27"
-"""Release 0.2.0, whose members can form a group with those of the present one."""
+THIRD_COMMIT: Final = "864be27"
+"""Release 0.2.0. Its data and clients work; its members do not."""
+PREVIOUS_COMMIT: Final = "40be719"
+"""Release 0.3.0, whose members can form a group with those of the present one."""
 
 
 @attrs.frozen(slots=True)

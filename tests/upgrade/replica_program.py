@@ -1,8 +1,10 @@
-"""A member that calls a machine in memory and SQLite without a pause, in any release since 0.2.0.
+"""A member with a table, timers, a consumer and SQLite, in any release since 0.3.0.
 
-For each line of input it prints its acknowledged calls, both states, and its problems.
+It makes calls without a pause. For each line of input it prints its acknowledged calls, the names
+in each part of the state, and its problems. The line "pause" ends the calls.
 """
 
+import contextlib
 import itertools
 import json
 import os
@@ -11,8 +13,17 @@ import threading
 from dataclasses import dataclass
 from datetime import date
 
-from consensus import ConsensusError, MethodMachine, Replica, command, query, with_options
-from statemachines import Database
+from consensus import (
+    ConsensusError,
+    MethodMachine,
+    Replica,
+    Table,
+    command,
+    context,
+    query,
+    with_options,
+)
+from statemachines import Database, subscribe
 
 
 @dataclass
@@ -24,14 +35,39 @@ class Line:
 class Journal(MethodMachine):
     def __init__(self):
         self.lines = []
+        self.rows = Table()
+        self.confirmed = []
+        self.audited = Table()
 
     @command
     def add(self, line: Line, tags=("new",)):
         self.lines.append((line, tags))
+        self.rows[line.day, line.name] = line
+        context.schedule(self.confirm, line.name, after=0.5, key=line.name)
+        context.emit(line)
+
+    @command
+    def confirm(self, name: str):
+        self.confirmed.append(name)
+
+    @command
+    def audit(self, name: str):
+        self.audited[name] = True
 
     @query
     def names(self):
-        return [line.name for line, _ in self.lines]
+        return [line.name for line, _ in self.lines], [line.name for line in self.rows.values()]
+
+    @query
+    def followed(self):
+        return self.confirmed, list(self.audited)
+
+
+def consume():
+    while not stopping.is_set():
+        with contextlib.suppress(ConsensusError):
+            for event in subscribe(journal, Line, name="audit", ttl_s=2, idle_s=0.5):
+                journal.audit(event.value.name)
 
 
 def write():
@@ -43,7 +79,7 @@ def write():
             acknowledged.append(name)
         except ConsensusError:
             pass
-        if stopping.wait(0.002):
+        if pausing.wait(0.05):
             return
 
 
@@ -52,13 +88,17 @@ if __name__ == "__main__":
     replica = Replica(own, members, directory, snapshot_entries=40)
     journal = replica.replicate(Journal())
     database = replica.replicate(Database())
-    acknowledged, stopping = [], threading.Event()
+    acknowledged, pausing, stopping = [], threading.Event(), threading.Event()
     with replica:
         with_options(database, timeout_s=60).execute("CREATE TABLE IF NOT EXISTS lines (name)")
-        threading.Thread(target=write, daemon=True).start()
-        for _ in sys.stdin:
-            problems = getattr(replica.status(), "problems", ())
+        for work in write, consume:
+            threading.Thread(target=work, daemon=True).start()
+        for line in sys.stdin:
+            if line == "pause\n":
+                pausing.set()
+            problems = replica.status().problems
             own, rows = list(acknowledged), database.query("SELECT name FROM lines")
-            states = journal.names(), [name for (name,) in rows]
-            print(json.dumps([own, states, problems]), flush=True)
+            states = *journal.names(), [name for (name,) in rows]
+            print(json.dumps([own, states, journal.followed(), problems]), flush=True)
+        pausing.set()
         stopping.set()

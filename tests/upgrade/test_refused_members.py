@@ -1,4 +1,4 @@
-"""A running member of release 0.1.0 is refused; its data work once it is upgraded."""
+"""A member from before the previous release is refused; its data work once it is upgraded."""
 
 import asyncio
 import contextlib
@@ -13,11 +13,15 @@ from consensus.engines.pysyncobj import PySyncObjEngine
 from consensus.transport.handshake import too_old
 from statemachines import Counter
 from tests.interop import free_ports
+from tests.upgrade.releases import COMMITS, THIRD_COMMIT, released
 from tests.waiting import wait_until
 
 
 @pytest.mark.slow
-async def test_neither_connection_is_used_and_both_ways_forward_are_named(old, tmp_path):
+@pytest.mark.parametrize("commit", [*COMMITS, THIRD_COMMIT])
+async def test_it_joins_no_group_and_both_ways_forward_are_named(commit, tmp_path):
+    old = released(commit)
+    directions = 1 if commit == THIRD_COMMIT else 2  # the welcome of 0.2.0 is that of 0.3.0
     a, b, client = (f"127.0.0.1:{port}" for port in free_ports(3))
 
     def node(name):
@@ -35,14 +39,16 @@ async def test_neither_connection_is_used_and_both_ways_forward_are_named(old, t
             with capture_logs() as logs:
 
                 def reasons():
-                    return {e["event"]: e["reason"] for e in logs if "0.1.0" in e.get("reason", "")}
+                    return {
+                        e["event"]: e["reason"] for e in logs if "before 0.3" in e.get("reason", "")
+                    }
 
-                await wait_until(lambda: len(reasons()) == 2, 90, "both directions are refused")
+                await wait_until(lambda: len(reasons()) == directions, 90, "it is refused")
         finally:
             other.kill()
             await other.wait()
         for reason in reasons().values():
-            assert "to 0.2.0 first" in reason and "stop all members" in reason
+            assert "to 0.3 first" in reason and "stop all members" in reason
         assert (present.status().engine.term, present.engine.peer_releases()) == (0, {})
         async with node("b"):
             assert (await present.propose(Counter.encode("add", amount=2), 60)).result == 2
@@ -89,11 +95,13 @@ def pair(request, tmp_path):
 
 
 def refusals(logs):
-    return [each["reason"] for each in logs if "0.1.0" in each.get("reason", "")]
+    return [each["reason"] for each in logs if "before 0.3" in each.get("reason", "")]
 
 
 @pytest.mark.slow
-async def test_the_pysyncobj_engine_refuses_it_too(old, pair):
+@pytest.mark.parametrize("commit", [COMMITS[0], THIRD_COMMIT])
+async def test_the_pysyncobj_engine_refuses_it_too(commit, pair):
+    old = released(commit)
     with capture_logs() as logs:
         async with pair.node("a") as present:
 

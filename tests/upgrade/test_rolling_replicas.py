@@ -1,4 +1,4 @@
-"""A group of replicas with SQLite is upgraded member by member under load."""
+"""A group with a table, timers, a consumer and SQLite is upgraded member by member under load."""
 
 import contextlib
 import json
@@ -35,17 +35,27 @@ def test_no_call_is_lost(tmp_path):
         members[number] = stack.enter_context(process)
         stack.callback(process.kill)
 
-    def count_calls(member):
-        print(file=member.stdin, flush=True)
-        own, states, problems = json.loads(member.stdout.readline())
+    def ask(member, line=""):
+        print(line, file=member.stdin, flush=True)
+        own, states, followed, problems = json.loads(member.stdout.readline())
         acknowledged.update(own)
         for state in states:
-            assert acknowledged <= set(state) and len(set(state)) == len(state) and not problems
-        return len(own)
+            assert acknowledged <= set(state) and len(set(state)) == len(state)
+        assert not [each for each in problems if "the activation of Raftyard" not in each]
+        return own, states, followed
+
+    def count_calls(member):
+        return len(ask(member)[0])
+
+    def has_finished():
+        """Each timer has run once, the consumer has had each event, and the states are equal."""
+        first, *others = [ask(each, "pause")[1:] for each in members.values()]
+        (names, *_), (confirmed, audited) = first
+        return others == [first] * 2 and sorted(names) == sorted(confirmed) == audited
 
     def all_serve():
         for member, before in [(each, count_calls(each)) for each in members.values()]:
-            wait_until_sync(lambda m=member, n=before: count_calls(m) > n + 30, 60)
+            wait_until_sync(lambda m=member, n=before: count_calls(m) > n + 10, 60)
 
     with contextlib.ExitStack() as stack:
         for number in range(3):
@@ -55,3 +65,12 @@ def test_no_call_is_lost(tmp_path):
             all_serve()
             start(*step)
         all_serve()
+        wait_until_sync(has_finished, 90)
+    refused = subprocess.run(
+        [sys.executable, PROGRAM, tmp_path / "0", addresses[0], *addresses],
+        env={**os.environ, "PYTHONPATH": str(old.tree)},
+        capture_output=True,
+        text=True,
+        timeout=100,
+    )
+    assert "needs a later release of Raftyard" in refused.stderr  # the group was activated

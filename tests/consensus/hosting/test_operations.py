@@ -288,7 +288,7 @@ def test_a_client_does_not_replace_the_only_member_that_it_reaches(hosts):
 
 
 @pytest.mark.slow
-def test_a_client_operates_members_of_the_previous_release(tmp_path):
+def test_a_client_operates_members_of_an_earlier_release(tmp_path):
     program = Program.serve("statemachines:Counter", released("864be27").tree)
     with Cluster(program, tmp_path, size=3) as cluster, SyncClient(cluster.endpoints) as client:
         proxy(client, Counter, timeout_s=60).add(1)

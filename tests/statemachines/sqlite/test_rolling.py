@@ -31,13 +31,13 @@ class Places(SqliteMachine):
 
 OLD_MEMBER = f"""
 import os, sys
-import consensus.group.hashing
+import consensus.checks.hashing
 from consensus import Replica, command
 from statemachines import Database, SqliteMachine
 
 {inspect.getsource(Places)}
 
-consensus.group.hashing.INTERVAL_MS_MAX = 1024
+consensus.checks.hashing.INTERVAL_MS_MAX = 1024
 replica = Replica("c", eval(sys.argv[1]), "c")
 replica.replicate(Database()), replica.replicate(Places())
 with replica:
@@ -46,7 +46,7 @@ with replica:
 """
 
 
-def test_transactions_wait_for_the_last_member_and_hashes_raise_no_false_alarm(
+def test_transactions_work_in_a_mixed_group_and_hashes_raise_no_false_alarm(
     members, tmp_path, monkeypatch
 ):
     monkeypatch.setattr("consensus.checks.hashing.INTERVAL_MS_MAX", 1024)
@@ -75,10 +75,7 @@ def test_transactions_wait_for_the_last_member_and_hashes_raise_no_false_alarm(
             members.wait_for_reports()
             database.execute("CREATE TABLE t (a)")
             connection = dbapi.connect(database, timeout=TIMEOUT_S)
-            with pytest.raises(dbapi.OperationalError, match="has no command"):
-                connection.execute("INSERT INTO t VALUES (1)")
-            assert connection.execute("SELECT * FROM t").fetchall() == []
-            connection.rollback()
+            wait_until_sync(is_committed, TIMEOUT_S)
             wait_until_sync(
                 lambda: all("Places.control" in each for each in all_problems()), TIMEOUT_S
             )
@@ -88,4 +85,4 @@ def test_transactions_wait_for_the_last_member_and_hashes_raise_no_false_alarm(
             old.kill()
     upgraded, _ = members.start("c", Database(), Places())
     wait_until_sync(is_committed, TIMEOUT_S)
-    assert upgraded.query("SELECT * FROM t") == [(1,)]
+    assert upgraded.query("SELECT * FROM t") == [(1,), (1,)]
