@@ -149,8 +149,8 @@ async def test_a_machine_object_applies_its_log_once_and_has_one_member(run, sta
     [
         ("NEW PAID SENT", ["count", "note"], ""),
         ("NEW SETTLED", [], ""),
-        ("NEW HELD PAID", ["count"], "a stored one now means State.HELD"),
-        ("NEW PAID", ["number"], "Order had count at the last start, and now has number"),
+        ("NEW HELD PAID", ["count"], "a stored State.PAID would mean State.HELD"),
+        ("NEW PAID", ["number"], "Order had count, and now has number"),
     ],
 )
 async def test_a_class_whose_stored_values_change_their_meaning_is_reported(

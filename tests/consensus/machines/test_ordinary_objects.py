@@ -192,7 +192,7 @@ def test_both_releases_agree_about_a_renamed_field(style):
     assert read(written(before, old_codec), codec=codec) == after
     assert read(written(after, codec), codec=old_codec) == before
     assert hashes(before, old_codec) == hashes(after, codec)
-    shapes = [shapes_of(each.classes)["User"] for each in (old_codec, codec)]
+    shapes = [shapes_of(each)["User"] for each in (old_codec, codec)]
     assert not changed_meaning("User", *shapes)
 
 
