@@ -15,6 +15,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.backup.history import StoredHistory, paced, read_history
+from consensus.backup.times import LogTimes
 from consensus.backup.untagged import loads_untagged
 from consensus.errors import ConfigError, InvalidCommand
 from consensus.group import headers
@@ -54,7 +55,7 @@ class LoggedCommand:
 
     Args:
         index, term: those of the ``Entry``.
-        time: the ``clock_ms`` of the ``Entry``, which is when it was proposed.
+        time: when it was proposed, as ``context.now()`` has it.
         kind: "call" of a method; "repeat" for a call that was not applied, because it has the
             number or idempotency key of the entry ``repeats``; "data" for other bytes; or the kind
             of an entry of the framework, such as "vote" or "timer".
@@ -120,7 +121,8 @@ class LogFilter:
     Args:
         start_index, end_index: the first and the last index.
         since, until: the earliest and the latest time; without a zone, local time.
-        command: the name of a method, of a machine, or ``machine.method``.
+        command: the name of a method, of a machine, or ``machine.method``. A renamed method is
+            logged under its oldest name.
         kind: see ``LoggedCommand``.
         contains: text in the JSON of the arguments.
         last: only so many of the last entries that meet the other conditions.
@@ -142,9 +144,9 @@ class LogFilter:
 
     def select(self, history: StoredHistory) -> list[LoggedCommand]:
         """Return the selected entries of a log, the oldest first."""
-        describe = Describer(history).describe
+        describer = Describer(history)
         found: deque[LoggedCommand] = deque()
-        for each in map(describe, self._in_range(history)):
+        for each in map(describer.describe, self._in_range(history, describer.times)):
             if self.last is not None and len(found) >= self.last:
                 break
             if (
@@ -155,14 +157,14 @@ class LogFilter:
                 found.appendleft(each)
         return list(found)
 
-    def _in_range(self, history: StoredHistory) -> Iterator[Entry]:
+    def _in_range(self, history: StoredHistory, times: LogTimes) -> Iterator[Entry]:
         """Yield the entries within the indexes and times, the newest first."""
         for entry in paced(reversed(history.entries)):
-            time = time_of(entry.clock_ms)
-            if entry.index < (self.start_index or 0) or time < (self.since or time):
+            time = time_of(times.date_ms(entry))  # it can go back
+            if entry.index < (self.start_index or 0):
                 return
             is_late = self.end_index is not None and entry.index > self.end_index
-            if not is_late and time <= (self.until or time):
+            if not is_late and (self.since or time) <= time <= (self.until or time):
                 yield entry
 
 
@@ -184,6 +186,7 @@ class Describer:
         self._history = history
         self._record = MachineRecord(history.directory)
         self.verdicts = history.verdicts()
+        self.times = LogTimes(history)
         self._repeats: dict[int, int] = {}
         first: dict[bytes, int] = {}
         for entry in paced(history.entries):
@@ -200,7 +203,7 @@ class Describer:
         return LoggedCommand(
             index=entry.index,
             term=entry.term,
-            time=time_of(entry.clock_ms),
+            time=time_of(self.times.date_ms(entry)),
             verdict=verdict.outcome.value if verdict else None,
             committed=entry.index <= self._history.commit_index,
             **fields,

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import bdb
-import bisect
 import contextlib
 import datetime
 import json
+import secrets
 import shutil
 import tempfile
 from collections.abc import Collection, Coroutine, Iterator, Sequence
@@ -34,12 +34,14 @@ from consensus.backup.file import (
 )
 from consensus.backup.history import StoredHistory, StoredState, read_history
 from consensus.backup.replay_node import ReplayNode
+from consensus.backup.times import LogTimes
 from consensus.backup.untagged import loads_untagged
 from consensus.errors import ConfigError, DataDamaged, Stopped
 from consensus.failures import notes
 from consensus.failures.votes import NO_EFFECT, Outcome, Verdict
 from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY
 from consensus.machines.adapter import adapter_of
+from consensus.machines.codec.table import replaying
 from consensus.machines.machine_record import FILE_NAME
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.results import EncodedResult, is_failure, raise_error
@@ -67,16 +69,21 @@ def describe_range(history: StoredHistory) -> str:
         return "no snapshot from which its log continues"
     first = _position(bases[0])
     first_entry, last = history.entry(first.index + 1), history.entry(history.commit_index)
-    times_ms = first.clock_ms or (first_entry and first_entry.clock_ms), last and last.clock_ms
+    ends = first if first.clock_ms else first_entry, last
+    times_ms = map(LogTimes(history).date_ms, filter(None, ends))
     times = " to ".join(format_time(time_of(each)) for each in times_ms if each)
     return f"the states from index {first.index} to {history.commit_index} ({times or 'empty'})"
 
 
 def index_at(history: StoredHistory, time: datetime.datetime | str) -> int:
-    """Return the index of the last committed command up to a time."""
-    time = parse_time(time)
-    count = bisect.bisect_right(history.entries, time, key=lambda each: time_of(each.clock_ms))
-    is_known = any(time_of(_position(each).clock_ms) <= time for each in base_states(history))
+    """Return the index of the last committed command up to a time.
+
+    If the group's time was set back, a time can occur twice. Its first occurrence counts.
+    """
+    time, date_ms = parse_time(time), LogTimes(history).date_ms
+    later = (at for at, each in enumerate(history.entries) if time_of(date_ms(each)) > time)
+    count = next(later, len(history.entries))
+    is_known = any(time_of(date_ms(_position(each))) <= time for each in base_states(history))
     if not (count or is_known):
         raise ConfigError(
             f"{format_time(time)} is too early: {history.directory} has {describe_range(history)}"
@@ -119,11 +126,14 @@ class Replay(Generic[M]):
             command that is known to be committed.
         time: in place of ``index``, the last command up to this time; without a zone, local time.
         skip: the indexes of commands to leave out.
+        rerun_from: run the commands from this index on with the machine's code, also those that a
+            snapshot includes. By default the replay begins with the newest suitable snapshot.
         skip_calls: see ``Replica``.
         uncommitted: also use the end of the log that is not known to be committed.
 
     Attributes:
         machine: the machine. The program may read and change its attributes between commands.
+        first_index: the index of the stored state with which the replay has begun.
         result: the result of the last command; as JSON values if a client has sent it. A
             refusal is ``{"refused": reason}``, and an exception ``{"failed": ...}``.
 
@@ -142,6 +152,7 @@ class Replay(Generic[M]):
         index: int | None = None,
         time: datetime.datetime | str | None = None,
         skip: Collection[int] = (),
+        rerun_from: int | None = None,
         skip_calls: Sequence[str] = (),
         uncommitted: bool = False,
     ) -> None:
@@ -153,6 +164,7 @@ class Replay(Generic[M]):
             raise ConfigError("give either an index or a time")
         self.machine = machine
         self.result: Any = None
+        self._has_own_events = False
         self._loop = asyncio.new_event_loop()
         with contextlib.ExitStack() as self._resources:
             self._resources.callback(self._loop.close)
@@ -171,7 +183,8 @@ class Replay(Generic[M]):
             self._describer.verdicts |= dict.fromkeys(skip, _SKIPPED)
             if outside := [each for each in skip if not history.entry(each)]:
                 raise ConfigError(f"index {outside[0]} cannot be skipped: it is not in the log")
-            self._start(base, min([index, *(each - 1 for each in skip)]), skip_calls)
+            changed = [*skip, *(() if rerun_from is None else [max(1, rerun_from)])]
+            self._start(base, min([index, *(each - 1 for each in changed)]), skip_calls)
             self.run_to(index)
             self._resources = self._resources.pop_all()
 
@@ -229,6 +242,7 @@ class Replay(Generic[M]):
         self._node = node = ReplayNode(self.machine, self._directory, base, skip_calls)
         self._resources.callback(lambda: self._run(node.stop()))
         self._run(node.start())
+        self.first_index = node.visible_index()
         if node.visible_index() > history.commit_index and not base:  # its files are ahead
             history.commit_index = min(node.visible_index(), history.last_index)
             self.run_to(history.commit_index)
@@ -266,9 +280,13 @@ class Replay(Generic[M]):
             work.close()
             raise Stopped("the replay was closed")
         if asyncio._get_running_loop() is None:
-            return self._loop.run_until_complete(work)
+            return self._run_loop(work)
         with ThreadPoolExecutor(1, "raftyard-replay") as thread:
-            return thread.submit(self._loop.run_until_complete, work).result()
+            return thread.submit(self._run_loop, work).result()
+
+    def _run_loop(self, work: Coroutine[Any, Any, T]) -> T:
+        with replaying():
+            return self._loop.run_until_complete(work)
 
     @property
     def index(self) -> int:
@@ -325,6 +343,10 @@ class Replay(Generic[M]):
         history.entries[index - 1 - history.base_index :] = [entry]
         history.commit_index = index
         node.forget_verdicts()
+        if not self._has_own_events:
+            # The group has given the IDs of this index to other events. IDs include the identity.
+            node.group.machine.time.group_id = secrets.token_hex(8)
+            self._has_own_events = True
         self._apply([entry])
         raise_error(self.result)
         return self.result

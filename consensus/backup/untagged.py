@@ -38,6 +38,8 @@ def _untag(shared: dict[int, Any], pairs: list[tuple[str, Any]]) -> Any:
             return [item for part in parts for item in part]
         case "rows", list(pairs):
             return tuple(pairs)
+        case "graph", [_, str(text)]:
+            return loads_untagged(text)
         case "table", list(parts):
             found = [pair for part in parts for pair in (part if type(part) is tuple else [part])]
             content = [[key for key, _ in found], [row for _, row in found]]

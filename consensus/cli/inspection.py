@@ -6,16 +6,19 @@ import json
 import sys
 import tempfile
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+import attrs
 import click
 
-from consensus.backup.entries import LogFilter, format_time, time_of
+from consensus.backup.entries import LogFilter, LoggedCommand, format_time, time_of
 from consensus.backup.file import BackupInfo, describe_backup, write_backup
 from consensus.backup.history import StoredHistory, read_history
 from consensus.backup.replay import Replay, base_states, describe_range, index_at
 from consensus.backup.show import write_backup_json
+from consensus.backup.times import LogTimes
 from consensus.cli.common import with_client
 from consensus.errors import ConfigError
 from consensus.hosting.loading import load_machine
@@ -23,9 +26,10 @@ from consensus.machines.adapter import adapter_of
 from consensus.machines.machine_set import MachineSet
 from consensus.remote.client import SyncClient
 from consensus.statemachine import StateMachine
-from consensus.types import Consistency
+from consensus.types import Consistency, Position
 
 ARGUMENT_CHARACTERS_MAX: Final = 1000
+NAMED_CALLS_MAX: Final = 1000
 
 _PATH: Final = click.Path(path_type=Path)
 _INDEX: Final = click.IntRange(min=0)
@@ -44,6 +48,9 @@ _STATE_OPTIONS: Final = (
     click.option("--time", metavar="TIME", help="Include the commands up to this ISO 8601 time."),
     click.option("--from-backup", "backup", type=_PATH, help="Apply the log to this backup."),
     click.option("--skip", type=_INDEX, multiple=True, help="Leave out the command at this index."),
+    click.option(
+        "--rerun-from", type=_INDEX, help="Run the commands from this index on with --machine."
+    ),
     click.option("--skip-call", "skip_calls", metavar="NAME", multiple=True, help="See `serve`."),
     click.option("--uncommitted", is_flag=True, help="Also use commands that may be uncommitted."),
 )
@@ -70,7 +77,15 @@ def _state_options(command: Callable[..., None]) -> Callable[..., None]:
 def show_log(client: SyncClient, data_dir: Path | None, as_json: bool, **conditions: Any) -> None:
     """List the commands in a member's log: index, time, command and arguments."""
     where = LogFilter(**conditions)
-    for each in client.read_log(where) if data_dir is None else where.select(_history(data_dir)):
+    read = client.read_log if data_dir is None else partial(_select, _history(data_dir))
+    if not (found := read(where)) and where.command is not None:
+        others = read(attrs.evolve(where, command=None, kind="call", last=NAMED_CALLS_MAX))
+        if names := ", ".join(sorted({each.name for each in others})):
+            _warn(
+                f"no entry matches {where.command}. A renamed command is logged under its oldest "
+                f"name. The last calls are of {names}"
+            )
+    for each in found:
         line = json.dumps(each.to_json()) if as_json else str(each)
         is_cut = not as_json and len(line) > ARGUMENT_CHARACTERS_MAX
         click.echo(f"{line[:ARGUMENT_CHARACTERS_MAX]}... (see --json)" if is_cut else line)
@@ -87,7 +102,7 @@ def state(client: SyncClient, data_dir: Path | None, serializable: bool, **optio
         file = Path(temporary, "state.backup")
         if data_dir is not None:
             _save(file, _history(data_dir), **options)
-        elif options["index"] is not None or any(options.values()):
+        elif {options["index"], options["rerun_from"]} != {None} or any(options.values()):
             raise click.UsageError("The options for a past state need --data-dir.")
         else:
             consistency = Consistency.SERIALIZABLE if serializable else Consistency.LINEARIZABLE
@@ -111,8 +126,13 @@ def extract(file: Path | None, data_dir: Path, **options: Any) -> None:
         click.echo(f"--from-backup accepts backups from index {history.base_index} on")
     if file is not None:
         info = _save(file, history, **options)
-        time = f", {format_time(time_of(info.clock_ms))}" if info.clock_ms else ""
+        date_ms = LogTimes(history).date_ms(Position(info.index, info.term, info.clock_ms))
+        time = f", {format_time(time_of(date_ms))}" if date_ms else ""
         click.echo(f"saved {file} (index {info.index}{time})")
+
+
+def _select(history: StoredHistory, where: LogFilter) -> list[LoggedCommand]:
+    return where.select(history)
 
 
 def _history(directory: Path) -> StoredHistory:
@@ -144,6 +164,8 @@ def _save(
             raise ConfigError(
                 f"index {index} is not available: {history.directory} has {describe_range(history)}"
             )
+        if options["rerun_from"] is not None:
+            raise click.UsageError("--rerun-from needs the code to run: --machine MODULE:MACHINE")
         if options["skip"] or options["backup"] or not stored:
             raise ConfigError(
                 f"the state at index {index} is not in a snapshot. To apply the log, name the "
@@ -154,7 +176,20 @@ def _save(
     with tempfile.TemporaryDirectory(prefix="raftyard-") as temporary:
         machine = _load(machines, Path(temporary))
         with Replay(machine, history.directory, index=index, **options) as replay:
+            _report_code(replay, is_chosen=bool(options["skip"] or options["rerun_from"]))
             return replay.save(file)
+
+
+def _report_code(replay: Replay[Any], *, is_chosen: bool) -> None:
+    """Say which commands have run with the code that the operator has passed."""
+    first, last = replay.first_index, replay.index
+    if first < last:
+        click.echo(f"the commands {first + 1} to {last} have run with this code", err=True)
+    if first and not is_chosen:
+        _warn(
+            f"the state at index {first} is from a snapshot or backup, so no command up to that "
+            "index has run again. To apply corrected code to such commands, add --rerun-from INDEX"
+        )
 
 
 def _load(names: tuple[str, ...], directory: Path) -> StateMachine:

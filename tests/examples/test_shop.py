@@ -97,7 +97,7 @@ def test_the_shop_survives_a_kill_and_is_restored_at_other_addresses(reader, tmp
         assert "Traceback" not in log.read_text(), log.read_text()
 
 
-def test_a_wrong_command_is_found_and_the_state_before_it_restored(reader, tmp_path):
+def test_a_wrong_command_is_found_and_the_state_repaired(reader, tmp_path):
     def run_program(title):
         (tmp_path / "program.py").write_text(*blocks("INSPECTION", title, "python"))
         return reader.run("python program.py")
@@ -110,7 +110,8 @@ def test_a_wrong_command_is_found_and_the_state_before_it_restored(reader, tmp_p
     assert wrong.endswith('Shop.restock {"line": {"item": "tea", "count": 470113}}')
     assert "states from index 0 to" in reader.follow("INSPECTION", "Step through the commands")
     assert run_program("Step through the commands") == f"{wrong}\n"
-    assert reader.follow("INSPECTION", "Restore the state before a command").endswith("\n8\n")
+    assert reader.follow("INSPECTION", "Leave out a command").endswith("\n5\n")
+    assert '"tea": 8' in reader.follow("INSPECTION", "Restore the state before a command")
     assert run_program("Change a state") == "5 2\n"
     for log in tmp_path.glob("*.out"):
         assert "Traceback" not in log.read_text(), log.read_text()
