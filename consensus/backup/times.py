@@ -14,6 +14,7 @@ from operator import itemgetter
 from consensus.backup.history import StoredHistory, paced
 from consensus.errors import InvalidCommand, StorageError
 from consensus.group import headers
+from consensus.group.activation import split_header
 from consensus.group.durable import read_checkpoint
 from consensus.group.schedule import TIME
 from consensus.machines.calls import decode_call
@@ -46,7 +47,8 @@ def _offset_changes(history: StoredHistory) -> Iterator[tuple[int, int, bool]]:
     for entry in paced(history.entries):
         if prefix in entry.command and b'"offset_ms"' in entry.command:
             with contextlib.suppress(InvalidCommand, KeyError):
-                if (command := headers.split(entry.command)[1]).startswith(prefix):
+                _, command = headers.split(split_header(entry.command)[1])
+                if command.startswith(prefix):
                     arguments = decode_call(command[len(prefix) :]).arguments
                     yield entry.index, arguments["offset_ms"], arguments.get("back", True)
 

@@ -78,6 +78,7 @@ class ValueBatch:
             or len(children) != len(order) * len(records)  # a name contains a comma
             or (has_getters and kind.__dictoffset__)  # they may return other than stored values
             or SHARED in order
+            or (kind.__dictoffset__ and len(set(map(tuple, map(vars, records)))) > 1)  # the order
         ):
             return None
         places = {name: slice(order.index(name), None, len(order)) for name in names}

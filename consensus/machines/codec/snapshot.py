@@ -13,6 +13,7 @@ begins again, because the first place of each is written with a number.
 from __future__ import annotations
 
 import contextlib
+import copy
 import heapq
 import time
 import traceback
@@ -396,7 +397,8 @@ class JsonSnapshot(StateSnapshot):
         attributes: bool = True,
         share: bool = True,
     ) -> None:
-        self._codec = codec or ValueCodec(exact=False)
+        self._codec = copy.copy(codec) if codec else ValueCodec(exact=False)
+        self._codec.keeps_order = share
         self._encoder = _Encoder(self._codec)
         self._machine = machine
         self._may_restart = share

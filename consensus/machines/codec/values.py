@@ -138,6 +138,8 @@ class ValueCodec:
         self.level = level
         self.canonical = canonical
         self.strict = strict
+        self.keeps_order = False
+        """Whether attributes have the order of ``vars``; otherwise declared fields come first."""
         self._simple: dict[str, tuple[type, KeysView[str]]] = {}
         """By tag, the classes whose instances need nothing but their fields, and those fields."""
         self.owner: dict[int, Any] = {}
@@ -323,6 +325,13 @@ class ValueCodec:
             kind = self.stored_type(type(content[name]))
             if kind not in SCALARS and kind is not list and self.form_of(kind) is None:
                 del content[name]  # it is computed again
+        if (
+            self.keeps_order
+            and (order := [*getattr(record, "__dict__", ())])
+            and order != [*content]
+        ):
+            names = map(records.layout_of(type(record)).stored_names.get, order, order)
+            return {name: content[name] for name in names if name in content} | content
         return content
 
     def content_of(self, form: Form, value: Any) -> Any:

@@ -18,6 +18,8 @@ from consensus.backup.entries import time_of
 from consensus.backup.history import StoredHistory, StoredState
 from consensus.backup.replay import index_at
 from consensus.group.schedule import encode_command
+from consensus.machines.adapter import adapter_of
+from consensus.runtime.releases import RELEASE_0_3, RELEASE_0_4
 from consensus.types import Entry, Position
 from statemachines import subscribe
 from tests.consensus.backup.conftest import run
@@ -94,6 +96,17 @@ def test_extract_says_which_commands_have_run_with_corrected_code(stocked, tmp_p
         "backup", "extract", tmp_path / "x", "--data-dir", stocked, "--rerun-from", 1, code=2
     )
     assert "--machine" in done.output
+
+
+def test_a_replay_follows_the_activation_also_if_its_command_is_skipped(stocked, tmp_path):
+    with Replay(Stock(), stocked, index=0, skip=[1]) as replay:
+        time = adapter_of(replay.machine).time
+        assert time.release == RELEASE_0_3
+        replay.run_to(2)
+        assert (time.release, replay.machine.counts()) == (RELEASE_0_4, {"rum": 2})
+        replay.save(tmp_path / "repaired")
+    with Replay(Stock(), backup=tmp_path / "repaired") as replay:
+        assert adapter_of(replay.machine).time.release == RELEASE_0_4
 
 
 def test_the_log_names_the_oldest_name_of_a_renamed_command(stocked):

@@ -76,6 +76,7 @@ def machine_for(value: Any) -> Any:
 @settings(max_examples=150, deadline=None)
 @given(st.sampled_from(BASES), st.sampled_from(STYLES), ATTRIBUTES, st.booleans())
 @example(Exception, "attrs", {"z": 1}, False)
+@example(UserList, "dataclass", {}, False)
 @example(list, "plain", {"z": 1, "a": 2}, True)
 def test_a_snapshot_keeps_what_deepcopy_keeps(
     base: Any, style: str, attributes: dict[str, Any], counts: bool
@@ -99,6 +100,17 @@ def test_a_snapshot_keeps_what_deepcopy_keeps(
         assert run_steps(restarted.hash_steps()) == run_steps(machine.hash_steps())
         return
     assert "Generated" in refusal
+
+
+def test_records_in_a_long_list_keep_their_own_order_of_attributes() -> None:
+    first = create(object, "dataclass", {"z": 1, "a": 2}, False)
+    second = copy.copy(first)
+    second.z = vars(second).pop("z")
+    holder = machine_for(first)
+    machine, restarted = holder(), holder()
+    machine.value = [copy.copy(each) for each in [first, second] * 200]
+    restarted.restore(b"".join(machine.snapshot().chunks()))
+    assert list(map(facts, restarted.value)) == list(map(facts, machine.value))
 
 
 def test_commands_encode_and_decode_as_release_0_3_until_the_activation() -> None:
