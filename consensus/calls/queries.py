@@ -192,9 +192,11 @@ class MemberQueries:
         """Remove the queries that have an answer from a batch; return whether there are any."""
         finished = []
         for query, answer in batch.items():
-            if isinstance(answer, PendingAnswer) and answer.done() and not answer.exception():
+            if isinstance(answer, PendingAnswer):
+                if not answer.done() or answer.exception():
+                    continue
                 query.result = answer.result()
-            elif isinstance(answer, PendingAnswer) or type(answer) is Future:
+            elif type(answer) is Future:
                 continue
             else:
                 query.result = answer

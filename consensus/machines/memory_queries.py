@@ -57,20 +57,13 @@ class LongQuery(NamedTuple):
     """Whether its timeout has passed, or its caller has left."""
 
 
-class _Query(NamedTuple):
-    adapter: MethodAdapter
-    request: bytes
-    ends_s: float
-    answer: MemoryAnswer | None
-    """None in the thread of the caller."""
-    watched: list[TableUser] | None
+_Query = tuple[MethodAdapter, bytes, float, MemoryAnswer | None, list[TableUser] | None]
+"""The machine, the request, the end of the timeout, the future unless the caller runs the query,
+and the value of ``WATCHED``."""
 
 
 class _NeedsLoop(ConsensusError):
     """The query must run on the event loop. No caller receives this error."""
-
-
-_new: Final = tuple.__new__
 
 
 def can_leave_loop(adapter: Adapter) -> TypeGuard[MethodAdapter]:
@@ -120,7 +113,7 @@ class MemoryQueries:
         if self._loop is None:
             self._loop = asyncio.get_running_loop()
         answer = MemoryAnswer(loop=self._loop)
-        self._waiting.append(_new(_Query, (adapter, request, ends_s, answer, WATCHED.get())))
+        self._waiting.append((adapter, request, ends_s, answer, WATCHED.get()))
         return answer
 
     def run_soon(self) -> None:
@@ -152,37 +145,14 @@ class MemoryQueries:
             self._schedule()
 
     def answer_here(self, adapter: MethodAdapter, request: bytes, ends_s: float) -> Answer:
-        """Run a query in a thread with the guard's lock; return nothing if it must run as usual.
-
-        A query that succeeds avoids ``answer_call``, which would add a fifth to its cost.
-        """
+        """Run a query in a thread with the guard's lock; return nothing if it needs the loop."""
         try:
-            method, call, arguments = adapter.resolve_query(request)
-        except InvalidCommand:
+            self._running = (adapter, request, ends_s, None, None), monotonic()
+            answer = self._answer(adapter, request)
+        except _NeedsLoop:
             return ()
-        if self._loop_methods and method.function in self._loop_methods:
-            return ()
-
-        def run() -> Any:
-            result = method.body(adapter.machine, **arguments)
-            if call.encode_result:
-                return encoded_result(result, adapter.table.codec)
-            return result if type(result) in SCALARS else copy_result(result)
-
-        began_s = monotonic()
-        try:
-            self._running = _new(_Query, (adapter, request, ends_s, None, None)), began_s
-            answer = adapter.run_query(run)
-        except KeyboardInterrupt:
-            raise
-        except BaseException as error:
-            if monotonic() < began_s + REPEATED_S_MAX:
-                return ()
-            answer = adapter.answer_call(request, False, partial(_raise, error))
         finally:
             self._running = None
-            if (took_s := monotonic() - began_s) > SLOW_CALL_S:
-                adapter.slow_calls.add(method, took_s)
         return () if self.has_failed else (answer,)
 
     async def wait_open(self) -> None:
@@ -263,9 +233,10 @@ class MemoryQueries:
         running, now_s = self.long_query(), monotonic()
         cause = f"; {running.name} is still running" if running else ""
         for query in self._unanswered():
-            if now_s >= query.ends_s:
+            _, _, ends_s, _, _ = query
+            if now_s >= ends_s:
                 _settle(query, None, ReadFailed(f"the query did not end within its timeout{cause}"))
-        self._waiting = [each for each in self._waiting if each.answer and not each.answer.done()]
+        self._waiting = [each for each in self._waiting if not _is_settled(each)]
         if not (self.guard.is_open or self.has_failed):
             self._start_timer()
 
@@ -275,7 +246,7 @@ class MemoryQueries:
             if type(error) is not _NeedsLoop:
                 _settle(query, result, error)
             elif is_same_state:
-                _settle(query, *_outcome(query, self._run_on_loop))
+                _settle(*_outcome(query, self._answer_on_loop))
             else:
                 self._waiting.append(query)
 
@@ -285,29 +256,68 @@ class MemoryQueries:
         ends_s = began_s + PATIENCE_S / 4
         while began_s < ends_s:
             try:
-                query = self._handed.popleft()
+                _, _, _, answer, watched = query = self._handed.popleft()
             except IndexError:
                 return
             self._running = query, began_s
-            if query.answer is not None and not query.answer.done():
-                cpu_s = 0.0 if query.watched is None else thread_time()
-                self._finished.append((query, *_outcome(query, self._run_outside_loop)))
-                if query.watched is not None:
+            if answer is not None and not answer.done():
+                cpu_s = 0.0 if watched is None else thread_time()
+                self._finished.append(_outcome(query, self._answer))
+                if watched is not None:
                     self.watched_cpu_s += thread_time() - cpu_s
             self._running, began_s = None, monotonic()
+
+    def _answer(self, adapter: MethodAdapter, request: bytes) -> Any:
+        """Answer the running query outside the loop, or raise ``_NeedsLoop``.
+
+        The usual case avoids ``answer_call``, which is measurably slower.
+        """
+        codec = adapter.table.codec
+        if self._loop_methods or codec.classes.has_defaults:
+            return adapter.answer_call(request, False, self._run_outside_loop)
+        try:
+            method, call, arguments = adapter.resolve_query(request)
+        except InvalidCommand:
+            return adapter.answer_call(request)
+
+        def run() -> Any:
+            try:
+                result = method.body(adapter.machine, **arguments)
+            except Exception as error:
+                self._check_failure(method, error)
+                raise
+            if call.encode_result:
+                return encoded_result(result, codec)
+            return result if type(result) in SCALARS else copy_result(result)
+
+        began_s = monotonic()
+        try:
+            return adapter.run_query(run)
+        except BaseException as error:
+            return adapter.answer_call(request, False, partial(_raise, error))
+        finally:
+            if (took_s := monotonic() - began_s) > SLOW_CALL_S:
+                adapter.slow_calls.add(method, took_s)
 
     def _run_outside_loop(self, method: Method, run: Callable[[], Any]) -> Any:
         if method.function in self._loop_methods:
             raise _NeedsLoop
         try:
             return run()
-        except (ConsensusError, Refused):
-            raise
         except Exception as error:
-            is_early = self._running is not None and monotonic() < self._running[1] + REPEATED_S_MAX
-            if is_early and _origin(method, error) not in self._own_errors:
-                raise _NeedsLoop from None
+            self._check_failure(method, error)
             raise
+
+    def _check_failure(self, method: Method, error: Exception) -> None:
+        """Raise ``_NeedsLoop`` if the thread may be the cause of an error of the running query."""
+        if isinstance(error, ConsensusError | Refused) or self._running is None:
+            return
+        is_early = monotonic() < self._running[1] + REPEATED_S_MAX
+        if is_early and _origin(method, error) not in self._own_errors:
+            raise _NeedsLoop from None
+
+    def _answer_on_loop(self, adapter: MethodAdapter, request: bytes) -> Any:
+        return adapter.answer_call(request, False, self._run_on_loop)
 
     def _run_on_loop(self, method: Method, run: Callable[[], Any]) -> Any:
         try:
@@ -337,22 +347,29 @@ def _origin(method: Method, error: Exception) -> Hashable:
 
 
 def _outcome(
-    query: _Query, runner: Callable[[Method, Callable[[], Any]], Any]
-) -> tuple[Any, BaseException | None]:
-    token = None if query.watched is WATCHED.get() else WATCHED.set(query.watched)
+    query: _Query, answer: Callable[[MethodAdapter, bytes], Any]
+) -> tuple[_Query, Any, BaseException | None]:
+    adapter, request, _, _, watched = query
+    token = None if watched is WATCHED.get() else WATCHED.set(watched)
     try:
-        return query.adapter.answer_call(query.request, False, runner), None
+        return query, answer(adapter, request), None
     except StopIteration:  # a future refuses it
-        return None, RuntimeError("a query raised StopIteration")
+        return query, None, RuntimeError("a query raised StopIteration")
     except BaseException as error:
-        return None, error
+        return query, None, error
     finally:
         if token is not None:
             WATCHED.reset(token)
 
 
+def _is_settled(query: _Query) -> bool:
+    _, _, _, answer, _ = query
+    return answer is None or answer.done()
+
+
 def _settle(query: _Query, result: Any, error: BaseException | None) -> None:
-    if (answer := query.answer) is None or answer.done():
+    _, _, _, answer, _ = query
+    if answer is None or answer.done():
         return
     if error is None:
         answer.set_result(result)
