@@ -27,7 +27,9 @@ def main() -> None:
     parser = argparse.ArgumentParser("python -m statemachines.sqlite", description=__doc__)
     commands = parser.add_subparsers(dest="command", required=True)
     importing = commands.add_parser("import", help="write a backup from which a group can start")
-    importing.add_argument("database", help="an SQLite file, or a dump whose name ends with .sql")
+    importing.add_argument(
+        "database", help="an SQLite file, or a dump whose name ends with .sql; also with .gz"
+    )
     importing.add_argument("backup")
     importing.add_argument(
         "--schema-version", type=int, help="how many of the machine's migrations the file reflects"

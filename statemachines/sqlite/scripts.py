@@ -4,8 +4,46 @@ from __future__ import annotations
 
 import codecs
 import io
+import re
 from collections.abc import Iterable, Iterator
 from itertools import chain
+from typing import Final
+
+_MARK: Final = re.compile(r"""[;'"`\[]|--|/\*""")
+_CLOSING: Final = {"'": "'", '"': '"', "`": "`", "[": "]", "--": "\n", "/*": "*/"}
+
+
+class Scanner:
+    """Finds the semicolons outside quotes and comments, and reads each line only once.
+
+    ``sqlite3.complete_statement`` reads a statement from its start, so calling it for every
+    semicolon of a long text value would take quadratic time.
+
+    Attributes:
+        closing: what will end the open quote or comment, or "".
+    """
+
+    def __init__(self) -> None:
+        self.closing = ""
+
+    def pieces(self, line: str) -> Iterator[tuple[str, bool]]:
+        """Divide the next line; yield each piece, and whether it ends with such a semicolon."""
+        start = position = 0
+        while True:
+            if self.closing:
+                if (end := line.find(self.closing, position)) < 0:
+                    break
+                position, self.closing = end + len(self.closing), ""
+            if not (mark := _MARK.search(line, position)):
+                break
+            position = mark.end()
+            if mark[0] == ";":
+                yield line[start:position], True
+                start = position
+            else:
+                self.closing = _CLOSING[mark[0]]
+        if start < len(line):
+            yield line[start:], False
 
 
 def decoded_lines(file: Iterable[bytes]) -> Iterator[str]:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import gzip
 import os
 import shutil
 import sqlite3
 import tempfile
 import warnings
+import zlib
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from datetime import UTC, datetime
@@ -31,9 +33,9 @@ from statemachines.sqlite.dumps import dump
 from statemachines.sqlite.errors import code_of, is_statement_error, storage_errors
 from statemachines.sqlite.findings import find_problems
 from statemachines.sqlite.machine import SqliteMachine
-from statemachines.sqlite.scripts import decoded_lines
+from statemachines.sqlite.scripts import Scanner, decoded_lines
 from statemachines.sqlite.session import SessionSettings
-from statemachines.sqlite.syntax import statements_of
+from statemachines.sqlite.syntax import first_word
 from statemachines.sqlite.writer import Writer
 
 _READ_BYTES = 1024 * 1024
@@ -48,11 +50,12 @@ def import_database(
 ) -> None:
     """Write a backup of a group whose only machine has the content of an SQLite file.
 
-    A warning lists all parts of the schema that commands will not be able to use.
+    A warning lists all parts of the schema that commands will not be able to use. A warning
+    also says if the result has no tables, or if a dump has rolled back a transaction.
 
     Args:
         source: the file, or a dump whose name ends with ``.sql``. It is not changed, and may be in
-            use.
+            use. If the name has the further ending ``.gz``, the file is decompressed.
         backup: the new file, for ``Replica(..., restore=backup)`` on every member.
         machine: the class that will use the database.
         schema_version: how many of the class's migrations the file already reflects. A file from
@@ -66,9 +69,9 @@ def import_database(
     with _work_file(Path(backup)) as copy:
         settings = SessionSettings(machine)
         try:
-            _copy(source, copy, settings)
-            problems = _prepare(source, copy, machine, schema_version)
-        except (sqlite3.Error, OSError, UnicodeError) as error:
+            problems = _copy(source, copy, settings)
+            problems += _prepare(source, copy, machine, schema_version)
+        except (sqlite3.Error, OSError, UnicodeError, EOFError, zlib.error) as error:
             raise StorageError(f"cannot import {source}: {error}") from error
         info = BackupInfo(
             index=1,
@@ -87,26 +90,45 @@ def import_database(
         warnings.warn(f"{source} was imported.{problems}", stacklevel=2)
 
 
-def _copy(source: Path, copy: Path, settings: SessionSettings) -> None:
+def _copy(source: Path, copy: Path, settings: SessionSettings) -> str:
+    """Write the content of ``source`` to ``copy``; return a warning about what it lacks, or ""."""
+    path, name = source, source.name.lower()
+    if name.endswith(".gz"):
+        path, name = copy.with_name("decompressed"), name.removesuffix(".gz")
+        with gzip.open(source) as compressed, path.open("wb") as decompressed:
+            shutil.copyfileobj(compressed, decompressed)
     is_dump = False
-    if source.suffix == ".sql":
-        with source.open("rb") as file:
+    if name.endswith(".sql"):
+        with path.open("rb") as file:
             is_dump = file.read(len(MAGIC)) != MAGIC
     with closing(settings.connect(copy)) as target:
         target.execute("PRAGMA synchronous = OFF")
+        rollback_line = 0
         if is_dump:
-            _load_dump(source, target)
-            return
-        try:
-            _read_file(f"{source.resolve().as_uri()}?mode=ro", target)
-        except sqlite3.Error as error:
-            if code_of(error) != sqlite3.SQLITE_READONLY_ROLLBACK:
-                raise
-            # A program has crashed within a transaction, which SQLite rolls back in a copy.
-            crashed = copy.with_name("crashed")
-            for suffix in "", "-journal":
-                shutil.copyfile(f"{source.resolve()}{suffix}", f"{crashed}{suffix}")
-            _read_file(crashed.resolve().as_uri(), target)
+            rollback_line = _load_dump(source, path, target)
+        else:
+            _load_file(path, target, copy.with_name("crashed"))
+        is_empty = not target.execute("SELECT 1 FROM sqlite_master LIMIT 1").fetchall()
+    if rollback_line and is_empty:
+        raise StorageError(
+            f"cannot import {source}: ROLLBACK in line {rollback_line} discards all its tables. "
+            "`sqlite3` ends a dump in this way if the database is damaged: try its command .recover"
+        )
+    if rollback_line:
+        return f" ROLLBACK in line {rollback_line} has discarded a transaction."
+    return " It has no tables, so the group will start with an empty database." if is_empty else ""
+
+
+def _load_file(path: Path, target: sqlite3.Connection, crashed: Path) -> None:
+    try:
+        _read_file(f"{path.resolve().as_uri()}?mode=ro", target)
+    except sqlite3.Error as error:
+        if code_of(error) != sqlite3.SQLITE_READONLY_ROLLBACK:
+            raise
+        # A program has crashed within a transaction, which SQLite rolls back in a copy.
+        for suffix in "", "-journal":
+            shutil.copyfile(f"{path.resolve()}{suffix}", f"{crashed}{suffix}")
+        _read_file(crashed.resolve().as_uri(), target)
 
 
 def _read_file(uri: str, target: sqlite3.Connection) -> None:
@@ -115,21 +137,28 @@ def _read_file(uri: str, target: sqlite3.Connection) -> None:
         original.backup(target)
 
 
-def _load_dump(source: Path, target: sqlite3.Connection) -> None:
+def _load_dump(source: Path, path: Path, target: sqlite3.Connection) -> int:
+    """Run the dump in ``path``; return the line of the last ROLLBACK of a transaction, or 0."""
     target.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, 0)
-    with source.open("rb") as file:
-        text, first = "", 1
+    sql, first, rollback_line, scanner = "", 0, 0, Scanner()
+    with path.open("rb") as file:
         for number, line in enumerate(chain(decoded_lines(file), ["\n;"]), 1):
-            text += line
-            if ";" in line and sqlite3.complete_statement(text):
+            for piece, may_end in scanner.pieces(line):
+                if not first and not piece.isspace():
+                    first = number
+                sql += piece
+                if not (may_end and sqlite3.complete_statement(sql)):
+                    continue
                 try:
-                    for sql in statements_of(text):
-                        target.execute(sql).fetchall()
+                    target.execute(sql).fetchall()
                 except sqlite3.Error as error:
                     raise StorageError(f"cannot import {source}, line {first}: {error}") from error
-                text, first = "", number + 1
-    if text or target.in_transaction:
+                if not target.in_transaction and first_word(sql) == "rollback":
+                    rollback_line = first
+                sql, first = "", 0
+    if sql or target.in_transaction:
         raise StorageError(f"{source} is incomplete: it ends within a statement or a transaction")
+    return rollback_line
 
 
 def _prepare(

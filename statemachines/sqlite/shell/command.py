@@ -8,6 +8,7 @@ import sqlite3
 import sys
 from collections.abc import Callable, Iterable
 from typing import Any, Final, NoReturn
+from urllib.parse import parse_qsl
 
 import click
 
@@ -22,6 +23,7 @@ EXIT_UNKNOWN: Final = 3
 LEASE_S: Final = 60.0
 """How long other writers wait for a person who is typing the next statement of a transaction."""
 
+_CREDENTIALS: Final = {"secret", "secret_file", "cacert", "cert", "key"}
 _FILE_OPTIONS: Final = {
     "key": "Private key of --cert.",
     "cert": "This client's certificate.",
@@ -81,12 +83,13 @@ def sql(statements: tuple[str, ...], endpoints: str, format: str, **given: Any) 
     Exits with 3 if a statement may have been applied or not.
     """
     options = {name: value for name, value in given.items() if value is not None}
-    if not options.keys() - {"name", "timeout"} and "?" not in endpoints:
+    named = options.keys() | dict(parse_qsl(endpoints.partition("?")[2])).keys()
+    if not named & _CREDENTIALS:
         options["secret"] = os.environ.get("RAFTYARD_SECRET")
     if not statements and sys.stdin is None:
         _fail("the standard input is closed: pass the SQL as an argument")
     interactive = not statements and sys.stdin.isatty()
-    if interactive:
+    if interactive and "lease_s" not in named:
         options["lease_s"] = LEASE_S
     try:
         connection = dbapi.connect(endpoints, isolation_level=None, **options)

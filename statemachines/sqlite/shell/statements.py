@@ -7,6 +7,8 @@ import sqlite3
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
+from statemachines.sqlite.scripts import Scanner
+
 _BLANK: Final = re.compile(r"(?:[\s;]+|--[^\n]*|/\*.*?\*/)*", re.DOTALL)
 
 
@@ -27,25 +29,25 @@ def _blank_length(text: str) -> int:
 
 def split(lines: Iterable[str]) -> Iterator[Statement]:
     """Yield each statement as soon as its last line has been read. Lines keep their endings."""
-    pending, first_line = "", 0
+    pending, first_line, scanner = "", 0, Scanner()
     for number, line in enumerate(lines, 1):
         if "\0" in line:
             raise sqlite3.ProgrammingError(f"line {number} contains a null character")
         if not pending and line.lstrip().startswith("."):
             yield Statement(line.strip(), number)
             continue
-        for piece in re.split(r"(?<=;)", line):
+        for piece, may_end in scanner.pieces(line):
             if not pending:
                 first_line = number
             pending += piece
-            if piece.endswith(";") and sqlite3.complete_statement(pending):
+            if may_end and sqlite3.complete_statement(pending):
                 if text := pending[_blank_length(pending) :]:
                     yield Statement(text, first_line)
                 pending = ""
-        if _blank_length(pending) == len(pending):
+        if not scanner.closing and _blank_length(pending) == len(pending):
             pending = ""
-    if pending:
-        yield Statement(pending[_blank_length(pending) :], first_line, complete=False)
+    if text := pending[_blank_length(pending) :]:
+        yield Statement(text, first_line, complete=False)
 
 
 def is_complete(text: str) -> bool:

@@ -99,6 +99,14 @@ def test_the_secret_comes_from_the_environment_or_a_file(serve, tmp_path):
         assert CliRunner().invoke(sql, arguments, env=variables).exit_code == 0
 
 
+def test_only_credentials_in_the_url_replace_the_secret_of_the_environment(serve, tmp_path):
+    (file := tmp_path / "secret").write_text("0123456789abcdef")
+    url = f"raftyard://{serve(Database(), secret=file.read_text())}"
+    for query, secret in (("lease_s=600", file.read_text()), (f"secret_file={file}", "x" * 16)):
+        arguments = ["--endpoints", f"{url}?{query}", "SELECT 1"]
+        assert CliRunner().invoke(sql, arguments, env={"RAFTYARD_SECRET": secret}).exit_code == 0
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_input_with_a_byte_order_mark_keeps_its_text(shell, encoding):

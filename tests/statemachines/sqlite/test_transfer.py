@@ -1,5 +1,6 @@
 """Import and export, without a group."""
 
+import gzip
 import shutil
 import sqlite3
 import subprocess
@@ -104,6 +105,7 @@ def test_dumps_are_imported_and_exported_on_the_command_line(tmp_path):
         ("BEGIN; CREATE TABLE t (a);\n", "incomplete"),
         ("CREATE TABLE t (a);\nINSERT INTO t VALUES ('cut", "incomplete"),
         ("CREATE TABLE t (a);\nINSERT INTO u VALUES (1);\n", "line 2: no such table"),
+        ("BEGIN;\nCREATE TABLE t (a);\nROLLBACK; -- due to errors\n", "ROLLBACK in line 3"),
     ],
 )
 def test_a_wrong_dump_is_refused(tmp_path, script, reason):
@@ -111,6 +113,40 @@ def test_a_wrong_dump_is_refused(tmp_path, script, reason):
     with pytest.raises(StorageError, match=reason):
         import_database(source, tmp_path / "backup")
     assert list(tmp_path.iterdir()) == [source]
+
+
+@pytest.mark.parametrize(
+    ("name", "script", "warning"),
+    [
+        ("dump.sql", "", "no tables"),
+        ("dump.sql", "-- nothing\nBEGIN; COMMIT;", "no tables"),
+        ("shop.db", "", "no tables"),
+        ("dump.sql", "CREATE TABLE t (a);\nBEGIN; DROP TABLE t; ROLLBACK", "ROLLBACK in line 2"),
+    ],
+)
+def test_an_import_that_may_lack_data_warns(tmp_path, name, script, warning):
+    (source := tmp_path / name).write_text(script)
+    with pytest.warns(UserWarning, match=warning):
+        import_database(source, tmp_path / "backup")
+
+
+@pytest.mark.parametrize("name", ["shop.SQL", "shop.sql.gz", "shop.Sql.GZ", "shop.db.gz"])
+def test_a_name_may_have_capitals_and_a_file_may_be_compressed(tmp_path, name):
+    script = "BEGIN; CREATE TABLE t (a); SAVEPOINT s; ROLLBACK TO s; INSERT INTO t VALUES (1); END;"
+    data = create(tmp_path / "plain", script).read_bytes() if ".db" in name else script.encode()
+    (source := tmp_path / name).write_bytes(data if name == "shop.SQL" else gzip.compress(data))
+    import_database(source, tmp_path / "backup")
+    export_database(tmp_path / "backup", tmp_path / "result")
+    assert read(tmp_path / "result", "SELECT * FROM t") == [(1,)]
+
+
+def test_a_damaged_compressed_dump_is_refused(tmp_path):
+    data, source = gzip.compress(b"CREATE TABLE t (a);"), tmp_path / "dump.sql.gz"
+    for damaged in data[:-4], data[:10] + b"\xff" * 20, b"CREATE TABLE t (a);":
+        source.write_bytes(damaged)
+        with pytest.raises(StorageError, match="cannot import"):
+            import_database(source, tmp_path / "backup")
+        assert list(tmp_path.iterdir()) == [source]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be"])
