@@ -34,6 +34,9 @@ from consensus.types import Consistency, Member, MemberChange, NodeStatus, Remov
 HEALTH_TIMEOUT_S: Final = 0.8
 """Seconds that a check waits for the group; less than the default timeout of Kubernetes' probes."""
 
+READ_S: Final = 2.0
+"""A check waits this much longer for each second of the election timeout above its default."""
+
 BLOCK_BYTES: Final = 512 * 1024
 
 
@@ -65,9 +68,10 @@ class LocalOperations(Operations):
         """
         runner = self._runner
         if timeout_s is None:
-            timeout_s = HEALTH_TIMEOUT_S
-            if runner.status().engine.leader is not None:
-                timeout_s = runner.node.engine.scaled_timeout_s(timeout_s)
+            timeout_s, status = HEALTH_TIMEOUT_S, runner.status()
+            if status.engine.leader is not None and not status.paused_index:
+                # A read waits for the running ReadIndex and for its own.
+                timeout_s += runner.node.engine.scaled_timeout_s(READ_S) - READ_S
         try:
             await runner.wait_ready(timeout_s)
         except ConsensusError as error:

@@ -105,7 +105,7 @@ async def test_commands_wait_while_a_large_result_is_copied(probe: Probe) -> Non
         await wait_until(lambda: bool(Probe.threads), 60)
         adding = asyncio.ensure_future(store.add.aio([1]))
         await wait_until(lambda: bool(node.unapplied()), 60)
-        assert await node.query(Store.encode("count"), "serializable") == size
+        assert threading.get_ident() not in Probe.threads and not adding.done()
         second = asyncio.create_task(node.query(request, "serializable", 60))
         await asyncio.sleep(0)
         Probe.gate.set()
