@@ -6,6 +6,7 @@
 from consensus.backup.file import BackupInfo, BackupWriter, encode_backup, open_backup
 from consensus.calls.proxies import channel_of
 from consensus.group.snapshots import machine_states
+from consensus.machines.call_sizes import command_bytes_max, in_utf8
 from consensus.machines.calls import encode_call
 from consensus.machines.durable import DurableMethodMachine, RolledBack
 from consensus.machines.frames import FileSnapshot
@@ -30,8 +31,10 @@ __all__ = [
     "Step",
     "Steps",
     "channel_of",
+    "command_bytes_max",
     "encode_backup",
     "encode_call",
+    "in_utf8",
     "machine_states",
     "open_backup",
     "run_steps",

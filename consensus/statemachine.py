@@ -159,6 +159,7 @@ class NodeContext:
         observe: receives the adapter of a ``MethodMachine``; returns its observer, or None.
         in_set: whether the machine is one of a ``MachineSet``, as in a ``Replica``.
         stores_results: results become part of the state, so they must be equal on all members.
+        command_bytes_max: length of the longest command that this member proposes; 0 if unknown.
     """
 
     recorded_commands: Mapping[str, Sequence[str]] = attrs.field(factory=dict)
@@ -169,6 +170,7 @@ class NodeContext:
     observe: Callable[[Any], Any] = lambda adapter: None
     in_set: bool = False
     stores_results: bool = False
+    command_bytes_max: int = 0
     group_time: GroupTime = attrs.Factory(GroupTime)
 
 

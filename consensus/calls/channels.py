@@ -17,6 +17,7 @@ from consensus.calls.polls import Poll
 from consensus.calls.queries import PendingQuery
 from consensus.calls.streams import Stream
 from consensus.errors import InvalidCommand, Unsupported
+from consensus.machines.call_sizes import as_sent
 from consensus.machines.calls import Call
 from consensus.machines.codec import SCALARS
 from consensus.machines.method_machine import MethodMachine
@@ -194,12 +195,12 @@ class MachineChannel(Channel):
                 known = self._templates[shape] = template, checked
         if known is not None:
             try:
-                return known[0](values), known[1]
+                return as_sent(known[0](values)), known[1]
             except ValueError:  # an integer with too many digits for JSON, or a list with objects
                 pass
         call = method.oldest_names(self.bind(method, args, named))
         call.encode_result = as_text
-        return call.encode(self.machine._raftyard_methods.codec), False
+        return as_sent(call.encode(self.machine._raftyard_methods.codec)), False
 
     def decode(self, result: Any, options: CallOptions) -> Any:
         """Return the value of a result, or raise the exception for which it stands."""

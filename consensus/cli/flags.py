@@ -90,6 +90,7 @@ def member_settings(
         ("--force-new-cluster", flags["force-new-cluster"]),
         ("--no-bootstrap", flags.get("no-bootstrap")),
         ("--history-snapshots", flags.get("history-snapshots") is not None),
+        ("--max-command-bytes", flags.get("max-command-bytes") is not None),
     ):
         if is_set and flags["engine"] != "native":
             raise ConfigError(f"{flag} needs --engine native")
@@ -124,6 +125,8 @@ def _engine_options(flags: Flags, certificates: Certificates) -> dict[str, Any]:
         raise ConfigError("--peer-password-file belongs to --engine pysyncobj; remove it")
     if flags["initial-cluster-token"]:
         options["cluster"] = flags["initial-cluster-token"]
+    if flags.get("max-command-bytes") is not None:
+        options["command_bytes_max"] = flags["max-command-bytes"]
     if flags.get("history-snapshots") is not None:
         options["history_snapshots"] = flags["history-snapshots"]
     return {

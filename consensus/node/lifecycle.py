@@ -103,7 +103,11 @@ class NodeLifecycle:
             halt=self.halt,
             rebuild=self.rebuild,
         )
-        context = NodeContext(skipped_calls=frozenset(skip_calls), clock_ms=self._clock.now_ms)
+        context = NodeContext(
+            skipped_calls=frozenset(skip_calls),
+            clock_ms=self._clock.now_ms,
+            command_bytes_max=engine.command_bytes_max,
+        )
         self.group = GroupMember(
             machine, engine, context, resolver, checking=checking, compare=compare
         )

@@ -166,8 +166,9 @@ class ClientConnection(FrameProtocol, Link):
         self, fields: list[Any], data: bytes, timeout_s: float, *, repeatable: bool = True
     ) -> Any:
         is_write = fields[0] == "propose"
-        if len(data) > wire.REQUEST_BYTES_MAX:
-            raise wire.CommandTooLarge(f"a request may have {wire.REQUEST_BYTES_MAX} bytes")
+        bytes_max = self._member.get("request_bytes_max", wire.REQUEST_BYTES_MAX)
+        if len(data) > bytes_max:
+            raise wire.CommandTooLarge(f"a request may have {bytes_max} bytes")
         if self.transport.is_closing():
             raise (ProposalDropped if is_write else ReadFailed)(f"{self.endpoint} has disconnected")
         self._number = number = self._number + 1

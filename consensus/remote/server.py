@@ -12,12 +12,18 @@ from consensus.calls.dispatcher import BATCH_COMMANDS_MAX
 from consensus.calls.links import NodeLink
 from consensus.calls.polls import Poll
 from consensus.calls.retries import ATTEMPT_S_MAX
+from consensus.engine import COMMAND_BYTES_MAX
 from consensus.errors import ConsensusError, QueueFull, ReadFailed, Stopped
 from consensus.remote import wire
 from consensus.remote.frames import UPGRADE_REQUEST, UPGRADE_RESPONSE, FrameProtocol, encode_frame
 from consensus.remote.unread import PIECE_BYTES, admit_answer
 from consensus.runtime.logs import get_logger, without_message
-from consensus.runtime.request_limits import TOO_MANY_BYTES, UnfinishedRequest, request_memory
+from consensus.runtime.request_limits import (
+    TOO_MANY_BYTES,
+    UNFINISHED_BYTES_MAX,
+    UnfinishedRequest,
+    request_memory,
+)
 from consensus.types import Consistency
 
 log = get_logger(__name__)
@@ -93,15 +99,25 @@ class CallServer:
             has_leader = node.status().engine.leader is not None and not node.is_halted()
         except ConsensusError:  # it is starting
             has_leader = False
-        return {"machines": list(self.link.machines()), "has_leader": has_leader, "known": True}
+        return {
+            "machines": list(self.link.machines()),
+            "has_leader": has_leader,
+            "known": True,
+            "request_bytes_max": self.request_bytes_max(),
+        }
+
+    def request_bytes_max(self) -> int:
+        """Return the limit for a request, which grows with the member's limit for commands."""
+        more = max(0, self.link.node.engine.command_bytes_max - COMMAND_BYTES_MAX)
+        return min(wire.REQUEST_BYTES_MAX + more, UNFINISHED_BYTES_MAX - HEADER_BYTES_MAX)
 
 
 class _ServerConnection(FrameProtocol):
     text_bytes_max = HEADER_BYTES_MAX
-    data_bytes_max = wire.REQUEST_BYTES_MAX
 
     def __init__(self, server: CallServer, http: ProtocolFactory) -> None:
         super().__init__()
+        self.data_bytes_max = server.request_bytes_max()
         self._server = server
         self._http = http
         self._requests: dict[int, asyncio.Task[None]] = {}

@@ -9,7 +9,8 @@ from typing import Any, ClassVar, Final, TypedDict, cast
 
 from consensus import command
 from consensus import query as _query
-from statemachines.sqlite import leases, transactions
+from consensus.plugins import command_bytes_max
+from statemachines.sqlite import leases, parts, transactions
 from statemachines.sqlite.connection import Cursor, Parameters, bound, in_order
 from statemachines.sqlite.definitions import uses
 from statemachines.sqlite.json_values import JsonResult, decode_parameters, encode_result
@@ -199,10 +200,27 @@ class Database(SqliteMachine):
         types: bool,
     ) -> dict[str, Any]:
         """Run a statement of the transaction that has the lease, without committing it."""
-        return transactions.execute(
+        answer = transactions.execute(
             *(scope_of(self).store, ticket, snapshot, offset, writes, statement),
             *(is_write, time_ms, foreign_keys, types),
         )
+        return {**answer, "bytes_max": command_bytes_max(self)}
+
+    @_query
+    def transaction_part(
+        self,
+        snapshot: str | None,
+        ticket: str | None,
+        count: int,
+        statement: list[Any],
+        position: str,
+        types: bool,
+    ) -> dict[str, Any]:
+        """Return a part of a large result, from a snapshot or under the lease of a ticket."""
+        store = scope_of(self).store
+        if ticket is None:
+            return parts.from_snapshot(store, snapshot, statement, position, types)
+        return parts.from_transaction(store, ticket, count, statement, position, types)
 
     @_query
     def transaction_foreign_keys(self) -> bool:

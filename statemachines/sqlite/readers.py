@@ -14,7 +14,10 @@ OPEN_S_MAX: Final = 600.0
 
 
 class OpenRead(NamedTuple):
-    """A reader in its transaction, ``Batches.writes`` before that began, and when it began."""
+    """A reader in its transaction, ``Batches.writes`` before that began, and when it began.
+
+    Each part of a large result counts as a new beginning.
+    """
 
     reader: Reader
     writes: int

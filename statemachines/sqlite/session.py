@@ -97,6 +97,8 @@ class Session:
         self._is_own = self._has_error = False
         self._times: TimeFunctions | None = None
         self._types: dict[tuple[int, str], list[str] | None] = {}
+        self.unfinished: tuple[sqlite3.Cursor, str] | None = None
+        """A result and its position (see ``parts``), until the next statement."""
         self._is_logged = self.writes
         self._connect()
 
@@ -163,6 +165,7 @@ class Session:
 
     def run(self, sql: str, parameters: Any = ()) -> list[Any]:
         """Run a statement of this package."""
+        self._close_unfinished()
         self._is_own = True
         try:
             return self._raw.execute(sql + _OWN, parameters).fetchall()
@@ -171,6 +174,7 @@ class Session:
 
     def execute(self, sql: str, parameters: Any, many: bool) -> sqlite3.Cursor:
         """Begin a statement of the user. Pass its errors to ``fail``."""
+        self._close_unfinished()
         self._refusal = ""
         if self._has_error:  # some versions raise it again for a cached statement that is empty
             self._has_error = False
@@ -178,6 +182,15 @@ class Session:
         if self.writes and not self._is_logged:
             sql = _UNLOGGED + sql
         return (self._raw.executemany if many else self._raw.execute)(sql, parameters)
+
+    def _close_unfinished(self) -> None:
+        if self.unfinished is not None:
+            self.unfinished[0].close()
+            self.unfinished = None
+
+    def restart_timeout(self) -> None:
+        """Give the running statement its full time, or its full number of steps, again."""
+        raise NotImplementedError
 
     def explain(self, error: sqlite3.Error | MemoryError) -> Exception:
         """Return what to raise for the error of a user's statement."""

@@ -31,6 +31,7 @@ _OPEN_READS_CHECKPOINTS: Final = 16
 _READER_WAIT_MS_MAX: Final = 1_000
 _IDLE_READERS_MAX: Final = 16
 _CLOSE_WAIT_S: Final = 10.0
+_EXPIRY_INTERVAL_S: Final = 60.0
 
 
 def in_thread(function: Callable[[], T], result: Future[T] | None = None) -> Future[T]:
@@ -73,6 +74,7 @@ class Store:
         self._long_reads: set[sqlite3.Connection] = set()
         self._snapshots: set[StateSnapshot] = set()
         self._checkpoint: Future[None] | None = None
+        self._expiry: Future[None] | None = None
         self._checkpoint_at = CHECKPOINT_FRAMES
         with storage_errors(path, settings.connect), contextlib.ExitStack() as on_error:
             if not path.exists():
@@ -164,8 +166,16 @@ class Store:
     def keep_read(self, read: OpenRead, name: str | None) -> str:
         """Leave a read transaction open for its client; return its name in ``open_reads``."""
         name = self.open_reads.keep(read, name)
+        with self._lock:
+            if self._expiry is None:
+                self._expiry = in_thread(self._expire_reads)
         self._end_reads(self.open_reads.take_surplus(0 if self._is_closing else OPEN_MAX))
         return name
+
+    def _expire_reads(self) -> None:
+        """End abandoned read transactions also while no command and no other read arrives."""
+        while not self._closed.wait(_EXPIRY_INTERVAL_S):
+            self._end_reads(self.open_reads.take_surplus())
 
     def _end_reads(self, reads: list[OpenRead]) -> None:
         for read in reads:

@@ -28,7 +28,7 @@ from typing import Any, Final
 
 from consensus import context
 from consensus.errors import StorageError, UncertainError
-from statemachines.sqlite import leases
+from statemachines.sqlite import leases, parts
 from statemachines.sqlite.connection import Connection, Cursor, bound, in_order
 from statemachines.sqlite.readers import OpenRead
 from statemachines.sqlite.scopes import CommandScope, Scope
@@ -163,7 +163,7 @@ def read(
     try:
         for each, digest in earlier:
             reader.restart_timeout()
-            if _digest(_try(reader, connection, each, False)) != digest:
+            if not _has_same_result(reader, connection, each, digest):
                 return {"status": "changed"}
         if statement is None:
             return {"status": "done"}
@@ -298,6 +298,14 @@ def _try(session: Session, connection: Connection, statement: Statement, types: 
 def _described(error: sqlite3.Error) -> Answer:
     codes = {name: value for name, value in vars(error).items() if name.startswith("sqlite_")}
     return {"error": [type(error).__name__, str(error), codes]}
+
+
+def _has_same_result(
+    session: Session, connection: Connection, statement: Statement, digest: str
+) -> bool:
+    if parts.is_position(digest):
+        return parts.reaches(session, statement, digest)
+    return _digest(_try(session, connection, statement, False)) == digest
 
 
 def _digest(result: Answer) -> str:

@@ -181,6 +181,9 @@ class Writer(Session):
         self._time_ms, self._seed = time_ms, super()._random() if seed is None else seed
         self._set_logged(seed is not None)
 
+    def restart_timeout(self) -> None:
+        self._steps = 0
+
     def _now(self) -> datetime:
         if self._time_ms is None:
             return context.now()

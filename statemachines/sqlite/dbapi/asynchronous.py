@@ -104,7 +104,8 @@ class AsyncCursor(BaseCursor):
 
     async def execute(self, sql: str, parameters: Parameters = ()) -> Self:
         self._reset()
-        self._receive(await self._calls.run_async(self._session.execute(sql, parameters)))
+        steps = self._session.execute(sql, parameters, in_parts=True)
+        self._receive(await self._calls.run_async(steps))
         return self
 
     async def executemany(self, sql: str, parameters: Iterable[Parameters]) -> Self:
@@ -118,13 +119,13 @@ class AsyncCursor(BaseCursor):
         return self
 
     async def fetchone(self) -> Any:
-        return next(iter(self._take(1)), None)
+        return next(iter(await self._fetch(1)), None)
 
     async def fetchmany(self, size: int | None = None) -> list[Any]:
-        return self._take(self.arraysize if size is None else size)
+        return await self._fetch(self.arraysize if size is None else size)
 
     async def fetchall(self) -> list[Any]:
-        return self._take(None)
+        return await self._fetch(None)
 
     async def close(self) -> None:
         self._close()
@@ -133,7 +134,7 @@ class AsyncCursor(BaseCursor):
         return self
 
     async def __anext__(self) -> Any:
-        for row in self._take(1):
+        for row in await self._fetch(1):
             return row
         raise StopAsyncIteration
 
@@ -142,3 +143,8 @@ class AsyncCursor(BaseCursor):
 
     async def __aexit__(self, *_: object) -> None:
         self._close()
+
+    async def _fetch(self, count: int | None) -> list[Any]:
+        while rest := self._rest_for(count):
+            self._receive_part(rest, await self._calls.run_async(rest.next_part()))
+        return self._take(count)

@@ -10,6 +10,7 @@ from typing import Any
 
 from statemachines.sqlite.dbapi.calls import Calls
 from statemachines.sqlite.dbapi.options import Keywords, resolve
+from statemachines.sqlite.dbapi.parts import LargeResult
 from statemachines.sqlite.dbapi.session import Session
 from statemachines.sqlite.dbapi.values import Description, Row, converted, description_of
 from statemachines.sqlite.session import LIMITS
@@ -68,7 +69,7 @@ class BaseConnection:
 
 
 class BaseCursor:
-    """The result of the last statement. All rows have arrived when ``execute`` returns.
+    """The result of the last statement. A large result arrives in parts, as it is fetched.
 
     Attributes:
         row_factory: makes each fetched row from the cursor and a tuple; None for tuples. At first
@@ -93,6 +94,7 @@ class BaseCursor:
         self._calls, self._session = connection._calls, connection._session
         self._connection = connection
         self._rows: deque[Any] = deque()
+        self._rest: LargeResult | None = None
         self._is_closed = False
 
     def setinputsizes(self, sizes: Any) -> None:
@@ -108,10 +110,10 @@ class BaseCursor:
 
     def _reset(self) -> None:
         self._check_open()
-        self.description, self.rowcount, self._rows = None, -1, deque()
+        self.description, self.rowcount, self._rows, self._rest = None, -1, deque(), None
 
     def _close(self) -> None:
-        self._is_closed, self._rows = True, deque()
+        self._is_closed, self._rows, self._rest = True, deque(), None
 
     def _receive(self, answer: Answer) -> None:
         detect_types = self._session.options.detect_types
@@ -120,6 +122,24 @@ class BaseCursor:
         self._rows, self.rowcount = deque(self._converted(answer)), answer["rowcount"]
         if answer.get("lastrowid") is not None:
             self.lastrowid = answer["lastrowid"]
+        if (rest := answer.get("rest")) is not None:
+            self._rest, rest.send_later = rest, self._calls.send_later
+
+    def _rest_for(self, count: int | None) -> LargeResult | None:
+        """Return the source of further parts, if ``_take`` would find too few rows."""
+        if self._rest is None or (count is not None and 0 <= count <= len(self._rows)):
+            return None
+        return self._rest
+
+    def _receive_part(self, rest: LargeResult, part: Answer | None) -> None:
+        if part is None:
+            self._rest = None
+            return
+        try:
+            self._rows.extend(self._converted(part))
+        except BaseException:
+            rest.fail(sqlite3.OperationalError, "some rows could not be converted: run it again")
+            raise
 
     def _converted(self, answer: Answer) -> list[tuple[Any, ...]]:
         """Return the rows after the converters, and ``text_factory`` for the remaining text."""

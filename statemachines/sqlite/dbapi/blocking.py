@@ -146,9 +146,9 @@ class Cursor(BaseCursor):
         """The connection in whose transaction the statements run."""
 
     def execute(self, sql: str, parameters: Parameters = ()) -> Self:
-        """Run one statement and return this cursor, which then has all rows of the result."""
+        """Run one statement and return this cursor, from which its rows can be fetched."""
         self._reset()
-        self._receive(self._calls.run(self._session.execute(sql, parameters)))
+        self._receive(self._calls.run(self._session.execute(sql, parameters, in_parts=True)))
         return self
 
     def executemany(self, sql: str, parameters: Iterable[Parameters]) -> Self:
@@ -173,15 +173,15 @@ class Cursor(BaseCursor):
 
     def fetchone(self) -> Any:
         """Return the next row, or None if none is left."""
-        return next(iter(self._take(1)), None)
+        return next(iter(self._fetch(1)), None)
 
     def fetchmany(self, size: int | None = None) -> list[Any]:
         """Return the next ``size`` rows, or fewer at the end. The default is ``arraysize``."""
-        return self._take(self.arraysize if size is None else size)
+        return self._fetch(self.arraysize if size is None else size)
 
     def fetchall(self) -> list[Any]:
         """Return all remaining rows."""
-        return self._take(None)
+        return self._fetch(None)
 
     def close(self) -> None:
         """Discard the remaining rows. Later statements and fetches raise ``ProgrammingError``."""
@@ -191,4 +191,9 @@ class Cursor(BaseCursor):
         return self
 
     def __next__(self) -> Any:
-        return next(iter(self._take(1)))
+        return next(iter(self._fetch(1)))
+
+    def _fetch(self, count: int | None) -> list[Any]:
+        while rest := self._rest_for(count):
+            self._receive_part(rest, self._calls.run(rest.next_part()))
+        return self._take(count)

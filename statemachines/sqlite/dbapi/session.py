@@ -11,6 +11,7 @@ from statemachines.sqlite.dbapi.calls import Call, Steps
 from statemachines.sqlite.dbapi.errors import statement_error
 from statemachines.sqlite.dbapi.lease import Lease
 from statemachines.sqlite.dbapi.options import LEGACY_TRANSACTION_CONTROL, Options, switch
+from statemachines.sqlite.dbapi.parts import LargeResults, is_too_large
 from statemachines.sqlite.dbapi.pragmas import Pragmas
 from statemachines.sqlite.dbapi.statements import Parsed, parse
 from statemachines.sqlite.dbapi.transaction import Transaction
@@ -42,6 +43,7 @@ class Session:
         self.is_closed = False
         self._lease = Lease(options)
         self._pragmas = Pragmas()
+        self._large_results = LargeResults()
         self._follows_sqlite3 = options.transactions == "sqlite3"
 
     @property
@@ -66,12 +68,15 @@ class Session:
         if self.is_closed:
             raise sqlite3.ProgrammingError("Cannot operate on a closed database.")
 
-    def execute(self, sql: str, parameters: Any) -> Steps[Answer]:
+    def execute(self, sql: str, parameters: Any, *, in_parts: bool = False) -> Steps[Answer]:
+        """With ``in_parts``, the answer to a read may have a ``LargeResult`` as its ``rest``."""
         sql = checked_sql(sql)
         values: Any = adapted(only_used(sql, parameters))
         if has_names(sql):
             sql, (values,) = by_name(sql, [values])
-        return self._execute(parse(sql), [sql, values, False])
+        if (parsed := parse(sql)).kind == "read" and in_parts:
+            return self._read_in_parts(parsed, [sql, values, False])
+        return self._execute(parsed, [sql, values, False])
 
     def executemany(self, sql: str, parameters: Iterable[Any]) -> Steps[Answer]:
         """Take all parameters before the first step, because their iterator may run statements."""
@@ -93,11 +98,14 @@ class Session:
     def commit(self) -> Steps[None]:
         """Commit the transaction. See ``Connection.commit`` for its state after an error."""
         self.check_open()
-        transaction, self.transaction = self.transaction, None
-        if transaction is None:
+        if (transaction := self.transaction) is None:
             return
+        if transaction.has_lease:
+            yield from self._large_results.store(transaction)
+        self._large_results.leave(transaction)
+        self.transaction = None
         try:
-            _check_usable(transaction)
+            transaction.check_usable()
             yield from transaction.commit()
         except sqlite3.Error as error:
             code = getattr(error, "sqlite_errorcode", None)
@@ -111,7 +119,11 @@ class Session:
     def rollback(self) -> Steps[None]:
         self.check_open()
         transaction, self.transaction = self.transaction, None
-        yield from self._lease.release() if transaction is None else transaction.close()
+        if transaction is None:
+            yield from self._lease.release()
+        else:
+            self._large_results.leave(transaction)
+            yield from transaction.close()
 
     def end_block(self, *, has_raised: bool) -> Steps[None]:
         """End the transaction at the end of a ``with`` statement."""
@@ -128,6 +140,7 @@ class Session:
         if not self.is_closed:
             try:
                 yield from self.rollback()
+                yield from self._large_results.close()
             finally:
                 self.is_closed = True
 
@@ -147,6 +160,18 @@ class Session:
         if has_names(sql):
             sql, rows = by_name(sql, rows)
         return self._execute(Parsed("write"), [sql, list(rows), True])
+
+    def _read_in_parts(self, parsed: Parsed, statement: list[Any]) -> Steps[Answer]:
+        try:
+            return (yield from self._execute(parsed, statement))
+        except sqlite3.DataError as error:
+            if is_too_large(error):
+                statement, types = self._pragmas.applied(statement), self._wants_types
+                if first := (
+                    yield from self._large_results.open(statement, types, self.transaction)
+                ):
+                    return first
+            raise
 
     def _execute_script(self, script: str) -> Steps[Answer]:
         self.check_open()
@@ -222,7 +247,8 @@ class Session:
     def _execute_in(
         self, transaction: Transaction, statement: list[Any], kind: str
     ) -> Steps[Answer]:
-        _check_usable(transaction)
+        yield from self._large_results.store(transaction)
+        transaction.check_usable()
         statement = self._pragmas.applied(statement)
         try:
             return (yield from transaction.execute(statement, is_write=kind == "write"))
@@ -269,7 +295,7 @@ class Session:
             transaction.ends_with_savepoint = is_outermost
         if transaction is None or (kind != "savepoint" and name not in transaction.savepoints):
             raise sqlite3.OperationalError(f"no such savepoint: {name}")
-        _check_usable(transaction)
+        transaction.check_usable()
         names = transaction.savepoints
         if kind == "release" and transaction.ends_with_savepoint and name not in names[1:]:
             yield from self.commit()  # if the transaction survives an error, so do its savepoints
@@ -290,12 +316,3 @@ def _then_raise(steps: Steps[Answer], error: Exception) -> Steps[Answer]:
         raise error
     finally:
         del error  # a cycle would keep a dropped connection, and its lease
-
-
-def _check_usable(transaction: Transaction) -> None:
-    """Refuse to continue a lost transaction, of which only the later part would be committed."""
-    if (failure := transaction.failure) is not None:
-        kind = type(failure) if isinstance(failure, sqlite3.OperationalError) else None
-        raise (kind or sqlite3.OperationalError)(
-            f"the transaction was rolled back, and ends with rollback(): {failure}"
-        ) from failure

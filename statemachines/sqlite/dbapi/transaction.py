@@ -11,6 +11,7 @@ from statemachines.sqlite.dbapi.calls import Call, Steps
 from statemachines.sqlite.dbapi.errors import SerializationFailure, Unavailable
 from statemachines.sqlite.dbapi.lease import Lease
 from statemachines.sqlite.dbapi.options import CALL_TIMEOUT_S_MIN, Options
+from statemachines.sqlite.dbapi.sizes import CommitSize
 from statemachines.sqlite.transactions import Answer
 
 READS_MAX: Final = 10_000
@@ -58,6 +59,7 @@ class Transaction:
         self._reads: list[Any] | None = []
         self._has_lease = self._has_written = False
         self._writes: list[Any] = []
+        self._size = CommitSize()
         self._sent = 0
         """The number of writes that the member has run."""
         self._time_ms: int | None = None
@@ -67,6 +69,14 @@ class Transaction:
         if not self._has_lease:
             yield from self._lease.acquire(time.monotonic() + self._options.timeout)
             self._has_lease = True
+
+    def check_usable(self) -> None:
+        """Refuse to continue a lost transaction; only its later part would be committed."""
+        if (failure := self.failure) is not None:
+            kind = type(failure) if isinstance(failure, sqlite3.OperationalError) else None
+            raise (kind or sqlite3.OperationalError)(
+                f"the transaction was rolled back, and ends with rollback(): {failure}"
+            ) from failure
 
     def add_savepoint_statement(self, sql: str) -> None:
         """Send a statement that cannot fail together with the next one."""
@@ -92,6 +102,12 @@ class Transaction:
         if is_write:
             self._writes.append([*statement, "error" in answer])
             self._has_written = True
+            try:
+                self._size.check(self._writes, answer.get("bytes_max", 0))
+            except sqlite3.DataError as error:
+                self.failure = sqlite3.DataError(str(error))
+                yield from self.close()
+                raise
         self._sent = len(self._writes)
         return answer
 
@@ -116,6 +132,36 @@ class Transaction:
         if self._has_lease and self.failure is None:
             self.failure = sqlite3.OperationalError(reason)
         return self.close()
+
+    # -- For results that are read in parts; see ``parts`` -------------------------------------
+
+    @property
+    def has_lease(self) -> bool:
+        return self._has_lease
+
+    def place(self) -> Steps[tuple[str, str | None, int]]:
+        """Return the snapshot, or the ticket and the number of writes that the member has run."""
+        if self._has_lease and self.failure is None:
+            yield from self._lease.keep()
+            return "", self._lease.ticket, self._sent
+        return self._snapshot or "", None, 0
+
+    def resume(self) -> Steps[None]:
+        """Continue on a member that does not have the transaction."""
+        self.check_usable()
+        yield from self.execute(["SELECT 1", [], False], is_write=False)
+
+    def note_position(self, statement: list[Any], position: str) -> None:
+        """Let a verification of the reads cover the parts that have arrived."""
+        if self._reads is not None and not self._has_lease:
+            next(read for read in reversed(self._reads) if read[0] == statement)[1] = position
+
+    def give_up_snapshot(self) -> str | None:
+        """Return the snapshot, which ``close`` then leaves open."""
+        snapshot, self._snapshot = self._snapshot, None
+        return snapshot
+
+    # -- Calls -----------------------------------------------------------------------------------
 
     def _read(self, statement: list[Any]) -> Steps[Answer]:
         answer: Answer = {"status": "unknown"}

@@ -54,6 +54,25 @@ class _Cursor:
         """SQLAlchemy calls this before it returns a buffered result. Nothing is left to close."""
 
 
+class _StreamingCursor(_Cursor):
+    """For ``stream()``, whose rows SQLAlchemy fetches within the greenlet."""
+
+    def execute(self, sql: str, parameters: Any = ()) -> None:
+        await_only(self._cursor.execute(sql, parameters))
+
+    def fetchone(self) -> Any:
+        return await_only(self._cursor.fetchone())
+
+    def fetchmany(self, size: int | None = None) -> list[Any]:
+        return await_only(self._cursor.fetchmany(size))
+
+    def fetchall(self) -> list[Any]:
+        return await_only(self._cursor.fetchall())
+
+    def close(self) -> None:
+        self._cursor._close()
+
+
 class _Connection(AdaptedConnection):
     """Has the attributes of the driver's connection, and waits for its coroutines."""
 
@@ -82,8 +101,7 @@ class _Connection(AdaptedConnection):
 
 class _ExecutionContext(SQLiteExecutionContext):
     def create_server_side_cursor(self) -> Any:
-        """``stream()`` needs such a cursor. The rows still arrive in one answer."""
-        return self.create_default_cursor()
+        return _StreamingCursor(self._dbapi_connection.driver_connection.cursor())
 
 
 class AsyncRaftyardDialect(RaftyardDialect):

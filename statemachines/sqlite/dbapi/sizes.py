@@ -1,0 +1,46 @@
+"""Refuses a transaction as soon as its commit would be longer than a command may be."""
+
+from __future__ import annotations
+
+import sqlite3
+from typing import Any, Final
+
+from consensus.plugins import in_utf8
+from statemachines.sqlite.database import Database
+
+_REST_OF_COMMIT_BYTES: Final = 100
+"""The ticket, the time, and what a member adds to a call."""
+
+
+def _length(writes: list[Any]) -> int:
+    call = Database.encode(
+        "transaction_commit", ticket="", writes=writes, time_ms=0, foreign_keys=None
+    )
+    return len(in_utf8(call))
+
+
+class CommitSize:
+    """The length of one transaction's commit.
+
+    Each write is encoded once, in a call of its own. The sum is too high, so all writes are
+    encoded together before the transaction is refused.
+    """
+
+    def __init__(self) -> None:
+        self._counted = 0
+        self._bytes = _REST_OF_COMMIT_BYTES
+
+    def check(self, writes: list[Any], bytes_max: int) -> None:
+        """Raise ``DataError`` if the writes so far pass a member's limit; 0 if that is unknown."""
+        if not bytes_max:
+            return
+        self._bytes += _length(writes[self._counted :])
+        self._counted = len(writes)
+        if self._bytes > bytes_max:
+            self._bytes = _length(writes) + _REST_OF_COMMIT_BYTES
+        if self._bytes > bytes_max:
+            raise sqlite3.DataError(
+                f"the transaction is too large, and was rolled back: its writes have {self._bytes} "
+                f"bytes, and at most {bytes_max} are allowed. Divide it, or start the members with "
+                "a higher --max-command-bytes"
+            )
