@@ -9,8 +9,10 @@ from consensus.group.snapshots import machine_states
 from consensus.machines.call_sizes import command_bytes_max, in_utf8
 from consensus.machines.calls import encode_call
 from consensus.machines.durable import DurableMethodMachine, RolledBack
+from consensus.machines.exceptions import hidden_failure
 from consensus.machines.frames import FileSnapshot
 from consensus.machines.running import timer_savepoint
+from consensus.machines.versions import logged_migration
 from consensus.runtime.stats import Durations, EngineStats, PeerTraffic
 from consensus.runtime.threads import Flag, start_thread, unpatched
 from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX, Hashes, Step, Steps, run_steps
@@ -34,7 +36,9 @@ __all__ = [
     "command_bytes_max",
     "encode_backup",
     "encode_call",
+    "hidden_failure",
     "in_utf8",
+    "logged_migration",
     "machine_states",
     "open_backup",
     "run_steps",
