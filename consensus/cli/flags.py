@@ -20,7 +20,6 @@ Flags = Mapping[str, Any]
 MEMBER_FORM: Final = "name=http://host:port"
 PEER_SCHEMES: Final = ("http", "https")
 NATIVE_LIMITS: Final = {
-    "max-command-bytes": "command_bytes_max",
     "history-snapshots": "history_snapshots",
     "max-learners": "learners_max",
     "max-command-bytes": "command_bytes_max",

@@ -92,11 +92,6 @@ DEFAULT_PEER_URL: Final = "http://localhost:2380"
     "--snapshot-count", default=10_000, show_default=True, help="Commands between snapshots."
 )
 @click.option(
-    "--max-command-bytes",
-    type=click.IntRange(1 << 20, 48 << 20),
-    help="Limit for one command or SQL transaction.  [default: 16777216]",
-)
-@click.option(
     "--history-snapshots",
     type=click.IntRange(min=0),
     help="Earlier snapshots that stay on disk, with the log since then.  [default: 1]",

@@ -167,7 +167,10 @@ def raise_error(result: Any, table: MethodTable | None = None) -> None:
     raised = create_exception(error, description, table) if table and description else error
     if note := getattr(result, "traceback", "") or (description or {}).get("traceback"):
         raised.add_note(str(note))
-    raise raised
+    try:
+        raise raised
+    finally:
+        del raised, error  # a cycle would keep the callers' frames, and what they hold
 
 
 def encoded_result(value: Any, codec: ValueCodec) -> dict[str, Any]:
