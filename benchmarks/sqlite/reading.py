@@ -39,7 +39,7 @@ def member(directory: str, ports: list[int]) -> Iterator[int]:
     command = [sys.executable, "-m", "consensus.cli", "serve", "statemachines:Database"]
     for kind, port in zip(("peer", "client"), ports, strict=True):
         command += [f"--listen-{kind}-urls", f"http://127.0.0.1:{port}"]
-    with subprocess.Popen(command, cwd=directory, stderr=subprocess.DEVNULL) as process:
+    with subprocess.Popen(command, cwd=directory, stdout=subprocess.DEVNULL) as process:
         try:
             yield process.pid
         finally:

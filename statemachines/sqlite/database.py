@@ -204,7 +204,9 @@ class Database(SqliteMachine):
             *(scope_of(self).store, ticket, snapshot, offset, writes, statement),
             *(is_write, time_ms, foreign_keys, types),
         )
-        return {**answer, "bytes_max": command_bytes_max(self)}
+        if answer["status"] == "done":
+            answer["bytes_max"] = command_bytes_max(self)
+        return answer
 
     @_query
     def transaction_part(
