@@ -73,7 +73,7 @@ class AsyncConnection(BaseConnection):
     async def create_function(self, name: str, *definition: Any, **options: Any) -> None:
         """See ``Connection.create_function``."""
         self._session.check_open()
-        await self._calls.run_async(require_definition("function", name))
+        await self._calls.run_async(require_definition("function", name, self._session.options))
 
     create_aggregate = create_window_function = create_function
     """Like ``create_function``."""
@@ -81,7 +81,7 @@ class AsyncConnection(BaseConnection):
     async def create_collation(self, name: str, callable: Any) -> None:
         """See ``Connection.create_collation``."""
         self._session.check_open()
-        await self._calls.run_async(require_definition("collation", name))
+        await self._calls.run_async(require_definition("collation", name, self._session.options))
 
     def __await__(self) -> Generator[Any, None, Self]:
         return self.__aenter__().__await__()

@@ -100,10 +100,12 @@ class Connection(BaseConnection):
         """Confirm that the members define a function. Statements use the members' definition.
 
         Raises:
-            NotSupportedError: the machine's ``define_functions`` does not define the name.
+            NotSupportedError: the machine's ``define_functions`` does not define the name. With
+                ``transactions="sqlite3"``, only a name that SQLite has built in raises here; any
+                other raises in the statement that uses it.
         """
         self._session.check_open()
-        self._calls.run(require_definition("function", name))
+        self._calls.run(require_definition("function", name, self._session.options))
 
     create_aggregate = create_window_function = create_function
     """Like ``create_function``."""
@@ -111,7 +113,7 @@ class Connection(BaseConnection):
     def create_collation(self, name: str, callable: Any) -> None:
         """Like ``create_function``, for a collation."""
         self._session.check_open()
-        self._calls.run(require_definition("collation", name))
+        self._calls.run(require_definition("collation", name, self._session.options))
 
     def iterdump(self) -> Iterator[str]:
         """Yield the statements that create the database again. One transaction reads it."""

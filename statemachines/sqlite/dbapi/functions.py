@@ -6,21 +6,29 @@ import sqlite3
 from typing import Final
 
 from statemachines.sqlite.dbapi.calls import Call, Steps
+from statemachines.sqlite.dbapi.options import Options
 
-_DEFINED: Final = {
-    "function": "SELECT 1 FROM pragma_function_list WHERE name = ? COLLATE NOCASE AND NOT builtin",
-    "collation": "SELECT 1 FROM pragma_collation_list WHERE name = ? COLLATE NOCASE "
-    "AND name NOT IN ('BINARY', 'NOCASE', 'RTRIM')",
+_IS_BUILT_IN: Final = {
+    "function": "SELECT builtin FROM pragma_function_list WHERE name = ? COLLATE NOCASE",
+    "collation": "SELECT name IN ('BINARY', 'NOCASE', 'RTRIM') FROM pragma_collation_list "
+    "WHERE name = ? COLLATE NOCASE",
 }
-"""What SQLite has built in does not count: whoever replaces ``lower`` wants other results."""
+"""Each query returns one row for each definition of a name."""
 
 
-def require_definition(kind: str, name: str) -> Steps[None]:
-    """Raise ``NotSupportedError`` unless the machine defines a "function" or "collation"."""
+def require_definition(kind: str, name: str, options: Options) -> Steps[None]:
+    """Raise ``NotSupportedError`` unless the machine defines a "function" or "collation".
+
+    What SQLite has built in does not count: whoever replaces ``lower`` wants other results.
+    Applications for ``sqlite3`` create their functions at each connect, and may never call them.
+    So that mode accepts a name without any definition, whose use fails with "no such function".
+    """
     if not isinstance(name, str):
         raise TypeError(f"the name of a {kind} must be str, not {type(name).__name__}")
-    answer = yield Call("read_once", ([_DEFINED[kind], [name], False], False))
-    if not answer["rows"]:
+    answer = yield Call("read_once", ([_IS_BUILT_IN[kind], [name], False], False))
+    if not answer["rows"] and options.transactions == "sqlite3":
+        return
+    if all(is_built_in for (is_built_in,) in answer["rows"]):
         raise sqlite3.NotSupportedError(
             f"the members run all statements, and do not define the {kind} {name!r}: define it "
             "in a subclass of Database, with define_functions()"
