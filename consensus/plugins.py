@@ -6,6 +6,7 @@
 from consensus.backup.file import BackupInfo, BackupWriter, encode_backup, open_backup
 from consensus.calls.proxies import channel_of
 from consensus.group.snapshots import machine_states
+from consensus.machines.call_sizes import command_bytes_max, in_utf8
 from consensus.machines.calls import encode_call
 from consensus.machines.durable import DurableMethodMachine, RolledBack
 from consensus.machines.exceptions import hidden_failure
@@ -32,9 +33,11 @@ __all__ = [
     "Step",
     "Steps",
     "channel_of",
+    "command_bytes_max",
     "encode_backup",
     "encode_call",
     "hidden_failure",
+    "in_utf8",
     "logged_migration",
     "machine_states",
     "open_backup",

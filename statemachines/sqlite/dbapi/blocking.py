@@ -100,10 +100,12 @@ class Connection(BaseConnection):
         """Confirm that the members define a function. Statements use the members' definition.
 
         Raises:
-            NotSupportedError: the machine's ``define_functions`` does not define the name.
+            NotSupportedError: the machine's ``define_functions`` does not define the name. With
+                ``transactions="sqlite3"``, only a name that SQLite has built in raises here; any
+                other raises in the statement that uses it.
         """
         self._session.check_open()
-        self._calls.run(require_definition("function", name))
+        self._calls.run(require_definition("function", name, self._session.options))
 
     create_aggregate = create_window_function = create_function
     """Like ``create_function``."""
@@ -111,7 +113,7 @@ class Connection(BaseConnection):
     def create_collation(self, name: str, callable: Any) -> None:
         """Like ``create_function``, for a collation."""
         self._session.check_open()
-        self._calls.run(require_definition("collation", name))
+        self._calls.run(require_definition("collation", name, self._session.options))
 
     def iterdump(self) -> Iterator[str]:
         """Yield the statements that create the database again. One transaction reads it."""
@@ -146,9 +148,9 @@ class Cursor(BaseCursor):
         """The connection in whose transaction the statements run."""
 
     def execute(self, sql: str, parameters: Parameters = ()) -> Self:
-        """Run one statement and return this cursor, which then has all rows of the result."""
+        """Run one statement and return this cursor, from which its rows can be fetched."""
         self._reset()
-        self._receive(self._calls.run(self._session.execute(sql, parameters)))
+        self._receive(self._calls.run(self._session.execute(sql, parameters, in_parts=True)))
         return self
 
     def executemany(self, sql: str, parameters: Iterable[Parameters]) -> Self:
@@ -173,15 +175,15 @@ class Cursor(BaseCursor):
 
     def fetchone(self) -> Any:
         """Return the next row, or None if none is left."""
-        return next(iter(self._take(1)), None)
+        return next(iter(self._fetch(1)), None)
 
     def fetchmany(self, size: int | None = None) -> list[Any]:
         """Return the next ``size`` rows, or fewer at the end. The default is ``arraysize``."""
-        return self._take(self.arraysize if size is None else size)
+        return self._fetch(self.arraysize if size is None else size)
 
     def fetchall(self) -> list[Any]:
         """Return all remaining rows."""
-        return self._take(None)
+        return self._fetch(None)
 
     def close(self) -> None:
         """Discard the remaining rows. Later statements and fetches raise ``ProgrammingError``."""
@@ -191,4 +193,9 @@ class Cursor(BaseCursor):
         return self
 
     def __next__(self) -> Any:
-        return next(iter(self._take(1)))
+        return next(iter(self._fetch(1)))
+
+    def _fetch(self, count: int | None) -> list[Any]:
+        while rest := self._rest_for(count):
+            self._receive_part(rest, self._calls.run(rest.next_part()))
+        return self._take(count)
