@@ -193,7 +193,7 @@ def test_both_releases_agree_about_a_renamed_field(style):
     assert read(written(after, codec), codec=old_codec) == before
     assert hashes(before, old_codec) == hashes(after, codec)
     shapes = [shapes_of(each)["User"] for each in (old_codec, codec)]
-    assert not changed_meaning("User", *shapes)
+    assert not changed_meaning("User", *shapes, ())
 
 
 def test_a_new_call_with_an_unknown_field_is_refused_and_a_logged_one_is_applied():
