@@ -19,6 +19,7 @@ from consensus.machines.codec.table import GROUP_CHARACTERS
 from consensus.machines.method_adapter import MethodAdapter
 
 _START: Final = f"{tag_start('rows')}["
+_BETWEEN_PAIRS: Final = "],["
 _scan: Final = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
 
 ReplaceGroup = Callable[[list[str], list[str]], str]
@@ -76,8 +77,9 @@ def replace_groups(
         elif group := _split_group(text, start + len(_START)):
             keys, rows, end = group
             if not needs_decoding(text, start, end):
-                yield (text[:start] + replace(keys, rows)).encode()
-                text = text[end:]
+                # With the next character, without which the reader would read the group again.
+                yield (text[:start] + replace(keys, rows) + text[end : end + 1]).encode()
+                text = text[end + 1 :]
                 continue
         elif has_ended:
             end = len(text)  # the reader reports the error
@@ -90,15 +92,18 @@ def replace_groups(
 
 def _split_group(text: str, at: int) -> tuple[list[str], list[str], int] | None:
     """Return the texts of the pairs from ``at`` on, and the group's end; None if it has none."""
-    keys, rows = [], []
     try:
-        while True:
-            comma = _scan(text, at + 1)[1]
-            end = _scan(text, comma + 1)[1]
-            keys.append(text[at + 1 : comma])
-            rows.append(text[comma + 1 : end])
-            at = end + 2
-            if text[end + 1] != ",":
-                return (keys, rows, at + 1) if text.startswith("]]}", end) else None
-    except (StopIteration, ValueError, IndexError):
+        decoded, end = _scan(text, at - 1)
+    except (StopIteration, ValueError):
         return None
+    if not decoded or not text.startswith("}", end):
+        return None
+    pairs = text[at + 1 : end - 2].split(_BETWEEN_PAIRS)
+    if len(pairs) != len(decoded):  # some rows contain those characters too
+        pairs = []
+        while at < end:
+            pair_end = _scan(text, at)[1]
+            pairs.append(text[at + 1 : pair_end - 1])
+            at = pair_end + 1
+    keys = [pair[: _scan(pair, 0)[1]] for pair in pairs]
+    return keys, [pair[len(key) + 1 :] for key, pair in zip(keys, pairs, strict=True)], end + 1
