@@ -40,7 +40,8 @@ def prepare_command(node: Node, command: bytes) -> bytes:
     is_used = node.group.machine.events.consumers(machine)
     if not (is_used or node.group.members_are_current()):
         raise FeatureUnavailable(NEEDS_UPGRADE)
-    if call.method in COMMANDS_OF_0_4 and node.group.machine.time.release < RELEASE_0_4:
+    is_active = node.group.machine.time.release >= RELEASE_0_4
+    if call.method in COMMANDS_OF_0_4 and not (is_active or node.group.activation.header()):
         raise FeatureUnavailable(
             "a consumer can be moved, or begin at the present, once all members run Raftyard 0.4"
         )

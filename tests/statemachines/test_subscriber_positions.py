@@ -88,6 +88,7 @@ def test_an_event_that_nobody_can_judge_stops_a_consumer(release):
 @pytest.mark.slow
 def test_a_consumer_begins_at_the_present_and_is_moved_while_it_runs(replica_group):
     shop = replica_group(Shop, size=1).proxy(Shop)
+    assert drain(shop, "first command", start="now") == []
     shop.sell(numbers=[1])
     assert drain(shop, start="now") == []
     shop.sell(numbers=[2, 3, 4])
