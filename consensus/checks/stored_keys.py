@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
-from consensus.checks.findings import Change, Severity, or_drop
+from consensus.checks.findings import Change, or_drop
 from consensus.checks.shapes import Shape
 from consensus.machines.timers import Timer
 
@@ -26,7 +26,7 @@ class ChangedKeys:
         self, former: Mapping[str, Shape], present: Mapping[str, Shape], dropped: Collection[str]
     ) -> None:
         self._values: defaultdict[str, list[tuple[bool, Change]]] = defaultdict(list)
-        self._tuples: list[tuple[list[list[str]], Change, Severity]] = []
+        self._tuples: list[tuple[list[list[str]], Change]] = []
         for name in sorted(former.keys() & present.keys()):
             before, after = former[name], present[name]
             if name in dropped:
@@ -49,28 +49,27 @@ class ChangedKeys:
         if is_reordered or len(old) != len(new):
             change = Change(
                 f"{name} had the fields ({', '.join(old)}), so a key of that class finds no timer",
-                f"Keep the fields in that order, {or_drop(name)}",
+                f"Keep these fields in this order until the timers have run, {or_drop(name)}",
             )
             types = [before.get("types", {}).get(field, []) for field in old]
-            severity = Severity.HARMFUL if is_reordered else Severity.WARNING
-            self._tuples.append((types, change, severity))
+            self._tuples.append((types, change))
 
-    def changes_of(self, timer: Timer) -> Iterator[tuple[Change, Severity]]:
+    def changes_of(self, timer: Timer) -> Iterator[Change]:
         """Yield the changes that may concern the key of a timer."""
         tuples: list[list[str]] = [[]]
         for token in _TOKEN.findall(timer.key) if self._values or self._tuples else ():
             if token == ")":
                 items = tuples.pop()
-                for types, change, severity in self._tuples:
+                for types, change in self._tuples:
                     if len(items) == len(types) and all(map(_may_be, items, types)):
-                        yield change, severity
+                        yield change
                 continue
             tuples[-1].append(token)
             if token == "(":
                 tuples.append([])
             for is_named, change in self._values.get(token, ()):
                 if not is_named or timer.enumerations != "":  # None: they were not recorded
-                    yield change, Severity.HARMFUL
+                    yield change
 
 
 def _may_be(token: str, types: list[str]) -> bool:

@@ -239,8 +239,8 @@ class CompatibilityCheck:
         if former and name in self._schedule.timers:
             keys = ChangedKeys(former["classes"], present["classes"], present["dropped"])
             for timer in self._schedule.timers[name].pending.values():
-                for change, severity in keys.changes_of(timer):
-                    self._add("keys of timers", name in self._described, change, severity)
+                for change in keys.changes_of(timer):
+                    self._add("keys of timers", name in self._described, change)
 
     def _check_events(self) -> None:
         places: dict[tuple[str, ...], _Place] = {}
