@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 
 _CACHED_CHARACTERS_MAX: Final = 2_000
 _LETTER: Final = r"[0-9A-Za-z_$\x80-\U0010ffff]"
+_PREFIX: Final = re.compile("[:@$#]")
 _PLACEHOLDER: Final = re.compile(
     rf"""--[^\n]*|/\*.*?(?:\*/|\Z)|'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]
     |\?(?P<number>[0-9]*)
@@ -76,7 +77,7 @@ def only_used(sql: str, parameters: Any) -> Any:
 
 def has_names(sql: str) -> bool:
     """Return whether a statement has a placeholder such as ``:name``."""
-    return any(prefix in sql for prefix in ":@$#") and bool(_placeholders(sql).numbers)
+    return bool(_PREFIX.search(sql)) and bool(_placeholders(sql).numbers)
 
 
 def by_name(sql: str, rows: Iterable[Any]) -> tuple[str, Iterable[Any]]:

@@ -10,6 +10,7 @@ import contextlib
 import os
 import threading
 import time
+import traceback
 from collections.abc import Generator, Iterable
 from concurrent import futures
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
@@ -94,6 +95,8 @@ class Calls:
                 except StopIteration as end:
                     result: T = end.value
                     return result
+                finally:
+                    value = None  # an exception in a cycle would keep a dropped connection
                 try:
                     if isinstance(request, Wait):
                         resume, value = steps.send, self._wait(request)
@@ -135,6 +138,8 @@ class Calls:
             except StopIteration as end:
                 result: T = end.value
                 return result
+            finally:
+                value = None
             try:
                 if isinstance(request, Wait):
                     resume, value = steps.send, await self._wait_async(request)
@@ -215,5 +220,6 @@ class Calls:
         return status
 
     def _translated(self, error: ConsensusError | Refused, request: Call | Wait) -> Exception:
+        traceback.clear_frames(error.__traceback__)  # their cycles would keep a dropped connection
         commits = isinstance(request, Call) and request.method in ("commit", "autocommit")
         return translated(error, self._name, commits=commits)

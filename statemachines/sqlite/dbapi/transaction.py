@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 import sqlite3
 import time
 from typing import Any, Final
@@ -82,7 +83,7 @@ class Transaction:
         try:
             answer = yield from self._execute_with_lease(statement, is_write)
         except sqlite3.Error as error:
-            self.failure = error
+            self.failure = copy.copy(error)  # its traceback would keep a dropped connection
             yield from self.close()
             raise
         self.failure, self._time_ms = None, answer["time_ms"]
@@ -137,7 +138,7 @@ class Transaction:
             answer = yield Call("read", (None, self._reads, statement, self._types))
         if answer["status"] != "done":
             self.failure = _conflict(_CHANGED)
-            raise self.failure
+            raise _conflict(_CHANGED)
         return answer
 
     def _execute_with_lease(self, statement: list[Any], is_write: bool) -> Steps[Answer]:

@@ -1,0 +1,225 @@
+"""Random programs have the same rows, counts, errors and final database as with ``sqlite3``.
+
+A program avoids, or accepts in ``Program.compare``, only differences that docs/DBAPI.md lists.
+``ORACLE_SEEDS=1000`` runs more programs of each kind in the slow test.
+"""
+
+import asyncio
+import inspect
+import os
+import random
+import sqlite3
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+
+from consensus import Replica
+from statemachines.sqlite import Database, dbapi
+
+SCHEMA = """
+    CREATE TABLE t (id INTEGER PRIMARY KEY, a UNIQUE, b CHECK (b != 3));
+    CREATE TABLE child (id REFERENCES t DEFERRABLE INITIALLY DEFERRED);
+    CREATE TABLE visits (name);
+    CREATE TRIGGER veto AFTER UPDATE ON t WHEN new.b = 9 BEGIN SELECT RAISE(FAIL, 'no'); END;
+"""
+STATEMENTS = [
+    *("BEGIN", "COMMIT", "ROLLBACK"),
+    *("SAVEPOINT s{s}", "RELEASE s{s}", "ROLLBACK TO s{s}"),
+    *["INSERT {conflict} INTO t VALUES ({n}, {m}, {n}), (NULL, {k}, {m}) {returning}"] * 4,
+    *("REPLACE INTO t VALUES ({n}, {m}, 0)", "INSERT INTO child VALUES ({n})"),
+    "/* a comment */ UPDATE {conflict} t SET a = a + 1, b = id + {s} WHERE id > {n} {returning}",
+    *("DELETE FROM t WHERE a > {n} {returning}", "DELETE FROM child"),
+    "WITH x(n) AS (SELECT {n}) DELETE FROM t WHERE id IN x",
+    *("SELECT * FROM t ORDER BY id", "SELECT count(*) FROM child", "SELECT b FROM t WHERE a = {n}"),
+    *("PRAGMA user_version = {n}", "PRAGMA user_version"),
+]
+WITH_PARAMETERS = [
+    ("INSERT INTO t (a, b) VALUES (?, ?)", lambda n, m: (n, m)),
+    ("INSERT INTO t (a, b) VALUES (:a, @b)", lambda n, m: {"a": n, "b": m, "unused": object()}),
+    ("UPDATE t SET b = ?2 WHERE a = ?1 OR b = ':a ?'", lambda n, m: [n, m]),
+]
+ONE_CONNECTION = [
+    *("CREATE TABLE u (a)", "DROP TABLE u", "SELECT * FROM u", "SELEC", "INSERT INTO t VALUE"),
+    *("INSERT INTO missing VALUES (1)", "UPDATE t SET b = json('[')", "-- nothing"),
+    *("INSERT INTO t (a) VALUES (?)", "SELECT 1; SELECT 2"),
+]
+"""These can fail before SQLite needs its lock, while the driver takes the lease first."""
+
+
+class Blocking:
+    """Gives an asynchronous connection or cursor the methods of a blocking one."""
+
+    def __init__(self, loop, target):
+        self._loop, self._target = loop, target
+
+    def __getattr__(self, name):
+        attribute = getattr(self._target, name)
+        if not inspect.iscoroutinefunction(attribute):
+            return attribute
+
+        def call(*arguments):
+            result = self._loop.run_until_complete(attribute(*arguments))
+            is_cursor = isinstance(result, dbapi.AsyncCursor)
+            return Blocking(self._loop, result) if is_cursor else result
+
+        return call
+
+    def __exit__(self, *error):
+        self.__getattr__("__aexit__")(*error)
+
+
+def outcome(connection, method, *arguments):
+    try:
+        cursor = getattr(connection, method)(*arguments)
+        rows = cursor.fetchall() if method == "execute" else None
+    except sqlite3.Error as error:
+        kind = next(each for each in type(error).__mro__ if each.__module__ == "sqlite3")
+        code = getattr(error, "sqlite_errorname", None)
+        # The text for a locked database says more, and those of transactions have no code.
+        text = str(error).partition(": other transactions")[0]
+        return kind, text, code if code != "SQLITE_ERROR" else None, connection.in_transaction
+    if method not in ("execute", "executemany"):
+        return (connection.in_transaction,)
+    is_insert = method == "execute" and arguments[0].startswith("INSERT") and cursor.rowcount > 0
+    rowid = cursor.lastrowid if is_insert else None
+    return rows, cursor.description, cursor.rowcount, rowid, connection.in_transaction
+
+
+class Program:
+    """Runs each step on a connection of ``sqlite3`` and on its counterpart of the driver."""
+
+    def __init__(self, seed, count, path, replica, loop, **options):
+        self.rng, self.trace = random.Random(seed), []
+        self.path, self.replica, self.loop, self.options = path, replica, loop, options
+        self.statements = STATEMENTS + (ONE_CONNECTION if count == 1 else [])
+        self.observers = self.connect(None, timeout=60)
+        self.observers[0].execute("PRAGMA journal_mode = WAL")
+        self.compare(self.observers, "executescript", SCHEMA)
+        self.pairs = [self.connect_at_random() for _ in range(count)]
+
+    def connect(self, level, timeout=0):
+        theirs = sqlite3.connect(self.path, 0, isolation_level=level, check_same_thread=False)
+        theirs.execute("PRAGMA foreign_keys = ON")
+        theirs.execute("PRAGMA synchronous = OFF")
+        options = {"isolation_level": level, "timeout": timeout, "lease_s": 3600, **self.options}
+        if self.loop:
+            return theirs, Blocking(self.loop, dbapi.connect_async(self.replica, **options))
+        return theirs, dbapi.connect(self.replica, **options)
+
+    def connect_at_random(self):
+        level = self.rng.choice(["", "", "IMMEDIATE", None])
+        self.trace.append(f"connect {level!r}")
+        return self.connect(level)
+
+    def compare(self, pair, *call):
+        self.trace.append(repr(call))
+        expected = outcome(pair[0], *call)
+        if "SQLITE_BUSY_SNAPSHOT" in expected:  # the driver fails only if its reads have changed
+            self.compare(pair, "rollback")
+        else:
+            assert outcome(pair[1], *call) == expected, "\n".join(self.trace[-25:])
+
+    def sql(self, templates):
+        rng = self.rng
+        return rng.choice(templates).format(
+            **{name: rng.randrange(10) for name in "nmk"},
+            s=rng.randrange(2),
+            conflict=rng.choice(["", "", "OR IGNORE", "OR FAIL", "OR ROLLBACK", "OR REPLACE"]),
+            returning=rng.choice(["", "", "RETURNING id, b"]),
+        )
+
+    def step(self):
+        rng = self.rng
+        number = rng.randrange(len(self.pairs))
+        self.trace.append(f"connection {number}:")
+        kinds = {"execute": 60, "bind": 8, "many": 5, "script": 3, "end": 16, "drop": 2, "share": 1}
+        (kind,) = rng.choices(list(kinds), list(kinds.values()))
+        sql, parameters = rng.choice(WITH_PARAMETERS)
+        rows = [parameters(rng.randrange(10), rng.randrange(10)) for _ in range(3)]
+        if kind == "execute":
+            # Within a transaction, SQLite takes its lock before it refuses BEGIN IMMEDIATE.
+            begins = [] if self.pairs[number][0].in_transaction else ["BEGIN IMMEDIATE"]
+            self.compare(self.pairs[number], "execute", self.sql(self.statements + begins))
+        elif kind == "bind":
+            self.compare(self.pairs[number], "execute", sql, rows[0])
+        elif kind == "many":
+            theirs = self.pairs[number][0]
+            if theirs.in_transaction or theirs.isolation_level is not None:  # else all or none
+                self.compare(self.pairs[number], "executemany", sql, rows)
+        elif kind == "script":
+            self.script(self.pairs[number])
+        elif kind == "end":
+            ends = [("commit",), ("commit",), ("rollback",), ("__exit__", None, None, None)]
+            self.compare(self.pairs[number], *rng.choice(ends))
+        elif kind == "drop":
+            self.drop(number)
+        elif not self.loop and len(self.pairs) == 1:
+            self.share(self.pairs[number])
+
+    def script(self, pair):
+        self.compare(pair, "executescript", ";".join(self.sql(STATEMENTS) for _ in range(3)))
+
+    def drop(self, number):
+        """The driver frees the writers in the background, so an observer waits for that."""
+        self.trace.append("drop")
+        self.pairs[number][0].close()
+        self.pairs[number] = self.connect_at_random()
+        if outcome(self.observers[0], "execute", "BEGIN IMMEDIATE")[-1]:
+            self.observers[1].execute("BEGIN IMMEDIATE")
+            self.compare(self.observers, "rollback")
+
+    def share(self, pair):
+        self.compare(pair, "rollback")
+        names = [f"{len(self.trace)} {number}" for number in range(6)]
+        for name in names:
+            pair[0].execute("INSERT INTO visits VALUES (?)", [name])
+        pair[0].commit()
+
+        def visit(name):
+            pair[1].execute("INSERT INTO visits VALUES (?)", [name])
+            pair[1].commit()
+
+        with ThreadPoolExecutor(3) as threads:
+            list(threads.map(visit, names))
+
+    def finish(self):
+        for pair in self.pairs:
+            self.compare(pair, "commit")
+            for connection in pair:
+                connection.close()
+        for table in "t", "child", "visits", "pragma_user_version":
+            self.compare(self.observers, "execute", f"SELECT * FROM {table} ORDER BY 1")
+        for connection in self.observers:
+            connection.close()
+
+
+def run_program(directory, seed, count, steps, *, is_async=False, transactions="sqlite3"):
+    replica = Replica("127.0.0.1:1", directory=directory / "member", engine="local")
+    replica.replicate(Database())
+    with replica, closing(asyncio.new_event_loop()) as loop:
+        path, loop = directory / "plain.sqlite", loop if is_async else None
+        program = Program(seed, count, path, replica, loop, transactions=transactions)
+        for _ in range(steps):
+            program.step()
+        program.finish()
+
+
+KINDS = pytest.mark.parametrize(("count", "is_async"), [(1, False), (2, False), (2, True)])
+
+
+@KINDS
+def test_a_random_program_has_the_results_of_sqlite3(tmp_path, count, is_async):
+    run_program(tmp_path, f"short {is_async}", count, 200, is_async=is_async)
+
+
+@pytest.mark.slow
+@KINDS
+@pytest.mark.parametrize("seed", range(int(os.environ.get("ORACLE_SEEDS", "3"))))
+def test_longer_programs_have_the_results_of_sqlite3(tmp_path, seed, count, is_async):
+    run_program(tmp_path, f"{seed} {is_async}", count, 500, is_async=is_async)
+
+
+def test_the_oracle_rejects_the_mode_in_which_a_read_begins_a_transaction(tmp_path):
+    with pytest.raises(AssertionError, match="connection 0"):
+        run_program(tmp_path, 0, 1, 200, transactions="serializable")
