@@ -21,6 +21,7 @@ from consensus.errors import InvalidCommand
 from consensus.failures.resolver import Resolver
 from consensus.failures.votes import NO_EFFECT, UNKNOWN_EFFECT
 from consensus.group import headers
+from consensus.group.activation import RELEASE, Activation, has_header, supported
 from consensus.group.consumers import CONSUMERS
 from consensus.group.events import EventHistory
 from consensus.group.records import CallRecords
@@ -37,7 +38,7 @@ from consensus.machines.results import load_result
 from consensus.machines.router import Router
 from consensus.machines.timers import CHANGE
 from consensus.machines.unknown_calls import UnknownCall
-from consensus.runtime.logs import get_logger
+from consensus.runtime.releases import RELEASE_0_3
 from consensus.statemachine import (
     SLICE_S,
     GroupTime,
@@ -50,8 +51,6 @@ from consensus.statemachine import (
     run_steps,
 )
 from consensus.types import Entry, Position
-
-log = get_logger(__name__)
 
 PART_ENTRIES: Final = 1000
 """A longer batch is applied in parts, because routing it would take too long for one step."""
@@ -76,17 +75,25 @@ class GroupMachine(StateMachine):
         router: the user's machines.
         monitor: its hashes and comparisons pause the commands at certain entries.
         resolver: decides about commands that have failed on this member, or are skipped.
+        activation: receives the entries that activate a release.
         replaced: called after the state was replaced.
     """
 
     part_entries = PART_ENTRIES
+    has_headers = True
     lost_state = 0, ""
     """The highest index that a state on disk may have had when it was lost, and the reason."""
 
     def __init__(
-        self, router: Router, monitor: Monitor, resolver: Resolver, replaced: Callable[[], None]
+        self,
+        router: Router,
+        monitor: Monitor,
+        resolver: Resolver,
+        activation: Activation,
+        replaced: Callable[[], None],
     ) -> None:
         self._router = router
+        self._activation = activation
         self._monitor = monitor
         self._resolver = resolver
         self._hasher = monitor.hasher
@@ -98,15 +105,13 @@ class GroupMachine(StateMachine):
             for name, each in router.adapters.items()
             if isinstance(each, MethodAdapter)
         }
-        self.records = CallRecords()
-        self.events = EventHistory()
-        self.time = GroupTime()
+        self.records = CallRecords(router)
+        self.events = EventHistory(router)
+        self.time = GroupTime(release=RELEASE_0_3)
         self.schedule = Schedule(router, self.time)
         self.due_changed = asyncio.Event()
         """Set when the time of the next timer or expiry may have changed."""
         self._expiring = sorted(name for name, each in router.adapters.items() if each.has_expiries)
-        self._periodic = 0, 0
-        """The index at which a periodic timer has run last, and the number of its next run."""
         self.applied_index = 0
         self._applied_ms = 0
         self._begun_index = 0
@@ -143,9 +148,12 @@ class GroupMachine(StateMachine):
         _, index, clock_ms, _ = entries[-1]
         self._begun_index = index
         is_due = clock_ms >= self._hasher.due_ms or index >= self._replay.index
-        if len(entries) <= self.part_entries and not is_due:
-            return self._apply_part(entries)
-        return self._apply_parts(entries)
+        if is_due or len(entries) > self.part_entries or self._activates(entries):
+            return self._apply_parts(entries)
+        return self._apply_part(entries)
+
+    def _activates(self, entries: Sequence[Entry]) -> bool:
+        return self.has_headers and has_header(entries)
 
     def _apply_parts(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         results: list[Any] = []
@@ -157,7 +165,10 @@ class GroupMachine(StateMachine):
                 yield from self.begin_hashing()
             part = part[:before] or part
             before = bisect.bisect_right(part, self._replay.index, key=_index_of)
-            results += yield from self._apply_part(part[:before] or part)
+            part = part[:before] or part
+            if self._activates(part):
+                part = self._activation.begin(part)
+            results += yield from self._apply_part(part)
             if self.applied_index == self._replay.index:
                 self._replay.compare(self._applied_ms, (yield from self._hasher.memory_steps()))
             elif self.applied_index > self._replay.index:
@@ -168,6 +179,7 @@ class GroupMachine(StateMachine):
         """Begin to hash the current state; skip this hash if the state cannot have changed."""
         if self.applied_index and self.was_used and self.is_consistent():
             self.was_used = False
+            self.schedule.freeze(self.applied_index)
             yield from self._hasher.begin_steps(self.applied_index, self._applied_ms)
         else:
             self._hasher.schedule()
@@ -191,7 +203,7 @@ class GroupMachine(StateMachine):
                 yield None
                 deadline_s = monotonic() + SLICE_S
             name, run = pending.pop()
-            if name == TIME and (timer := self._take_timer(run[0])):
+            if name == TIME and (timer := self.schedule.take(run[0])):
                 name, run = timer
                 runs.append(timer)
             if run[0].index in failures or run[0].index in self._resolver.marked:
@@ -248,27 +260,11 @@ class GroupMachine(StateMachine):
 
     def publish(self, name: str, index: int, texts: Sequence[str]) -> None:
         """Take the events and the changes of timers of the command at ``index``."""
-        events = []
-        for text in texts:
-            if text.startswith(CHANGE):
-                self.schedule.change(name, text)
-                self.due_changed.set()
-            else:
-                events.append(text)
-        if events:
+        if changes := [text for text in texts if text.startswith(CHANGE)]:
+            self.schedule.apply_changes(name, index, changes)
+            self.due_changed.set()
+        if events := [text for text in texts if not text.startswith(CHANGE)]:
             self.events.add(name, index, events, self.time.group_id)
-
-    def _take_timer(self, entry: Entry) -> Run | None:
-        """Return the call of the timer that an entry of ``$time`` runs, if it is still due."""
-        call = decode_call(entry.command)
-        name = self.schedule.current_name(call.arguments["machine"]) if call.method == "run" else ""
-        timers = self.schedule.timers.get(name)
-        timer = timers and timers.take(call.arguments["timer"], entry.clock_ms, self.time.offset_ms)
-        if not (timers and timer):
-            return None
-        if timer.every_ms:
-            self._periodic = entry.index, timers.changes
-        return name, [entry._replace(command=timer.call.encode())]
 
     def _change_time(self, entry: Entry) -> None:
         call = decode_call(entry.command)
@@ -295,6 +291,7 @@ class GroupMachine(StateMachine):
         failed = failed_entry(failure)
         if failed is None or self._router.adapters[name].own.apply_steps:
             raise failure
+        self._resolver.note_failure(failed.entry.index)
         return failed.results
 
     def _settle(self, name: str, entry: Entry, failure: UncertainFailure | None) -> Steps[Any]:
@@ -306,12 +303,11 @@ class GroupMachine(StateMachine):
             applied[:] = yield from self._apply_run(name, entries)
             return applied
 
-        settle = self._resolver.settle
+        settle = partial(self._resolver.settle, adapter=self._router.adapters.get(name))
         result = yield from settle(entry, failure, apply, effect_steps, is_stored=is_stored)
-        index, number = self._periodic
-        if index == entry.index and not (applied and applied[0] is result):
-            self.schedule.timers[name].remove(number)  # it would stop the group in each period
-            log.error("a periodic timer has ended with a failed or skipped command", index=index)
+        if not (applied and applied[0] is result):
+            is_skipped = self._resolver.is_skipped(entry.index)
+            self.schedule.command_failed(entry.index, is_skipped=is_skipped)
         self._router.used.update(self._router.adapters.keys() & {name})  # also if it has not run
         return result
 
@@ -326,8 +322,7 @@ class GroupMachine(StateMachine):
         hashes = (yield from self._hasher.memory_steps([name])).get(name)
         if hashes is None:
             return UNKNOWN_EFFECT
-        timers = self.schedule.timers.get(name)
-        state = sorted(hashes.items()), timers and timers.changes
+        state = sorted(hashes.items()), self.schedule.effect(name)
         return hashlib.sha256(repr(state).encode()).hexdigest()[:32]
 
     def _route(self, entries: Sequence[Entry]) -> tuple[list[Run], list[Any]]:
@@ -408,12 +403,16 @@ class GroupMachine(StateMachine):
         return self._codecs.get(name, _PLAIN_CODEC)
 
     def snapshot(self) -> StateSnapshot:
-        if self.records or self.events or self.schedule or self._activated():
+        has_release = self.time.release > RELEASE_0_3
+        if has_release or self.records or self.events or self.schedule or self._activated():
             return self._snapshot_without(())
         return self._router.snapshot()
 
     def _snapshot_without(self, omitted: Collection[str]) -> StateSnapshot:
-        sections = {CALLS: self.records.snapshot(), EVENTS: self.events.snapshot()}
+        sections: dict[str, StateSnapshot] = {}
+        if (release := self.time.release) > RELEASE_0_3:  # first: other sections depend on it
+            sections[RELEASE] = LinesSnapshot(lambda: [release])
+        sections |= {CALLS: self.records.snapshot(), EVENTS: self.events.snapshot()}
         if self.schedule:
             sections[TIME] = self.schedule.snapshot()
         if activated := self._activated():
@@ -430,8 +429,9 @@ class GroupMachine(StateMachine):
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
         self._begun_index = position.index
-        records, events = CallRecords(), EventHistory()
-        schedule = Schedule(self._router, GroupTime())
+        records, events = CallRecords(self._router), EventHistory(self._router)
+        loaded_time = GroupTime(release=RELEASE_0_3)
+        schedule = Schedule(self._router, loaded_time)
         router, active = self._router, dict[str, int]()
 
         def load_version(stored_name: str, version: int) -> None:
@@ -439,13 +439,18 @@ class GroupMachine(StateMachine):
                 router.versions[name].check(version)  # before the state is decoded
                 active[name] = version
 
+        def load_release(major: int, minor: int) -> None:
+            loaded_time.release = supported((major, minor))
+
         readers = {
+            RELEASE: lambda lines: read_lines(lines, load_release),
             CALLS: records.load_steps,
             EVENTS: events.load_steps,
             TIME: schedule.load_steps,
             VERSIONS: lambda lines: read_lines(lines, load_version),
         }
         replace_states: ReplaceState = yield from router.prepare_restore(chunks, position, readers)
+        self._activation.restore(loaded_time.release)
         replace_states()
         self.schedule.replace(schedule)
         for name, versions in router.versions.items():
@@ -461,8 +466,9 @@ class GroupMachine(StateMachine):
         for versions in self._router.versions.values():
             versions.active = 1
         self._replay.cancel()
+        self._activation.restore(RELEASE_0_3)
         self.schedule.replace(Schedule(self._router, GroupTime()))
-        self._replaced(CallRecords(), EventHistory(), Position())
+        self._replaced(CallRecords(self._router), EventHistory(self._router), Position())
 
     def _replaced(self, records: CallRecords, events: EventHistory, position: Position) -> None:
         self.records, self.events = records, events
@@ -471,7 +477,6 @@ class GroupMachine(StateMachine):
             self._replay.cancel()
         last = Entry(position.term, position.index, position.clock_ms, b"")
         self._applied_runs([(name, []) for name in self._router.adapters], last)
-        self._periodic = 0, 0
         self.due_changed.set()
         self._monitor.state_replaced()
         self._on_replaced()
@@ -488,13 +493,12 @@ class PlainGroupMachine(GroupMachine):
     """
 
     part_entries = sys.maxsize
+    has_headers = False
 
-    def __init__(
-        self, router: Router, monitor: Monitor, resolver: Resolver, replaced: Callable[[], None]
-    ) -> None:
-        super().__init__(router, monitor, resolver, replaced)
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*args)
         self.time.has_timers = False
-        self._adapter: Adapter = router.adapters[router.unnamed]
+        self._adapter: Adapter = self._router.adapters[self._router.unnamed]
 
     def open_storage(self, directory: Path) -> None:
         self._adapter.open_storage(directory)

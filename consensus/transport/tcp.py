@@ -23,6 +23,7 @@ from typing import Protocol
 from consensus.runtime import forksafety
 from consensus.runtime.descriptors import Acceptor
 from consensus.runtime.logs import get_logger
+from consensus.runtime.releases import OLDEST_RELEASE
 from consensus.runtime.sockets import client_host
 from consensus.runtime.stats import PeerTraffic
 from consensus.runtime.verification import VerifyingContext
@@ -79,6 +80,7 @@ class TcpTransport:
         self._incoming: set[asyncio.Task[None]] = set()
         self._senders: dict[asyncio.Task[None], NodeId] = {}
         self.releases: dict[NodeId, str] = {}  # of members that have connected
+        self.oldest_release = OLDEST_RELEASE  # of members that may connect
         self._readers: dict[NodeId, list[FrameReader]] = {}
         self._ending: set[asyncio.Task[None]] = set()
         self._is_stopped = False
@@ -105,8 +107,9 @@ class TcpTransport:
         def new_protocol() -> asyncio.Protocol:
             return asyncio.StreamReaderProtocol(asyncio.StreamReader(), self._accepted)
 
+        timeout_s = self._config.scaled_timeout_s(HELLO_TIMEOUT_S)
         self._acceptors.append(
-            Acceptor(bound, new_protocol, tls, handshake_timeout_s=HELLO_TIMEOUT_S, is_peer=True)
+            Acceptor(bound, new_protocol, tls, handshake_timeout_s=timeout_s, is_peer=True)
         )
 
     async def stop(self) -> None:
@@ -192,7 +195,8 @@ class TcpTransport:
             raise OSError(f"{peer} is not a peer")
         reader, writer = await known.dial(wire.Hello.SNAPSHOT)
         try:
-            await send_snapshot(reader, writer, term, header, chunks, is_urgent)
+            scale = self._config.scaled_timeout_s
+            await send_snapshot(reader, writer, term, header, chunks, is_urgent, scale)
         finally:
             writer.close()
 
@@ -221,12 +225,14 @@ class TcpTransport:
     async def _handle_connection(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        async with asyncio.timeout(HELLO_TIMEOUT_S):
+        async with asyncio.timeout(self._config.scaled_timeout_s(HELLO_TIMEOUT_S)):
             envelope = await read_envelope(reader, HELLO_BYTES_MAX)
             welcome = wire.Welcome(refusal=await self._source_refusal(writer))
         hello = envelope.hello
         if not welcome.refusal:
-            welcome = answer_hello(self._config, self._receiver.peers, envelope)
+            welcome = answer_hello(
+                self._config, self._receiver.peers, envelope, self.oldest_release
+            )
         if not welcome.refusal and hello.purpose == wire.Hello.MESSAGES:
             # The peer sends nothing before the welcome, so the stream has no unread bytes.
             messages = FrameReader(hello.sender, self._received, PeerTraffic(), writer.transport)
@@ -240,7 +246,7 @@ class TcpTransport:
             self._log_refusal(hello.sender, welcome.refusal)
         elif hello.purpose == wire.Hello.SNAPSHOT:
             begin = partial(self._receiver.snapshot_incoming, hello.sender)
-            await receive_snapshot(reader, writer, begin)
+            await receive_snapshot(reader, writer, begin, self._config.scaled_timeout_s)
 
     async def _source_refusal(self, writer: asyncio.StreamWriter) -> str:
         """Return why a peer may not use its certificate from its address; empty if it may."""
