@@ -10,6 +10,9 @@ from typing import Any, Final, NoReturn, Self
 
 from consensus.plugins import timer_savepoint
 from statemachines.sqlite import tables
+from statemachines.sqlite.parameters import by_name, has_names
+from statemachines.sqlite.returning import has_returning, undone_if_rows_fail
+from statemachines.sqlite.rules import is_release_0_4_active
 from statemachines.sqlite.session import Session
 from statemachines.sqlite.syntax import first_word, statements_of
 
@@ -31,6 +34,7 @@ class Connection:
         self._session: Session | None = session
         self._unfinished: list[weakref.ref[sqlite3.Cursor]] = []
         self._undo_timers: list[Callable[[], None]] = []
+        self._is_returning = False
 
     def execute(self, sql: str, parameters: Parameters = ()) -> Cursor:
         """Run one statement."""
@@ -156,6 +160,25 @@ class Cursor:
         return next(self._rows)
 
     def _run(self, sql: str, parameters: Any, *, many: bool) -> Self:
+        connection = self.connection
+        session = connection._usable_session()
+        if not isinstance(sql, str):  # SQLite's module reports it
+            return self._start(sql, parameters, many=many)
+        if has_names(sql) and (not session.writes or is_release_0_4_active()):
+            sql, rows = by_name(sql, parameters if many else [parameters])
+            parameters = rows if many else next(iter(rows))
+        # A ``row_factory`` can run a statement within another, where SQLite allows no savepoint.
+        may_undo = session.writes and not (many or connection._is_returning)
+        if not (may_undo and has_returning(sql) and is_release_0_4_active()):
+            return self._start(sql, parameters, many=many)
+        connection._is_returning = True
+        try:
+            with undone_if_rows_fail(session):
+                return self._start(sql, parameters, many=many)
+        finally:
+            connection._is_returning = False
+
+    def _start(self, sql: str, parameters: Any, *, many: bool) -> Self:
         connection = self.connection
         session = connection._usable_session()
         self._rows = Cursor._rows

@@ -39,6 +39,7 @@ from sqlite3 import (
 )
 
 from statemachines.sqlite.dbapi.asynchronous import AsyncConnection, AsyncCursor, connect_async
+from statemachines.sqlite.dbapi.blobs import Blob
 from statemachines.sqlite.dbapi.blocking import Connection, Cursor, connect
 from statemachines.sqlite.dbapi.errors import (
     CommitUnknown,
@@ -70,6 +71,7 @@ __all__ = [
     "AsyncConnection",
     "AsyncCursor",
     "Binary",
+    "Blob",
     "CommitUnknown",
     "Connection",
     "Cursor",

@@ -60,6 +60,11 @@ class BaseConnection:
             raise sqlite3.ProgrammingError("foreign_keys cannot change within a transaction")
         self._session.foreign_keys = None if value is None else bool(value)
 
+    def set_trace_callback(self, trace_callback: Callable[[str], object] | None) -> None:
+        """Report each statement before it runs, without its parameters; None ends that."""
+        self._session.check_open()
+        self._session.trace_callback = trace_callback
+
     def getlimit(self, category: int) -> int:
         """Return a limit of the members, such as ``sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER``."""
         if category not in LIMITS:

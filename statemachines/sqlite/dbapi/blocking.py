@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Self, Unpack
 
 from statemachines.sqlite.connection import Parameters
 from statemachines.sqlite.dbapi.base import BaseConnection, BaseCursor
+from statemachines.sqlite.dbapi.blobs import Blob
 from statemachines.sqlite.dbapi.functions import require_definition
 from statemachines.sqlite.dbapi.options import Keywords, checked_autocommit, checked_level
 from statemachines.sqlite.dumps import dump
+from statemachines.sqlite.syntax import quoted
 
 
 def connect(target: Any, **options: Unpack[Keywords]) -> Connection:
@@ -112,6 +115,19 @@ class Connection(BaseConnection):
         """Like ``create_function``, for a collation."""
         self._session.check_open()
         self._calls.run(require_definition("collation", name))
+
+    def blobopen(
+        self, table: str, column: str, row: int, /, *, readonly: bool = False, name: str = "main"
+    ) -> Blob:
+        """Open the BLOB in the row with a rowid. Each write is an UPDATE of the whole value."""
+
+        def run(sql: str, parameters: Parameters) -> list[Any]:
+            steps = self._session.execute(sql, parameters, is_dml=False)
+            return list(self._calls.run(steps)["rows"])
+
+        if name.lower() != "main":
+            raise sqlite3.OperationalError(f"no such table: {name}.{table}")
+        return Blob(run, quoted(table), column, row, readonly=readonly)
 
     def iterdump(self) -> Iterator[str]:
         """Yield the statements that create the database again. One transaction reads it."""

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import sqlite3
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from statemachines.sqlite.dbapi.calls import Call, Steps
@@ -40,6 +41,7 @@ class Session:
         self.foreign_keys = options.foreign_keys
         self.transaction: Transaction | None = None
         self.is_closed = False
+        self.trace_callback: Callable[[str], object] | None = None
         self._lease = Lease(options)
         self._pragmas = Pragmas()
         self._follows_sqlite3 = options.transactions == "sqlite3"
@@ -66,12 +68,14 @@ class Session:
         if self.is_closed:
             raise sqlite3.ProgrammingError("Cannot operate on a closed database.")
 
-    def execute(self, sql: str, parameters: Any) -> Steps[Answer]:
+    def execute(self, sql: str, parameters: Any, *, is_dml: bool = True) -> Steps[Answer]:
+        """Run a statement. Unless ``is_dml``, it begins a transaction only if a read would."""
         sql = checked_sql(sql)
         values: Any = adapted(only_used(sql, parameters))
         if has_names(sql):
             sql, (values,) = by_name(sql, [values])
-        return self._execute(parse(sql), [sql, values, False])
+        may_begin = is_dml or self._begins_at_any_statement
+        return self._execute(parse(sql), [sql, values, False], may_begin=may_begin)
 
     def executemany(self, sql: str, parameters: Iterable[Any]) -> Steps[Answer]:
         """Take all parameters before the first step, because their iterator may run statements."""
@@ -96,6 +100,7 @@ class Session:
         transaction, self.transaction = self.transaction, None
         if transaction is None:
             return
+        self._trace("COMMIT")
         try:
             _check_usable(transaction)
             yield from transaction.commit()
@@ -111,6 +116,8 @@ class Session:
     def rollback(self) -> Steps[None]:
         self.check_open()
         transaction, self.transaction = self.transaction, None
+        if transaction is not None:
+            self._trace("ROLLBACK")
         yield from self._lease.release() if transaction is None else transaction.close()
 
     def end_block(self, *, has_raised: bool) -> Steps[None]:
@@ -137,6 +144,11 @@ class Session:
             return self._lease.release()
         return self.transaction.release(reason)
 
+    def _trace(self, sql: str) -> None:
+        if self.trace_callback is not None:
+            with contextlib.suppress(Exception):  # as in ``sqlite3``
+                self.trace_callback(sql)
+
     def _begins_before(self, sql: str) -> bool:
         """Return whether a read or write outside a transaction begins one."""
         if self.commits_each_statement:
@@ -162,6 +174,11 @@ class Session:
     ) -> Steps[Answer]:
         self.check_open()
         kind, answer = parsed.kind, _NO_RESULT
+        begins = may_begin and self.transaction is None and self._begins_before(statement[0])
+        if begins and kind in ("read", "write"):
+            self._trace(f"BEGIN {self.isolation_level or ''}")
+        if kind not in ("commit", "rollback"):
+            self._trace(statement[0])
         if kind == "read" and (own := (yield from self._pragmas.answer(statement[0]))):
             return own
         if kind in ("write", "vacuum"):
@@ -169,7 +186,7 @@ class Session:
         if kind in ("read", "write"):
             if self.transaction is not None:
                 answer = yield from self._execute_in(self.transaction, statement, kind)
-            elif may_begin and self._begins_before(statement[0]):
+            elif begins:
                 answer = yield from self._begin_with(statement, kind)
             elif kind == "read":
                 arguments = self._pragmas.applied(statement), self._wants_types

@@ -8,11 +8,11 @@ import subprocess
 import sys
 import threading
 import weakref
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pytest
 
-from consensus import Replica
+from consensus import Replica, command
 from consensus.runtime.releases import RELEASE_0_3
 from statemachines.sqlite import Database, dbapi
 from statemachines.sqlite.parameters import by_name
@@ -26,6 +26,11 @@ ENDLESS = "WITH RECURSIVE n(i) AS (SELECT started() UNION ALL SELECT i FROM n) S
 class Small(Database):
     result_bytes_max = 10_000
     statement_steps_max = 10**15
+
+    @command
+    def delete_or_give_up(self):
+        with suppress(sqlite3.DataError):
+            self.db.execute("DELETE FROM t RETURNING v")
 
     @classmethod
     def define_functions(cls, functions):
@@ -119,7 +124,29 @@ def test_a_write_whose_rows_are_too_large_has_no_effect(replica, connect):
         with pytest.raises(dbapi.DataError):
             connection.execute("DELETE FROM t RETURNING v")
         connection.execute("INSERT INTO t SELECT count(*) FROM t")
-    assert stored(replica) == [1, 2, bytes(20000)]
+    with pytest.raises(dbapi.DataError):
+        replica.database.execute("DELETE FROM t RETURNING v")
+    replica.database.delete_or_give_up()
+    assert replica.database.query("SELECT length(v) FROM t ORDER BY v") == [(1,), (1,), (20000,)]
+
+
+def test_a_blob_and_the_trace_follow_sqlite3(replica, connect):
+    def results(connection):
+        trace = []
+        connection.set_trace_callback(trace.append)
+        with connection:
+            connection.execute("INSERT INTO t VALUES (zeroblob(8))")
+        connection.set_trace_callback(None)
+        with connection.blobopen("t", "v", 1) as blob:
+            blob.seek(1)
+            blob.write(b"\xff\0a")
+            blob[4::2], blob[-1] = b"xy", 7
+            seen = blob.read(2), blob.tell(), blob[1], blob[1:7:2], len(blob)
+        return trace, seen, connection.in_transaction, list(connection.execute("SELECT v FROM t"))
+
+    with closing(sqlite3.connect(":memory:")) as theirs:
+        theirs.execute("CREATE TABLE t (v)")
+        assert results(connect(transactions="sqlite3")) == results(theirs)
 
 
 @pytest.mark.parametrize(("is_active", "expected"), [(True, [(1,)]), (False, [])])
@@ -212,8 +239,8 @@ connection = dbapi.connect({replica.url!r}, lease_s=3600)
 def insert(): connection.execute("INSERT INTO t VALUES (1)")
 {code}
 """
-    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", program]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+    words = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", program]
+    done = subprocess.run(words, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     assert (done.returncode, done.stderr) == (0, "")
     write(replica, 2)
     assert stored(replica) == [*committed, 2]

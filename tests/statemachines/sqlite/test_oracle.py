@@ -5,6 +5,7 @@ A program avoids, or accepts in ``Program.compare``, only differences that docs/
 """
 
 import asyncio
+import gc
 import inspect
 import os
 import random
@@ -165,6 +166,8 @@ class Program:
         self.trace.append("drop")
         self.pairs[number][0].close()
         self.pairs[number] = self.connect_at_random()
+        if self.loop:
+            gc.collect()  # a task that has raised is in a cycle with its frames
         if outcome(self.observers[0], "execute", "BEGIN IMMEDIATE")[-1]:
             self.observers[1].execute("BEGIN IMMEDIATE")
             self.compare(self.observers, "rollback")
