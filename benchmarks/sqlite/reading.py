@@ -68,6 +68,7 @@ def read(url: str, level: str | None, size: int, pid: int) -> tuple[float, float
 @click.command(help=__doc__)
 @click.option("--level", type=click.Choice(["DEFERRED", "IMMEDIATE"]), help="Use a transaction.")
 def main(level: str | None) -> None:
+    end_on_signals()
     ports = free_ports(2)
     url = f"raftyard://127.0.0.1:{ports[1]}"
     with tempfile.TemporaryDirectory(prefix="sqlite-benchmark-") as directory:
@@ -86,5 +87,4 @@ def main(level: str | None) -> None:
 
 
 if __name__ == "__main__":
-    end_on_signals()
     main()

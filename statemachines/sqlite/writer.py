@@ -141,7 +141,9 @@ class Writer(Session):
 
     def _reconnect(self) -> None:
         """Replace the connection. Closing it first would remove the write-ahead log."""
-        with contextlib.closing(self._raw), contextlib.closing(self._times):
+        if self._times:
+            self._times.close()
+        with contextlib.closing(self._raw):
             self._connect()
             self._foreign_keys = self.settings.foreign_keys
             self._set_up()

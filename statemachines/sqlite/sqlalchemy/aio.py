@@ -101,7 +101,8 @@ class _Connection(AdaptedConnection):
 
 class _ExecutionContext(SQLiteExecutionContext):
     def create_server_side_cursor(self) -> Any:
-        return _StreamingCursor(self._dbapi_connection.driver_connection.cursor())
+        driver: Any = self._dbapi_connection.driver_connection
+        return _StreamingCursor(driver.cursor())
 
 
 class AsyncRaftyardDialect(RaftyardDialect):
