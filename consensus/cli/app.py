@@ -15,6 +15,7 @@ import click
 
 from consensus import __version__
 from consensus.cli import inspection, operations
+from consensus.cli.check import check
 from consensus.cli.common import EXIT_UNKNOWN, fail, timeout_s, with_client
 from consensus.cli.consumers import consumer
 from consensus.cli.members import member
@@ -157,6 +158,7 @@ def query(
 operations.backup.add_command(inspection.extract)
 for command in (
     serve,
+    check,
     member,
     consumer,
     inspection.show_log,

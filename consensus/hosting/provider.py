@@ -56,6 +56,7 @@ class _NativeProvider(EngineProvider):
     def __init__(self, settings: MemberSettings, engine: NativeEngine) -> None:
         super().__init__(engine)
         self._settings = settings
+        self.backup = settings.restore
         self._record = HostRecord()
         self._stored: StoredGroup | None = None
         self._forces = False
