@@ -33,6 +33,7 @@ from consensus.machines.codec import (
     hash_steps,
     read_steps,
 )
+from consensus.machines.codec.corrections import as_release
 from consensus.machines.current import WATCHED
 from consensus.machines.exceptions import Origin, UncertainFailure, origin_of
 from consensus.machines.frames import read_sections
@@ -267,7 +268,8 @@ class MethodAdapter(Adapter):
             # A member of release 0.1.0 has logged the call, and has refused it in the same way.
             return refusal_result("not a call: expected JSON with 'method' and 'args'")
         try:
-            method, arguments = self.table.resolve(call, "command")
+            with as_release(self.time.release):
+                method, arguments = self.table.resolve(call, "command")
         except InvalidCommand as error:
             return refuse_logged_call(call, str(error), self.table, self.context or NodeContext())
         if self.context is None and not call.checked:
