@@ -274,7 +274,7 @@ class MemoryQueries:
         """
         codec = adapter.table.codec
         if self._loop_methods or codec.classes.has_defaults:
-            return adapter.answer_call(request, False, self._run_outside_loop)
+            return adapter.answer_call(request, self._run_outside_loop)
         try:
             method, call, arguments = adapter.resolve_query(request)
         except InvalidCommand:
@@ -294,7 +294,7 @@ class MemoryQueries:
         try:
             return adapter.run_query(run)
         except BaseException as error:
-            return adapter.answer_call(request, False, partial(_raise, error))
+            return adapter.answer_call(request, partial(_raise, error))
         finally:
             if (took_s := monotonic() - began_s) > SLOW_CALL_S:
                 adapter.slow_calls.add(method, took_s)
@@ -317,7 +317,7 @@ class MemoryQueries:
             raise _NeedsLoop from None
 
     def _answer_on_loop(self, adapter: MethodAdapter, request: bytes) -> Any:
-        return adapter.answer_call(request, False, self._run_on_loop)
+        return adapter.answer_call(request, self._run_on_loop)
 
     def _run_on_loop(self, method: Method, run: Callable[[], Any]) -> Any:
         try:
