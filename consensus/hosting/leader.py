@@ -11,6 +11,9 @@ from typing import Final
 
 from consensus import errors
 from consensus.node.node import CHANGE_TIMEOUT_S, Node
+from consensus.runtime.logs import get_logger
+
+log = get_logger(__name__)
 
 PREFIX: Final = b"host "
 POLL_S: Final = 0.02
@@ -92,6 +95,13 @@ async def _current_voters(node: Node) -> set[str]:
 async def _try_transfer(node: Node, target: str) -> None:
     with contextlib.suppress(errors.ConsensusError):  # the member that asked sees who leads
         await node.transfer_leadership(target, node.engine.scaled_timeout_s(CHANGE_TIMEOUT_S))
+
+
+async def transfer_to_current_voter(node: Node, reason: str) -> None:
+    """Try once to transfer this leader's leadership to a voter that is up to date, if any is."""
+    if others := await _current_voters(node) - {node.engine.node_id}:
+        log.warning("this member transfers its leadership", reason=reason, target=min(others))
+        await _try_transfer(node, min(others))
 
 
 async def _ask(node: Node, *request: str | None) -> str:

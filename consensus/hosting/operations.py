@@ -75,7 +75,8 @@ class LocalOperations(Operations):
         try:
             await runner.wait_ready(timeout_s)
         except ConsensusError as error:
-            return Health(runner.is_live, False, (str(error), *runner.status().problems))
+            problems = dict.fromkeys((str(error), *runner.status().problems))
+            return Health(runner.is_live, False, tuple(problems))
         return Health(True, True, runner.status().problems)
 
     async def metrics(self) -> str:

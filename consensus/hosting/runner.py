@@ -24,6 +24,7 @@ from consensus.group.durable import MACHINES_DIRECTORY
 from consensus.group.pending_calls import PendingCallWatch
 from consensus.hosting.compatibility import check_backup, check_start
 from consensus.hosting.leader import POLL_S, LeaderService
+from consensus.hosting.stuck_leader import leave_leadership_when_stuck
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_machine import MethodMachine
 from consensus.node.node import Node
@@ -126,6 +127,7 @@ class Runner:
             Node,
             machine,
             answer=LeaderService(lambda: self.node).answer,
+            answer_waits=False,  # a leader whose query does not end can still be replaced
             skip_calls=skip_calls,
             checking=checking,
             clock=clock,
@@ -307,6 +309,7 @@ class Runner:
                 if node.group.deduplicates:
                     watch = PendingCallWatch(node.group.machine, node.group.monitor)
                     self._node_tasks.start("pending calls", watch.run)
+                    self._node_tasks.start("leadership", partial(leave_leadership_when_stuck, node))
         except BaseException:
             await self._node_tasks.stop()
             await node.stop()

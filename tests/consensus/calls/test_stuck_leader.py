@@ -1,0 +1,71 @@
+"""A query that never ends on the leader stops neither the timers nor the operations of a group."""
+
+import contextlib
+import threading
+
+import pytest
+
+from consensus import MethodMachine, ReadFailed, Replica, command, context, query, with_options
+from consensus.hosting import stuck_leader
+from consensus.launcher.ports import free_addresses
+from tests.waiting import wait_until_sync
+
+WAIT_S = 60
+BEGAN, MAY_END = threading.Event(), threading.Event()
+
+
+class Reminders(MethodMachine):
+    def __init__(self):
+        self.sent = 0
+
+    @command
+    def plan(self) -> None:
+        context.schedule(self.send, after=0)
+
+    @command
+    def send(self) -> None:
+        self.sent += 1
+
+    @query
+    def count(self) -> int:
+        return self.sent
+
+    @query
+    def report(self) -> None:
+        BEGAN.set()
+        MAY_END.wait()
+
+
+@pytest.fixture
+def group(tmp_path, monkeypatch):
+    """The members and a proxy of b. The leader a has a query that does not end, and a command."""
+    monkeypatch.setattr(stuck_leader, "UNREADY_S", float("inf"))
+    BEGAN.clear()
+    MAY_END.clear()
+    peers = dict(zip("abc", free_addresses(3), strict=True))
+    replicas = {name: Replica(name, peers, tmp_path / name) for name in peers}
+    proxies = {name: each.replicate(Reminders()) for name, each in replicas.items()}
+    with contextlib.ExitStack() as running:
+        for replica in replicas.values():
+            running.enter_context(replica)
+        running.callback(MAY_END.set)
+        proxies["b"].count()
+        replicas["a"].transfer_leadership("a")
+        while not BEGAN.is_set():
+            with pytest.raises(ReadFailed):
+                with_options(proxies["a"], timeout_s=0.2).report()
+        proxies["b"].plan()
+        yield replicas, proxies["b"]
+
+
+def test_the_leader_transfers_its_leadership_so_that_timers_run(group, monkeypatch):
+    replicas, reminders = group
+    monkeypatch.setattr(stuck_leader, "UNREADY_S", 0)
+    wait_until_sync(lambda: reminders.count() == 1, WAIT_S)
+    (problem,) = replicas["a"].health().problems
+    assert "Reminders.report" in problem
+
+
+def test_another_member_can_take_the_leadership(group):
+    replicas, _ = group
+    assert replicas["b"].transfer_leadership("b") == "b"
