@@ -18,6 +18,7 @@ from consensus.node.node import CHANGE_TIMEOUT_S, READ_TIMEOUT_S, Node
 from consensus.runtime.addresses import split_address
 from consensus.runtime.sockets import UNSPECIFIED
 from consensus.settings import MemberSettings
+from consensus.storage.directory import stored_identity
 from consensus.transport.handshake import Description, OtherCluster, describe_group
 from consensus.types import AddMember, PromoteMember
 
@@ -34,11 +35,14 @@ def _scaled_timeout_s(settings: MemberSettings, default_s: float) -> float:
     return default_s * max(1.0, election_s / ELECTION_TIMEOUT_S)
 
 
-async def ask(settings: MemberSettings, address: str, cluster: str) -> Description:
+async def ask(
+    settings: MemberSettings, address: str, cluster: str, sender: str = ""
+) -> Description:
     """Return what the member at ``address`` knows of its group; raise ``OSError``."""
     address = (settings.options.get("dial") or {}).get(address, address)
     timeout_s = _scaled_timeout_s(settings, ASK_TIMEOUT_S)
-    return await describe_group(address, cluster, timeout_s, peer_tls(settings)["tls_client"])
+    tls = peer_tls(settings)["tls_client"]
+    return await describe_group(address, cluster, timeout_s, tls, sender)
 
 
 async def find_group(settings: MemberSettings, cluster: str) -> tuple[str, dict[str, str]]:
@@ -47,8 +51,10 @@ async def find_group(settings: MemberSettings, cluster: str) -> tuple[str, dict[
     It stores the ids of their data directories. A founder that has lost its directory may lead a
     second group at its old address, and would otherwise add this member to that group.
 
+    A refusal leaves an empty directory empty, so that a member of another name can use it.
+
     Raises:
-        ConfigError: no member answers in time, or this member's name or address is in use.
+        ConfigError: no member answers in time, or this member's name or address cannot be used.
     """
     if settings.join == settings.address:
         raise errors.ConfigError(f"join: {settings.join} is this member; name one that runs")
@@ -62,9 +68,13 @@ async def find_group(settings: MemberSettings, cluster: str) -> tuple[str, dict[
     while True:
         reason = f"{settings.join} has not joined it either"
         try:
-            members, directory_ids = await ask(settings, str(settings.join), cluster)
+            members, directory_ids = await ask(settings, str(settings.join), cluster, settings.name)
             if members:
                 break
+        except errors.MemberWasRemoved as error:
+            raise errors.ConfigError(
+                f"cannot join the group: {error}. Use a new name and an empty directory"
+            ) from None
         except OtherCluster as error:
             if "cluster" in settings.options:
                 raise errors.ConfigError(f"cannot join the group: {error}") from None
@@ -83,6 +93,12 @@ async def find_group(settings: MemberSettings, cluster: str) -> tuple[str, dict[
                 f"cannot join the group: it has a member {member.id!r} at {member.address}. Use a "
                 "new name and address; an address is free again when its member is removed"
             )
+    if settings.name in directory_ids and stored_identity(settings.directory) is None:
+        raise errors.ConfigError(
+            f"cannot join the group: its member {settings.name!r} had data, and "
+            f"{settings.directory} has none. Start it with its original data. If they are lost, "
+            "remove it from the group, and join with a new name"
+        )
     store_directory_ids(settings.directory, cluster, settings.name, directory_ids)
     return cluster, {member.id: member.address for member in members}
 

@@ -10,6 +10,7 @@ from typing import Final, NamedTuple, Protocol
 import attrs
 
 from consensus import __version__
+from consensus.errors import MemberWasRemoved
 from consensus.runtime.releases import OLDEST_RELEASE, is_at_least
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import WIRE_VERSION, BadFrame, pack
@@ -193,7 +194,11 @@ async def ask_members(
 
 
 async def describe_group(
-    address: str, cluster: str, timeout_s: float, tls: ssl.SSLContext | None = None
+    address: str,
+    cluster: str,
+    timeout_s: float,
+    tls: ssl.SSLContext | None = None,
+    sender: NodeId = "",
 ) -> Description:
     """Ask the member at an address for the members of its group.
 
@@ -201,8 +206,10 @@ async def describe_group(
 
     Raises:
         OSError: no member answers there in time, or it refuses; the text has the reason.
+        MemberWasRemoved: the group has removed a member with the name ``sender``.
     """
-    hello = wire.Hello(version=WIRE_VERSION, cluster=cluster, purpose=wire.Hello.DESCRIBE)
+    purpose = wire.Hello.DESCRIBE
+    hello = wire.Hello(version=WIRE_VERSION, cluster=cluster, purpose=purpose, sender=sender)
     try:
         reader, writer = await connect(address, tls, timeout_s)
         async with asyncio.timeout(timeout_s):
@@ -215,6 +222,8 @@ async def describe_group(
         reason = tls_error_reason(error) if tls is not None else ""
         reason = reason or unreachable_reason(error)
         raise OSError(f"{address} gave no answer: {reason}") from None
+    if welcome.removed:
+        raise MemberWasRemoved(welcome.refusal)
     if welcome.refusal and welcome.cluster not in ("", cluster):
         raise OtherCluster(f"{address} refused: {welcome.refusal}", welcome.cluster)
     if welcome.refusal:

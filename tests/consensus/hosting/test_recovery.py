@@ -93,9 +93,8 @@ def test_a_member_that_joined_stops_if_it_has_lost_its_directory(hosts):
     hosts.start("d", added, join=members["a"]).add("one")
     hosts.stop("d")
     shutil.rmtree(hosts.directory / "d")
-    hosts.start("d", added, join=members["a"])
-    wait_until_sync(lambda: hosts["d"].status().halted, 60)
-    assert "d restarted with a different data directory" in hosts["d"].status().halted
+    with pytest.raises(ConfigError, match="its member 'd' had data"):
+        hosts.start("d", added, join=members["a"])
 
 
 def test_a_member_whose_start_failed_joins_a_group_that_was_founded_again(hosts):
