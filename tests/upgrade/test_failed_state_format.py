@@ -1,0 +1,21 @@
+"""The stored state after a failed command opens."""
+
+import contextlib
+
+from consensus import Entry
+from consensus.failures.states import FailedStates
+from consensus.machines.adapter import adapter_of
+from consensus.runtime.threadpool import ThreadPool
+from consensus.statemachine import run_steps
+from tests.consensus.failures.machines import Shelf
+from tests.upgrade.make_samples import STORED
+
+
+def test_a_replay_loads_the_stored_state():
+    shelf = Shelf()
+    with contextlib.closing(ThreadPool("files", 1)) as files:
+        steps = FailedStates(STORED, files).load_steps(
+            Entry(1, 5, 0, b""), "first", adapter_of(shelf)
+        )
+        assert run_steps(steps)
+    assert shelf.items == ["first"]
