@@ -175,7 +175,7 @@ REFACTORINGS = (
     ),
     _safe(
         "change the type of a field",
-        VALUE_PLACES,
+        (*RECORD_PLACES, "table key"),  # the key of a timer has no float
         {"count: int = 0": "count: float = 0.0", "count=number": "count=float(number)"},
         (),
     ),
