@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import sqlite3
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 from statemachines.sqlite.dbapi.calls import Call, Steps
@@ -41,6 +42,7 @@ class Session:
         self.foreign_keys = options.foreign_keys
         self.transaction: Transaction | None = None
         self.is_closed = False
+        self.trace_callback: Callable[[str], object] | None = None
         self._lease = Lease(options)
         self._pragmas = Pragmas()
         self._large_results = LargeResults()
@@ -68,15 +70,23 @@ class Session:
         if self.is_closed:
             raise sqlite3.ProgrammingError("Cannot operate on a closed database.")
 
-    def execute(self, sql: str, parameters: Any, *, in_parts: bool = False) -> Steps[Answer]:
-        """With ``in_parts``, the answer to a read may have a ``LargeResult`` as its ``rest``."""
+    def execute(
+        self, sql: str, parameters: Any, *, in_parts: bool = False, is_dml: bool = True
+    ) -> Steps[Answer]:
+        """Run one statement.
+
+        Args:
+            in_parts: the answer to a read may have a ``LargeResult`` as its ``rest``.
+            is_dml: if false, a write begins a transaction only if a read would.
+        """
         sql = checked_sql(sql)
         values: Any = adapted(only_used(sql, parameters))
         if has_names(sql):
             sql, (values,) = by_name(sql, [values])
         if (parsed := parse(sql)).kind == "read" and in_parts:
             return self._read_in_parts(parsed, [sql, values, False])
-        return self._execute(parsed, [sql, values, False])
+        may_begin = is_dml or self._begins_at_any_statement
+        return self._execute(parsed, [sql, values, False], may_begin=may_begin)
 
     def executemany(self, sql: str, parameters: Iterable[Any]) -> Steps[Answer]:
         """Take all parameters before the first step, because their iterator may run statements."""
@@ -100,6 +110,7 @@ class Session:
         self.check_open()
         if (transaction := self.transaction) is None:
             return
+        self._trace("COMMIT")
         if transaction.has_lease:
             yield from self._large_results.store(transaction)
         self._large_results.leave(transaction)
@@ -122,6 +133,7 @@ class Session:
         if transaction is None:
             yield from self._lease.release()
         else:
+            self._trace("ROLLBACK")
             self._large_results.leave(transaction)
             yield from transaction.close()
 
@@ -149,6 +161,11 @@ class Session:
         if self.transaction is None:
             return self._lease.release()
         return self.transaction.release(reason)
+
+    def _trace(self, sql: str) -> None:
+        if self.trace_callback is not None:
+            with contextlib.suppress(Exception):  # as in ``sqlite3``
+                self.trace_callback(sql)
 
     def _begins_before(self, sql: str) -> bool:
         """Return whether a read or write outside a transaction begins one."""
@@ -187,6 +204,11 @@ class Session:
     ) -> Steps[Answer]:
         self.check_open()
         kind, answer = parsed.kind, _NO_RESULT
+        begins = may_begin and self.transaction is None and self._begins_before(statement[0])
+        if begins and kind in ("read", "write"):
+            self._trace(f"BEGIN {self.isolation_level or ''}")
+        if kind not in ("commit", "rollback"):
+            self._trace(statement[0])
         if kind == "read" and (own := (yield from self._pragmas.answer(statement[0]))):
             return own
         if kind in ("write", "vacuum"):
@@ -194,7 +216,7 @@ class Session:
         if kind in ("read", "write"):
             if self.transaction is not None:
                 answer = yield from self._execute_in(self.transaction, statement, kind)
-            elif may_begin and self._begins_before(statement[0]):
+            elif begins:
                 answer = yield from self._begin_with(statement, kind)
             elif kind == "read":
                 arguments = self._pragmas.applied(statement), self._wants_types
