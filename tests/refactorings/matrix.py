@@ -128,7 +128,7 @@ class Trial:
         release, shop, found = self.releases["a"], self.shop("a"), []
         assert len(subscriptions(shop)) == 1, "the consumer is lost"
         kind = int if self.place == "consumer" else type(release.make(0))
-        with contextlib.closing(subscribe(shop, kind, name=CONSUMER, idle_s=3)) as events:
+        with contextlib.closing(subscribe(shop, kind, name=CONSUMER, idle_s=TIMEOUT_S)) as events:
             for event in events:
                 value = event.value
                 found.append(meaning(value) if kind is int else release.view(value))
