@@ -1,8 +1,8 @@
 """Large calls and results are decoded, checked and copied outside the event loop.
 
-The work takes seconds, during which the member must send heartbeats. Only the methods of the
-machine run on the event loop. Commands wait while a result is copied, because the result may be a
-part of the state.
+The work takes seconds, during which the member must send heartbeats. Only the commands
+themselves run on the event loop. Later commands wait while a result is copied, because the result
+may be a part of the state. For queries, see ``memory_queries``.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ import contextlib
 import contextvars
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
-from concurrent.futures import Future, wait
+from concurrent.futures import Future
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from consensus.machines.codec import SCALARS, ValueCodec
+from consensus.machines.codec import ValueCodec
 from consensus.machines.codec.pieces import LARGE_BYTES as LARGE_BYTES
 from consensus.machines.codec.pieces import is_large as is_large
 from consensus.machines.results import EncodedResult, copy_result, encoded_result, unknown_result
@@ -104,13 +104,9 @@ class LargeWork:
     """The large calls and results of one machine in memory."""
 
     def __init__(self) -> None:
-        self.copies: list[Future[Any]] = []
-        """Results that still refer to the state."""
         self._may_defer = False
         """Whether ``apply_steps`` receives the result of the running command directly."""
         self._decoded: tuple[bytes, Future[Any]] | None = None
-        self._postponed: list[Callable[[], object]] | None = None
-        """Queries that run again after the waiting command, so that they cannot starve it."""
 
     def apply_steps(
         self,
@@ -128,8 +124,6 @@ class LargeWork:
             if len(entry.command) > LARGE_BYTES and decode:
                 yield (done := submit(decode, entry.command, None))
                 self._decoded = entry.command, done
-            if self.copies:
-                yield from self._wait_for_copies()
             try:
                 self._may_defer = decode is not None
                 result = apply(entry)
@@ -159,60 +153,3 @@ class LargeWork:
         """Return the decoding of a command once, if another thread has done it."""
         found, self._decoded = self._decoded, None
         return found[1] if found and found[0] is command else None
-
-    def answer(
-        self, run: Callable[[], Any], copy: Callable[[Any], Any], query: Callable[[], Any]
-    ) -> Any:
-        """Return the copy of the result of ``run``, or a future if that result is large.
-
-        Args:
-            run: the method of the query.
-            copy: copies or encodes its result.
-            query: answers the same request again.
-        """
-        result = run()
-        if type(result) in SCALARS or not is_large(result):
-            return copy(result)
-        if self._postponed is None:
-            self.copies = [*(each for each in self.copies if not each.done()), submit(copy, result)]
-            return self.copies[-1]
-        answer: Future[Any] = Future()
-        loop = asyncio.get_running_loop()
-        self._postponed.append(partial(loop.call_soon, _answer, answer, query))
-        return answer
-
-    def finish_copies(self) -> None:
-        """Block until no result refers to the state."""
-        while self.copies:
-            if not (copy := self.copies.pop()).cancelled():
-                wait([copy])
-
-    def _wait_for_copies(self) -> Steps[None]:
-        postponed: list[Callable[[], object]] = []
-        self._postponed = postponed
-        try:
-            yield from (each for each in self.copies if not each.done())
-            self.finish_copies()
-        finally:
-            self._postponed = None
-            for schedule in postponed:
-                schedule()
-
-
-def _answer(answer: Future[Any], query: Callable[[], Any]) -> None:
-    def pass_on(done: Future[Any]) -> None:
-        if (error := done.exception()) is None:
-            answer.set_result(done.result())
-        else:
-            answer.set_exception(error)
-
-    if answer.set_running_or_notify_cancel():
-        try:
-            result = query()
-        except Exception as error:
-            answer.set_exception(error)
-            return
-        if type(result) is Future:
-            result.add_done_callback(pass_on)
-        else:
-            answer.set_result(result)

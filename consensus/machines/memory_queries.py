@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import traceback
 from collections import deque
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 from functools import partial
 from time import monotonic, thread_time
 from typing import Any, Final, NamedTuple, NoReturn, TypeGuard
@@ -102,7 +102,7 @@ class MemoryQueries:
         self._timer: asyncio.TimerHandle | None = None
         self._opened = asyncio.Event()
         self._loop_methods: set[Callable[..., Any]] = set()
-        self._own_errors: set[Hashable] = set()
+        self._own_errors: set[tuple[object, ...]] = set()
         self.has_failed = False
         """Whether the member has stopped or halted. Its machines may be reset for another one."""
         self.watched_cpu_s = 0.0
@@ -274,7 +274,7 @@ class MemoryQueries:
         """
         codec = adapter.table.codec
         if self._loop_methods or codec.classes.has_defaults:
-            return adapter.answer_call(request, False, self._run_outside_loop)
+            return adapter.answer_call(request, self._run_outside_loop)
         try:
             method, call, arguments = adapter.resolve_query(request)
         except InvalidCommand:
@@ -294,7 +294,7 @@ class MemoryQueries:
         try:
             return adapter.run_query(run)
         except BaseException as error:
-            return adapter.answer_call(request, False, partial(_raise, error))
+            return adapter.answer_call(request, partial(_raise, error))
         finally:
             if (took_s := monotonic() - began_s) > SLOW_CALL_S:
                 adapter.slow_calls.add(method, took_s)
@@ -317,7 +317,7 @@ class MemoryQueries:
             raise _NeedsLoop from None
 
     def _answer_on_loop(self, adapter: MethodAdapter, request: bytes) -> Any:
-        return adapter.answer_call(request, False, self._run_on_loop)
+        return adapter.answer_call(request, self._run_on_loop)
 
     def _run_on_loop(self, method: Method, run: Callable[[], Any]) -> Any:
         try:
@@ -340,7 +340,7 @@ def _raise(error: BaseException, *_: object) -> NoReturn:
     raise error
 
 
-def _origin(method: Method, error: Exception) -> Hashable:
+def _origin(method: Method, error: Exception) -> tuple[object, ...]:
     """Return the method, the class of its error, and the line that has raised it."""
     *_, (frame, line) = traceback.walk_tb(error.__traceback__)
     return method.function, type(error), frame.f_code, line

@@ -290,7 +290,7 @@ class MethodAdapter(Adapter):
             method, call, arguments = resolved
         else:
             return resolved
-        if self._unfrozen or self.large.copies:
+        if self._unfrozen:
             self.freeze_snapshots()
         began_s = perf_counter()
         outer = RUNNING.get()  # the class's own ``apply`` may have set variables for the command
@@ -389,12 +389,10 @@ class MethodAdapter(Adapter):
     def query(self, request: Any) -> Any:
         if self.own.query:
             return self.own.query(request)
-        return self.answer_call(request, self.is_running and not self.always_atomic)
+        return self.answer_call(request)
 
-    def answer_call(
-        self, request: bytes, may_wait: bool = False, runner: RunQuery | None = None
-    ) -> Any:
-        """Answer a query. With ``may_wait`` it can return a future; ``runner`` calls the method."""
+    def answer_call(self, request: bytes, runner: RunQuery | None = None) -> Any:
+        """Return the answer to a query. ``runner`` calls its method, if it is given."""
         began_s = perf_counter()
         try:
             method, call, arguments = self.resolve_query(request)
@@ -412,9 +410,6 @@ class MethodAdapter(Adapter):
                 if call.encode_result
                 else copy_result
             )
-            if may_wait and not sizes:
-                again = functools.partial(self.query, request)
-                return self.run_query(functools.partial(self.large.answer, run, copy, again))
             return self.run_query(lambda: copy(run()))
         except SystemExit as error:  # it would end the member's event loop
             raise RuntimeError("a query called sys.exit()") from error
@@ -493,7 +488,6 @@ class MethodAdapter(Adapter):
 
     def freeze_snapshots(self) -> None:
         """Finish all snapshots, because the state is about to change."""
-        self.large.finish_copies()
         while self._unfrozen:
             self._unfrozen.pop().freeze()
 

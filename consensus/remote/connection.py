@@ -79,9 +79,13 @@ class ClientConnection(FrameProtocol, Link):
         """
         host = self.endpoint.partition("://")[2]
         self.transport.write(UPGRADE_REQUEST + f"Host: {host}\r\n\r\n".encode())
+        began_s = time.monotonic()
         await self._greeted.wait()
         if self.upgraded:
-            self._member = await self._request(["describe", 0], b"", math.inf)
+            greeted_s = time.monotonic()
+            self._member = await self._request(["describe", 0], b"", math.inf, repeatable=False)
+            self._round_trips_s = greeted_s - began_s, time.monotonic() - greeted_s
+            self._reset_silence_limit()
         elif not self.received.startswith(b"HTTP/"):
             raise ConnectionResetError
         return self.upgraded
@@ -160,7 +164,7 @@ class ClientConnection(FrameProtocol, Link):
                 self._leave_busy_member(digest)
         elif (pending := self._pending.pop(number, None)) and not pending.response.done():
             if error is None:
-                self._silent_checks_max = FAILOVER_CHECKS + int(min(self._round_trips_s) / CHECK_S)
+                self._reset_silence_limit()
                 pending.response.set_result(answer)
             else:
                 pending.response.set_exception(wire.client_error(error, write=pending.is_write))
@@ -231,6 +235,9 @@ class ClientConnection(FrameProtocol, Link):
         waiting = (each for each in self._pending.values() if not each.response.done())
         if self._silent_checks >= DEAD_CHECKS and all(each.repeatable for each in waiting):
             self.transport.abort()
+
+    def _reset_silence_limit(self) -> None:
+        self._silent_checks_max = FAILOVER_CHECKS + int(min(self._round_trips_s) / CHECK_S)
 
     def _problem(self) -> str:
         if self._silent_checks >= self._silent_checks_max:

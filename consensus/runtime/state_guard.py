@@ -50,7 +50,7 @@ class StateGuard:
         ended.acquire()
         self._submit(function, ended.release)
         try:
-            in_time = ended.acquire(True, PATIENCE_S)
+            in_time = bool(ended.acquire(True, PATIENCE_S))
         finally:  # also after a KeyboardInterrupt
             if not in_time:
                 self._stop_waiting()

@@ -59,9 +59,6 @@ START_TIME_MAX: Final = 2**31
 LATE_TICKS_MAX: Final = 3
 """Ticks that are made up after the loop was blocked. More would depose a leader that is alive."""
 
-ANSWER_TICKS: Final = 5
-"""Ticks in which a leader must confirm its leadership to answer another member's request."""
-
 CAMPAIGN_DELAY_S: Final = 0.05
 """Longest random delay of an election after the connection to the leader was lost."""
 
@@ -282,7 +279,7 @@ class RunningMember:
             return
         match envelope.WhichOneof("body"):
             case "ask":
-                timeout_s = ANSWER_TICKS * self._config.tick_s
+                timeout_s = self._config.transport.election_timeout_s  # to confirm the leadership
                 self._spawn(self.leader_requests.handle_request(sender, envelope.ask, timeout_s))
             case "answer":
                 self.leader_requests.handle_response(envelope.answer)

@@ -6,7 +6,6 @@ Both need a round of heartbeats after the call, which confirms that the leader s
 from __future__ import annotations
 
 import asyncio
-from functools import partial
 from typing import Final
 
 import attrs
@@ -28,7 +27,10 @@ PENDING_MAX: Final = 10_000
 """Requests without a response. More are refused with ``ReadFailed``."""
 
 ROUND_TICKS: Final = 5
-"""Ticks until a request without a response is repeated."""
+"""Ticks until a request without a response is repeated. On a slow link the response to the first
+one arrives later than that, and still counts."""
+REQUEST_ELECTION_TIMEOUTS: Final = 2
+"""Election timeouts after which the requests of a read are forgotten, and a new series begins."""
 RETRY_TICKS: Final = 0.25
 """Ticks until a request is repeated that no leader accepted."""
 
@@ -47,38 +49,52 @@ class Reads:
         """Return an applied command index that is safe to read at; see ``Engine.read_index``."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout_s
+        series_s = REQUEST_ELECTION_TIMEOUTS * self._config.transport.election_timeout_s
         while (left_s := deadline - loop.time()) > 0:
-            command_index = await self.request(min(left_s, ROUND_TICKS * self._config.tick_s))
+            command_index = await self.request(min(left_s, series_s))
             if command_index is not None:
                 return command_index
         raise ReadFailed(f"no leader confirmed the read in {timeout_s:g} s")
 
     async def request(self, timeout_s: float) -> int | None:
-        """Ask the leader once; return None if it did not confirm an index in time."""
+        """Ask the leader; return None if it refuses, or does not confirm an index in time."""
         if self._driver.closed:
             raise Stopped("the engine was stopped")
-        future: asyncio.Future[int | None] = asyncio.get_running_loop().create_future()
+        loop = asyncio.get_running_loop()
+        responses: list[int | None] = []
+
+        def wake() -> None:
+            if not woken.done():
+                woken.set_result(None)
 
         def done(command_index: int | None) -> None:
-            if not future.done():
-                future.set_result(command_index)
+            responses.append(command_index)
+            wake()
 
-        if self._driver.core.is_leader:
-            self._as_leader.add(done)
-        self._driver.read_index(done)
-        self._services.wake()
-        deadline = self._deadlines.add(timeout_s, partial(done, None))
+        left_s, requests = timeout_s, 0
         try:
-            command_index = await future
-            expired = not deadline.pending
+            while left_s > 0 and not (responses or self._driver.closed):
+                woken: asyncio.Future[None] = loop.create_future()
+                round_s = min(left_s, ROUND_TICKS * self._config.tick_s)
+                left_s, requests = left_s - round_s, requests + 1
+                if self._driver.core.is_leader:
+                    self._as_leader.add(done)
+                self._driver.read_index(done)
+                self._services.wake()
+                deadline = self._deadlines.add(round_s, wake)
+                try:
+                    await woken
+                finally:
+                    deadline.cancel()
         finally:
-            deadline.cancel()
             self._as_leader.discard(done)
-        if expired:
-            self._driver.cancel_read(done)
-        elif command_index is None:
+            if len(responses) < requests:
+                self._driver.cancel_read(done)
+        if not responses:
+            return None
+        if responses[0] is None:
             await asyncio.sleep(min(timeout_s, RETRY_TICKS * self._config.tick_s))
-        return command_index
+        return responses[0]
 
     def leadership_lost(self) -> None:
         """End the requests of a leader: with a stalled disk it does not apply their index."""
