@@ -43,7 +43,7 @@ from consensus.machines.codec import read_steps
 from consensus.machines.codec.levels import TAG
 from consensus.machines.frames import read_sections
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.router import PROGRAM, Router, missing_machine
+from consensus.machines.router import PROGRAM, Router, SectionReader, missing_machine
 from consensus.machines.state import renamed_attributes
 from consensus.machines.stored_rows import classes_to_decode, has_json_state, replace_groups
 from consensus.machines.versions import PREFIX, missing_version
@@ -158,7 +158,7 @@ class CompatibilityCheck:
         return _Place(self._adapters[name], former, self._program[name], add, if_undecodable)
 
     def _check_snapshot(self, chunks: Iterable[bytes]) -> None:
-        readers = {
+        readers: dict[str, SectionReader] = {
             CALLS: self._records.load_steps,
             EVENTS: self._events.load_steps,
             TIME: self._schedule.load_steps,
