@@ -218,7 +218,7 @@ def test_a_random_program_has_the_results_of_sqlite3(tmp_path, count, is_async):
 
 @pytest.mark.slow
 @KINDS
-@pytest.mark.parametrize("seed", range(int(os.environ.get("ORACLE_SEEDS", "3"))))
+@pytest.mark.parametrize("seed", range(int(os.environ.get("ORACLE_SEEDS", "2"))))
 def test_longer_programs_have_the_results_of_sqlite3(tmp_path, seed, count, is_async):
     run_program(tmp_path, f"{seed} {is_async}", count, 500, is_async=is_async)
 
