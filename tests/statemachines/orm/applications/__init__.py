@@ -1,0 +1,1 @@
+"""Public applications and libraries that were written for SQLite, on a group."""
