@@ -140,7 +140,8 @@ class Trial:
 def run(cell):
     """Return the refusal of a member, or ""; raise if the cell fails."""
     refactoring, place, deployment = cell
-    former, later = load(source_of(place)), load(source_of(place, refactoring))
+    preparation = refactoring.preparation if deployment == "rolling" else ""
+    former, later = load(source_of(place) + preparation), load(source_of(place, refactoring))
     size = 3 if deployment == "rolling" else 1
     with ReplicaGroup(*former.MACHINES, size=size, checking=False, timeout_s=TIMEOUT_S) as group:
         trial = Trial(group, place, former)

@@ -127,12 +127,14 @@ class Refactoring(NamedTuple):
     """A change of ``SOURCE``: each text in ``edits`` is replaced wherever it occurs.
 
     In the places ``allowed``, the manual allows the change, so no member may refuse it.
+    ``preparation`` is what the manual asks of the former release for a rolling upgrade.
     """
 
     name: str
     places: tuple
     edits: dict
     allowed: tuple = ()
+    preparation: str = ""
 
 
 def _safe(name, places, edits, allowed=None):
@@ -184,7 +186,7 @@ REFACTORINGS = (
         "rename a class, declared",
         VALUE_PLACES,
         {**_RENAME_CLASS, "def make(": "Item = Article\n\n\ndef make("},
-    ),
+    )._replace(preparation="Article = Item"),
     _safe("add a class", VALUE_PLACES, {"def make(": "@dataclass\nclass New: ...\ndef make("}),
     _safe(
         "add a subclass",
