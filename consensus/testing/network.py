@@ -1,4 +1,4 @@
-"""Connects members of one process through socket pairs, which a test can cut."""
+"""Connects members of one process through socket pairs, which a test can cut or delay."""
 
 from __future__ import annotations
 
@@ -6,13 +6,17 @@ import asyncio
 import contextlib
 import socket
 import threading
+import time
 from collections.abc import Callable, Collection
+from typing import Final
 
 from consensus.launcher.ports import HOST
 from consensus.runtime.addresses import join_address
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 Accepted = Callable[[asyncio.StreamReader, asyncio.StreamWriter], None]
+
+_RELAY_BYTES: Final = 256 * 1024
 
 
 class LocalNetwork:
@@ -24,6 +28,8 @@ class LocalNetwork:
     def __init__(self) -> None:
         self.separated: frozenset[str] = frozenset()
         """The members on one side of the partition."""
+        self.delays_s: dict[str, float] = {}
+        """How long the data from and to a member wait; see ``delay``."""
         self._lock = threading.Lock()
         self._ports: dict[str, LocalPort] = {}
         self._links: dict[socket.socket, set[str]] = {}
@@ -63,6 +69,16 @@ class LocalNetwork:
             self.separated = frozenset(names)
             self._cut(self._is_separated)
 
+    def delay(self, name: str, delay_s: float) -> None:
+        """Let a member's data take one to two times ``delay_s`` in each direction.
+
+        Connections without a delay have no relay, so they end when a delay begins.
+        """
+        with self._lock:
+            if delay_s and not self.delays_s.get(name):
+                self._cut(lambda ends: name in ends)
+            self.delays_s[name] = delay_s
+
     def attach(self, port: LocalPort) -> None:
         with self._lock:
             if not port.is_detached:
@@ -84,9 +100,25 @@ class LocalNetwork:
             if port is None or not is_attached or self._is_separated({source, port.name}):
                 raise ConnectionRefusedError
             near, far = socket.socketpair()
-            self._links[near.dup()] = {source, port.name}
+            self._links[near.dup()] = ends = {source, port.name}
+            if self._delay_s(ends):
+                near_end, (far_end, far) = far, socket.socketpair()
+                for pair in (near_end, far_end.dup()), (far_end, near_end.dup()):
+                    threading.Thread(target=self._relay, args=(*pair, ends), daemon=True).start()
             port.receive(far)
             return near
+
+    def _delay_s(self, ends: set[str]) -> float:
+        return max(self.delays_s.get(name, 0) for name in ends)
+
+    def _relay(self, source: socket.socket, target: socket.socket, ends: set[str]) -> None:
+        with source, target:
+            with contextlib.suppress(OSError):
+                while data := source.recv(_RELAY_BYTES):
+                    time.sleep(self._delay_s(ends))
+                    target.sendall(data)
+            with contextlib.suppress(OSError):
+                target.shutdown(socket.SHUT_RDWR)  # ends the relay of the other direction too
 
     def _is_separated(self, ends: set[str]) -> bool:
         return len(ends & self.separated) == 1

@@ -21,9 +21,12 @@ from typing import NamedTuple
 from consensus.testing.lifecycle import Lifecycle
 from consensus.testing.lifecycle.registry import OPERATIONS
 from consensus.testing.lifecycle.search import PATIENCE_S, SEEDS_PER_EXAMPLES
+from tests.lifecycle import refactorings
 from tests.lifecycle.machines import subjects
 
 HANG_S = 900
+REFACTORING_EVERY = 10
+"""One of so many histories deploys a release from the matrix of refactorings."""
 
 
 class Report(NamedTuple):
@@ -41,12 +44,24 @@ def lifecycle(machines: str, without: str, patience_s: float) -> Lifecycle:
     return Lifecycle(*chosen, without=without.split(",") if without else (), patience_s=patience_s)
 
 
+def run_refactoring(seed: int) -> Report:
+    began_s, steps, failure = time.process_time(), list[str](), ""
+    try:
+        refactorings.explore(seed, steps)
+    except Exception:
+        failure = f"{traceback.format_exc()}{', '.join(steps)}"
+    counts = Counter(["setup with a refactoring"])
+    return Report(seed, len(steps), counts, time.process_time() - began_s, "refactoring", failure)
+
+
 def run_seed(seed: int, options: argparse.Namespace) -> Report:
     """Run one history, and shrink it if it fails."""
     faulthandler.dump_traceback_later(HANG_S + options.shrink, exit=True)
     test = lifecycle(options.machines, options.without, options.patience)
     began_s = time.process_time()
     try:
+        if not options.machines and seed % REFACTORING_EVERY == REFACTORING_EVERY - 1:
+            return run_refactoring(seed)
         result = test.explore(seed, options.steps)
         report = Report(
             seed, len(result.history.steps), result.counts, time.process_time() - began_s
@@ -101,7 +116,7 @@ def run_all(options: argparse.Namespace) -> Iterator[Report]:
 
 
 def print_counts(counts: Counter[str]) -> None:
-    for kind in ("machine", "setup", "caller", "outcome"):
+    for kind in ("machine", "setup", "caller", "outcome", "error"):
         found = sorted(
             (key.partition(" ")[2], n) for key, n in counts.items() if key.startswith(kind)
         )

@@ -23,7 +23,7 @@ from consensus import (
 )
 from consensus.testing.lifecycle import Subject
 from statemachines import Counter, Database, Locks, Map, Queue, SqliteMachine
-from tests.lifecycle import transactions  # noqa: F401  (adds its operations)
+from tests.lifecycle import host_machines, slow_queries, transactions  # noqa: F401  (operations)
 
 
 class Kind(enum.Enum):
@@ -335,4 +335,6 @@ def subjects() -> list[Subject]:
         Subject(Database, arguments=sql),
         Subject(Journal, arguments=plain),
         Subject(ledger(2), earlier=ledger(1), rolling=False, arguments=plain),
+        *host_machines.subjects(),
+        slow_queries.subject(),
     ]

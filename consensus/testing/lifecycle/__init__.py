@@ -10,6 +10,9 @@
 
 from __future__ import annotations
 
+import sys
+import warnings
+from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
@@ -45,11 +48,13 @@ def check_lifecycle(
 ) -> None:
     """Run a machine through random calls, faults and operations, and check the guarantees.
 
+    A warning names the commands that never succeeded. It does not fail the test.
+
     Args:
         machine: its class, or a ``functools.partial`` of the class with its arguments.
         arguments: by the name of a method, Hypothesis strategies for some of its arguments, one
             strategy of dictionaries with all of them, or None to omit the method. Other arguments
-            come from their annotations, and include extreme values.
+            come from their annotations, and include extreme values and results of earlier commands.
         earlier: an earlier release of the class, with which most histories begin.
         rolling: whether both releases can run in one group. If not, all members stop for the
             upgrade, and there is no rollback.
@@ -66,6 +71,7 @@ def check_lifecycle(
     __tracebackhide__ = True
     subject = Subject(machine, arguments=arguments, earlier=earlier, rolling=rolling)
     lifecycle = Lifecycle(subject, without=without, **options)
+    counts = Counter[str]()
     for seed in seeds if replay is None else [None]:
         result = lifecycle.replay(replay) if replay else lifecycle.explore(seed or 0, steps)
         if result.violation is not None:
@@ -75,3 +81,22 @@ def check_lifecycle(
                 f"{result.violation}\n\n{found}To run the steps again, pass\n\n"
                 f"replay={result.history}"
             )
+        counts.update(result.counts)
+    if counts and replay is None:
+        _report_untested(subject, counts)
+
+
+def _report_untested(subject: Subject, counts: Counter[str]) -> None:
+    """Warn about commands without a successful call. No filter turns the warning into a failure."""
+    names = [it for it in subject.methods("command") if not counts[f"success {subject.name}.{it}"]]
+    if names:
+        text = (
+            f"these commands of {subject.machine.__name__} never succeeded, so their effects are "
+            f"untested: {', '.join(names)}. Use more seeds, or pass strategies of valid arguments "
+            f"in arguments=. To omit a command, pass arguments={{{names[0]!r}: None}}"
+        )
+        try:
+            warnings.warn(text, stacklevel=3)
+        except UserWarning as warning:
+            caller = sys._getframe(2)
+            warnings.showwarning(warning, UserWarning, caller.f_code.co_filename, caller.f_lineno)

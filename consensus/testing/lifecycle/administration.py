@@ -49,7 +49,7 @@ def transfer_leadership(run: Run, member: int = 0) -> Work:
 def join(run: Run, through: int = 0) -> Work:
     """Start a new member with ``join=``."""
     known = run.member(through)
-    if len(run.members) >= MEMBERS_MAX or known.is_leaving or not known.is_voter:
+    if len(run.members) + len(run.absent) >= MEMBERS_MAX or known.is_leaving or not known.is_voter:
         raise Skip
     if known.was_rebuilt and run.is_changing and (run.faults or run.has_plain_machine):
         raise Skip  # it may not answer before a later step, for which the start would wait
@@ -61,6 +61,28 @@ def join(run: Run, through: int = 0) -> Work:
         member.is_voter = True
 
     return _may_fail(wait)
+
+
+@operation(0.8, through=Choices.member)
+def add_absent(run: Run, through: int = 0) -> Work:
+    """Add a learner to a group that has been used, and do not start it."""
+    known = run.member(through)
+    if run.absent or len(run.members) >= MEMBERS_MAX or known.is_leaving:
+        raise Skip
+    if run.records.last_index == run.records.first_index:
+        raise Skip
+    replica, network, name = run.replica(known), run.group._network, run.new_name()
+    run.group._thread.run(network.listen(name))
+    run.absent.append(name)
+    return _may_fail(partial(replica.add_member, name, network.address(name), learner=True))
+
+
+@operation(1)
+def start_absent(run: Run) -> None:
+    """Start that learner with ``join=``."""
+    if not run.absent:
+        raise Skip
+    run.start_absent()
 
 
 @operation(1.5, member=Choices.member_or_leader, through=Choices.member)
@@ -152,7 +174,8 @@ def upgrade_member(run: Run, member: int = 0) -> None:
     """Restart one member with the latest release, while the others serve."""
     if not (run.member(member).earlier and _has_releases(run, rolling=True)):
         raise Skip
-    if run.has_new_version and not all(each.is_voter for each in run.members.values()):
+    have_joined = not run.absent and all(each.is_voter for each in run.members.values())
+    if run.has_new_version and not have_joined:
         raise Skip  # the group does not know the release of a member that has not joined yet
     _change_release(run, [_caught_up(run, run.member(member))], earlier=False)
 

@@ -66,6 +66,8 @@ class Examples:
     def __init__(self, function: Callable[..., Any], given: Strategies) -> None:
         self.extremes: list[tuple[str, Any]] = []
         """Extreme values of the arguments that have no given strategy, with their names."""
+        self.reusable: dict[str, tuple[type, ...]] = {}
+        """The classes of the arguments that may get a value which a command has returned."""
         self._name = function.__qualname__
         self._drawn: tuple[int, list[Arguments]] | None = None
         if isinstance(given, st.SearchStrategy):
@@ -85,6 +87,8 @@ class Examples:
             if name in hints:
                 strategies[name] = _strategy_of(hints[name])
                 self.extremes += [(name, value) for value in _extremes_of(hints[name])]
+                if classes := _classes_of(hints[name]):
+                    self.reusable[name] = classes
             elif parameter.default is parameter.empty:
                 raise ConfigError(
                     f"the type of {name!r} in {function.__qualname__} is unknown: annotate it, or "
@@ -156,6 +160,17 @@ def _strategy_of_kind(kind: Any) -> st.SearchStrategy[Any]:
         return st.from_type(kind)
     common, rare = st.sampled_from(_COMMON[kind]), st.from_type(kind)
     return st.integers(0, 4).flatmap(lambda choice: rare if choice == 4 else common)
+
+
+def _classes_of(hint: Any) -> tuple[type, ...]:
+    """Return the classes that a hint allows with any of their values, unlike ``list[int]``."""
+    if isinstance(hint, typing.NewType):
+        return _classes_of(hint.__supertype__)
+    if len(kinds := _alternatives(hint)) > 1:
+        return tuple(each for kind in kinds for each in _classes_of(kind))
+    if kinds == (Any,):
+        return (int, str)
+    return (hint,) if isinstance(hint, type) and hint not in (bool, type(None)) else ()
 
 
 def _extremes_of(hint: Any) -> list[Any]:

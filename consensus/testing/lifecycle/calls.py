@@ -15,7 +15,7 @@ from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.records import Answer, CallOutcome, RecordedCall, Subscription
 from consensus.testing.lifecycle.registry import Choices, Work, operation
 from consensus.testing.lifecycle.run import TIMEOUT_S, MemberState, Run, Skip
-from consensus.testing.lifecycle.values import as_json, canonical
+from consensus.testing.lifecycle.values import as_json, canonical, parts_of
 from consensus.types import Consistency
 
 _ALL: Final = ["replica", "sync_client", *CALLERS]
@@ -29,6 +29,26 @@ def _command(choices: Choices) -> Arguments:
 
 def _query(choices: Choices) -> Arguments:
     return choices.call("query")
+
+
+def with_results(
+    run: Run, machine: str, method: str, arguments: Arguments, reuse: dict[str, int] | None
+) -> Arguments:
+    """Replace arguments with values of their class that the machine's commands have returned.
+
+    Args:
+        reuse: by the name of an argument, the place among these values; 0 is the latest. A step
+            cannot have the value itself, because IDs differ between the runs of a history.
+    """
+    calls = [each for each in run.records.calls if each.is_command and each.machine == machine]
+    results = [call.answers[0].value for call in reversed(calls) if call.answers]
+    arguments = dict(arguments)
+    for name, place in (reuse or {}).items():
+        classes = run.subjects[machine].examples[method].reusable.get(name, ())
+        parts = (part for result in results for part in parts_of(result) if type(part) in classes)
+        if values := list({canonical(part): part for part in parts}.values()):
+            arguments[name] = values[place % len(values)]
+    return arguments
 
 
 def target_of(run: Run, machine: str, member: MemberState, **options: Any) -> CallTarget:
@@ -119,7 +139,12 @@ def attempt(run: Run, caller: Caller, call: RecordedCall) -> RecordedCall:
 
 
 @operation(
-    30, _command, via=_ALL, member=Choices.member, times=[1] * 7 + [6], timeout_s=[1] * 9 + [0.02]
+    30,
+    partial(Choices.call_with_results, kind="command"),
+    via=_ALL,
+    member=Choices.member,
+    times=[1] * 7 + [6],
+    timeout_s=[1] * 9 + [0.02],
 )
 def command(
     run: Run,
@@ -130,14 +155,22 @@ def command(
     member: int = 0,
     times: int = 1,
     timeout_s: float = TIMEOUT_S,
+    reuse: dict[str, int] | None = None,
 ) -> Work:
     """Call a command, perhaps several times."""
+    arguments = with_results(run, machine, method, arguments, reuse)
     target = target_of(run, machine, run.member(member), timeout_s=timeout_s)
     caller, begin = prepare(run, target, method, arguments, via)
     return lambda: all(attempt(run, caller, begin()).answers for _ in range(times))
 
 
-@operation(12, _query, via=_ALL, member=Choices.member, serializable=[False, False, True])
+@operation(
+    12,
+    partial(Choices.call_with_results, kind="query"),
+    via=_ALL,
+    member=Choices.member,
+    serializable=[False, False, True],
+)
 def query(
     run: Run,
     machine: str,
@@ -146,8 +179,10 @@ def query(
     via: str = "replica",
     member: int = 0,
     serializable: bool = False,
+    reuse: dict[str, int] | None = None,
 ) -> Work:
     """Call a query."""
+    arguments = with_results(run, machine, method, arguments, reuse)
     chosen = run.member(member)
     consistency = Consistency.SERIALIZABLE if serializable else Consistency.LINEARIZABLE
     target = target_of(run, machine, chosen, consistency=consistency)

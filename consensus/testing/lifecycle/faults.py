@@ -1,4 +1,4 @@
-"""The operations of hosts and networks: stops, crashes, power loss, disk faults and partitions."""
+"""The operations of hosts and networks: stops, crashes, power loss, disk faults and bad links."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Final
 from consensus.group.durable import CHECKPOINT_FILE
 from consensus.testing import disks
 from consensus.testing.lifecycle.registry import Choices, operation
-from consensus.testing.lifecycle.run import MemberState, Run, Skip
+from consensus.testing.lifecycle.run import TOLERATED_DELAY, MemberState, Run, Skip
 
 _DOWN: Final = [False, False, True]
 
@@ -77,12 +77,22 @@ def partition(run: Run, member: int | str = 0, size: int = 1) -> None:
     run.faults[""] = "partition"
 
 
+@operation(1, member=Choices.member_or_leader, share=[0.02, 0.04, 0.1, 0.6])
+def slow_link(run: Run, member: int | str = 0, share: float = 0.04) -> None:
+    """Delay the data from and to a member by a share of the election timeout."""
+    run.delay(run.member(member).name, share)
+
+
 @operation(12)
 def heal(run: Run) -> None:
-    """End the partition."""
-    if not run.faults.pop("", None):
+    """End the partition, or else the delays with which a member cannot work."""
+    if run.faults.pop("", None):
+        run.group.heal(wait=False)
+        return
+    if not (slow := [name for name, share in run.delays.items() if share > TOLERATED_DELAY]):
         raise Skip
-    run.group.heal(wait=False)
+    for name in slow:
+        run.delay(name, 0)
 
 
 @operation(1, member=lambda choices: choices.random.choice([0, choices.member()]))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import Mapping
 from functools import partial
 
@@ -24,7 +25,11 @@ class _LogHasGrown(Exception):
 
 def check_invariants(run: Run) -> None:
     """End all faults, read every member, and check the group against the models."""
+    for extension in run.extensions.values():
+        extension.end()
     run.settle()
+    for extension in run.extensions.values():
+        extension.conclude()
     for member in run.members.values():
         for subject in run.subjects.values():
             read_machine(run, member, subject)
@@ -59,7 +64,7 @@ def member_hashes(run: Run, member: MemberState) -> dict[str, Mapping[str, bytes
     return run.group.replicas[member.name]._run(hashes)
 
 
-def _check_log(run: Run, replay: ModelReplay) -> None:
+def check_log(run: Run, replay: ModelReplay) -> None:
     """Begin again after an expiry, or after a command whose caller has given up."""
     if max(run.records.log.copy(), default=0) > replay.last_index:
         raise _LogHasGrown
@@ -80,6 +85,15 @@ def backups_have_all_acknowledged_commands(run: Run, replay: ModelReplay) -> Non
 
 
 @invariant
+def an_absent_member_prevents_no_backup(run: Run, replay: ModelReplay) -> None:
+    def save() -> None:
+        next(iter(run.group.replicas.values())).backup(run.directory / "last.backup")
+
+    if run.absent:
+        run.until(4, "no backup beside an absent member", save)
+
+
+@invariant
 def states_agree_with_the_model(run: Run, replay: ModelReplay) -> None:
     def behind(member: MemberState) -> str:
         replica = run.group.replicas[member.name]
@@ -90,12 +104,12 @@ def states_agree_with_the_model(run: Run, replay: ModelReplay) -> None:
 
     expected = {name: state_hashes(model.machine) for name, model in replay.models.items()}
     is_upgraded = run.records.upgraded_after is not None
-    for member in run.members.values():
+    for member in list(run.members.values()):
         run.until(4, "group does not recover", partial(behind, member))
         if member.earlier and is_upgraded:  # its class may have other attributes than the model's
             continue
         found = member_hashes(run, member)
-        _check_log(run, replay)
+        check_log(run, replay)
         for name, parts in expected.items():
             if differing := sorted({part for part, _ in parts.items() ^ found[name].items()}):
                 details = f"{name} of {member.name} is not as the model: {', '.join(differing)}"
@@ -111,7 +125,7 @@ def streams_are_exact(run: Run, replay: ModelReplay) -> None:
 def _missing(run: Run, replay: ModelReplay, subscription: Subscription) -> str:
     """Check what a stream has yielded so far; return what it still has to yield."""
     call, received, error = subscription.call, list(subscription.received), subscription.error
-    _check_log(run, replay)
+    check_log(run, replay)
     texts = ", ".join(each.text for each in received[-8:])
     if call.method:
         lowest = replay.lowest_index(call.began.order)
@@ -152,6 +166,7 @@ def equal_members_report_no_problem(run: Run, replay: ModelReplay) -> None:
 
 
 def problems(run: Run) -> str:
-    """Return the problems that the members report."""
+    """Return the problems that the members report, except those about absent members."""
     found = [(name, replica.status().problems) for name, replica in run.group.replicas.items()]
-    return "; ".join(f"{name}: {text}" for name, texts in found for text in texts)
+    reported = [f"{name}: {text}" for name, texts in found for text in texts]
+    return "; ".join(it for it in reported if {*re.findall(r"\w+", it)}.isdisjoint(run.absent))

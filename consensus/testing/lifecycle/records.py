@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 import itertools
+import queue
 import threading
 from collections.abc import Hashable, Sequence
 from datetime import datetime
@@ -28,10 +29,12 @@ class Answer(NamedTuple):
     is_error: bool = False
     alternative: Hashable = None
     """Another ``exact`` that a caller may receive."""
+    value: Any = None
+    """The result itself."""
 
     @classmethod
     def of(cls, value: Any) -> Answer:
-        return cls(short(value), canonical(value), as_json(value))
+        return cls(short(value), canonical(value), as_json(value), value=value)
 
     @classmethod
     def of_error(cls, error: BaseException) -> Answer:
@@ -121,6 +124,10 @@ class Records:
     backups: list[Backup] = attrs.Factory(list)
     violations: list[Violation] = attrs.Factory(list)
     """Found by other threads."""
+    is_closed: threading.Event = attrs.Factory(threading.Event)
+    """Set when the streams and the constant reader must end."""
+    unread: queue.SimpleQueue[tuple[str, str]] | None = None
+    """The members and machines that the constant reader reads next, once it has begun."""
     _orders: itertools.count[int] = attrs.Factory(itertools.count)
     _lock: threading.Lock = attrs.Factory(threading.Lock)
 

@@ -16,6 +16,7 @@ Function = TypeVar("Function", bound=Callable[..., Work | None])
 Invariant = Callable[[Run, ModelReplay], None]
 
 EXTREME_SHARE: Final = 0.12
+REUSE_SHARE: Final = 0.5
 
 
 class Choices(NamedTuple):
@@ -41,6 +42,18 @@ class Choices(NamedTuple):
         if examples.extremes and self.random.random() < EXTREME_SHARE:
             arguments.update([self.random.choice(examples.extremes)])
         return {"machine": subject.name, "method": method, "arguments": arguments}
+
+    def call_with_results(self, kind: str) -> Arguments:
+        """Return the same as ``call``, and which arguments reuse a result of an earlier command."""
+        call = self.call(kind)
+        subject = next(each for each in self.subjects if each.name == call["machine"])
+        examples = subject.examples.get(call["method"])
+        reuse = {
+            name: self.random.choice([0, 0, 0, 1, 1, 2, 3, 5])
+            for name in (examples.reusable if examples else ())
+            if self.random.random() < REUSE_SHARE
+        }
+        return {**call, "reuse": reuse or None}
 
 
 class Operation(NamedTuple):

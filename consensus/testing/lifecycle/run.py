@@ -32,6 +32,8 @@ TIMEOUT_S: Final = 1.0
 """The timeout of calls and operations during faults. Any outcome is correct then."""
 RETRY_S: Final = 0.02
 ABSTENTION_S: Final = 3.0
+TOLERATED_DELAY: Final = 0.04
+"""A group must recover while a link has this delay, as a share of the election timeout."""
 
 
 class Skip(Exception):
@@ -56,11 +58,29 @@ class MemberState:
     is_removed: bool = False
     has_lost_disk: bool = False
     was_rebuilt: bool = False
+    may_halt: bool = False
+    """Whether its host has had an error at which a member halts. The test then starts it again."""
     machines: dict[str, StateMachine] = attrs.Factory(dict)
 
     @property
     def is_leaving(self) -> bool:
         return bool(self.removals or self.is_removed or self.has_lost_disk)
+
+
+class Extension:
+    """What an operation leaves in ``Run.extensions``, to take part in the later steps."""
+
+    def intervene(self) -> None:
+        """Do what an operator would. It is called repeatedly while the test waits for the group."""
+
+    def before_join(self) -> None:
+        """End the faults that could halt the member which a new member is about to ask."""
+
+    def end(self) -> None:
+        """End the faults, because the invariants are about to be checked."""
+
+    def conclude(self) -> None:
+        """Prepare for the invariants. All members are ready."""
 
 
 @attrs.define
@@ -101,6 +121,11 @@ class Run:
         self.patience_s = patience_s
         self.records = Records()
         self.members: dict[str, MemberState] = {}
+        self.absent: list[str] = []
+        """The learners that were added, or may have been, and have never started."""
+        self.readers: list[threading.Thread] = []
+        """The threads that end soon after ``close_streams``."""
+        self.extensions: dict[str, Extension] = {}
         self.earlier = setup.earlier
         """Whether new members get the earlier releases."""
         self.may_roll_back = setup.earlier
@@ -108,8 +133,11 @@ class Run:
         """Whether a join, removal or rebuild may not have ended."""
         self.faults: dict[str, str] = {}
         """The operation that has caused each lasting fault, by member; "" is the network."""
+        self.delays: dict[str, float] = {}
+        """The arguments of ``delay``."""
         self.overlapping: set[str] = set()
         """The operations during which the current step takes effect."""
+        self.has_ended = False
         self.counts: Counter[str] = Counter()
         self._options = {**OPTIONS, **options}
         self._threads: list[threading.Thread] = []
@@ -154,14 +182,18 @@ class Run:
         self.group.problems()  # an invariant has checked them
 
     def _end(self) -> None:
+        self.has_ended = True
         for thread in self._threads:
             thread.join(self.patience_s)
         for observer in self._observers:
             del OBSERVERS[id(observer.machine)]
 
     def close_streams(self) -> None:
+        self.records.is_closed.set()
         while self.records.subscriptions:
             self.records.subscriptions.pop().stream.close()
+        while self.readers:
+            self.readers.pop().join(self.patience_s)
 
     # -- members -------------------------------------------------------------------------------
 
@@ -214,10 +246,24 @@ class Run:
             if not (member.has_lost_disk or (member.is_leaving and isinstance(error, Removed))):
                 raise Violation(6, "failed start", f"{member.name}: {error}") from None
 
-    def join(self, through: str) -> MemberState:
-        """Start a new member, which knows the address of another."""
-        name = f"m{self._used_names + 1}"
+    def new_name(self) -> str:
         self._used_names += 1
+        return f"m{self._used_names}"
+
+    def start_absent(self) -> None:
+        """Start the absent members, if another member can tell them about the group."""
+        for known in list(self.members.values()):
+            is_informed = known.is_voter and not (known.is_leaving or known.was_rebuilt)
+            if (is_informed or not self.is_changing) and self.group.is_live(known.name):
+                while self.absent:
+                    self.join(known.name, self.absent.pop())
+
+    def join(self, through: str, name: str = "") -> MemberState:
+        """Start a new member, which knows the address of another."""
+        name = name or self.new_name()
+        for extension in self.extensions.values():
+            extension.before_join()
+        self.check_members()
         member = MemberState(name, self.earlier, bool(self.records.last_index), is_voter=False)
         self.members[name], self.is_changing = member, True
         try:
@@ -231,16 +277,24 @@ class Run:
         self.close_streams()
         self.group.stop(crash=True)
         self.count_outcomes()
-        self.records, self._removed = self.records.restored(index), []
+        self.records, self._removed, self.absent = self.records.restored(index), [], []
         try:
             self.group.restore(path, size=size, machines=self._machines(None))
         except ConsensusError as error:
             raise Violation(6, "failed restore", str(error)) from None
         self._adopt_founders()
 
+    def delay(self, name: str, share: float) -> None:
+        """Delay the links of a member by a share of the election timeout."""
+        self.group._network.delay(name, share * self._options["election_timeout_ms"] / 1000)
+        self.delays[name] = share
+
     def count_outcomes(self) -> None:
         commands = [call for call in self.records.calls if call.is_command]
         self.counts.update(f"outcome {call.outcome.value}" for call in commands)
+        for call in commands:
+            has_succeeded = any(not answer.is_error for answer in call.answers)
+            self.counts[f"success {call.machine}.{call.method}"] += has_succeeded
         self.counts["outcome skipped by an operator"] += len(self.records.skipped)
 
     def forget_removed(self) -> None:
@@ -282,7 +336,9 @@ class Run:
         """Return the operations that have not ended, or whose fault lasts."""
         self._threads = [thread for thread in self._threads if thread.is_alive()]
         streams = {"watch" if it.call.method else "subscribe" for it in self.records.subscriptions}
-        return {*(thread.name for thread in self._threads), *self.faults.values(), *streams}
+        lasting = {"add_absent": self.absent, "slow_link": any(self.delays.values())}
+        faults = {*self.faults.values(), *filter(lasting.get, lasting)}
+        return {*(thread.name for thread in self._threads), *faults, *streams}
 
     def until(self, guarantee: int, kind: str, obstacle: Callable[[], object]) -> None:
         """Wait until ``obstacle`` returns nothing and raises no ``ConsensusError``."""
@@ -290,7 +346,9 @@ class Run:
         pause_s = RETRY_S / 4
         while True:
             self.check_members()
-            self._skip_undecided()
+            self._resolve_pauses()
+            for extension in self.extensions.values():
+                extension.intervene()
             try:
                 if not (reason := obstacle()):
                     return
@@ -314,21 +372,27 @@ class Run:
             if status.removed and member.refusal:
                 raise Violation(4, "refused removal was made", f"{name}: {member.refusal}")
             # A member whose removal has an unknown outcome may still be a voter.
-            if not (self.has_plain_machine and member.was_rebuilt and "rebuil" in status.halted):
+            # A plain machine is rebuilt when its program restarts.
+            rebuilds = self.has_plain_machine and member.was_rebuilt and "rebuil" in status.halted
+            if not (rebuilds or member.may_halt):
                 raise Violation(2, "halted member", f"{name}: {status.halted}")
-            self.group.stop(name)  # such a machine is rebuilt when its program restarts
+            self.group.stop(name)
+            member.may_halt = False
             self.start(member)
 
-    def _skip_undecided(self) -> None:
-        """Skip a failed command if the members cannot decide about it, as an operator would."""
+    def _resolve_pauses(self) -> None:
+        """Start the absent members for a vote, and skip a command that the group cannot decide."""
         leaving = [name for name, member in self.members.items() if member.is_leaving]
         gone = [*leaving, *self._removed]
         rebuilt = [name for name, member in self.members.items() if member.was_rebuilt]
-        for name, replica in self.group.replicas.items():
+        for name, replica in list(self.group.replicas.items()):
             status = replica.status()
             if not (index := status.paused_index) or name in leaving:
                 continue
             text = " ".join(status.problems)
+            if "decided against" in text and not self.records.skipped:
+                raise Violation(9, "member blamed for a failed command", f"{name}: {text}")
+            self.start_absent()
             silent = re.search(r"and (.*) may have applied it and did not answer", text)
             is_final = "before a restart" in text or "was removed" in text
             is_final = is_final or bool(gone and "cannot vote" in text)
@@ -344,6 +408,8 @@ class Run:
         """End all faults, and wait until the operations have ended and all members are ready."""
         self.faults.pop("", None)
         self.group.heal(wait=False)
+        for name, share in self.delays.items():
+            self.delay(name, min(share, TOLERATED_DELAY))
         self.forget_removed()
         for member in self.members.values():
             if member.name not in self.group.replicas and not member.has_lost_disk:
@@ -358,9 +424,13 @@ class Run:
             if member.is_leaving and not member.is_removed:
                 self.until(4, "group does not recover", partial(self._remove, member))
             self.forget_removed()
-        for member in self.members.values():
-            self.until(4, "group does not recover", partial(self._wait_ready, member))
-            member.is_voter = True
+        ready: list[MemberState] = []  # an absent member may start meanwhile
+        while waiting := next((each for each in self.members.values() if each not in ready), None):
+            self.until(4, "group does not recover", partial(self._wait_ready, waiting))
+            waiting.is_voter = True
+            ready.append(waiting)
+        for name in self.delays:
+            self.delay(name, 0)
         self.is_changing = False
         self.overlapping = self.in_progress()
 

@@ -13,14 +13,14 @@ from typing import Any, Final
 import attrs
 
 from consensus.errors import ConfigError
-from consensus.testing.lifecycle import administration, calls, divergence, faults
+from consensus.testing.lifecycle import administration, calls, divergence, faults, reading
 from consensus.testing.lifecycle.history import History, Setup, Step, Violation
 from consensus.testing.lifecycle.invariants import check_invariants
 from consensus.testing.lifecycle.registry import OPERATIONS, Choices
 from consensus.testing.lifecycle.run import TIMEOUT_S, Run, Skip
 from consensus.testing.lifecycle.subject import Subject
 
-OPERATION_MODULES: Final = (calls, faults, administration, divergence)
+OPERATION_MODULES: Final = (calls, reading, faults, administration, divergence)
 """Importing them fills ``OPERATIONS``."""
 
 PATIENCE_S: Final = 60.0

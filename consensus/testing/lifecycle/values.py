@@ -7,12 +7,14 @@ import dataclasses
 import enum
 import json
 import math
+import uuid
 from collections import deque
 from collections.abc import Hashable, Iterator, Mapping, MappingView
 from typing import Any, Final
 
 TEXT_MAX: Final = 200
 _LONG: Final = 30
+_PARTS_MAX: Final = 20
 
 
 def canonical(value: Any) -> Hashable:
@@ -34,8 +36,27 @@ def canonical(value: Any) -> Hashable:
     is_builtin = not (slots or hasattr(value, "__dict__"))
     if is_builtin or type(value).__module__.partition(".")[0] in ("uuid", "pathlib", "fractions"):
         return kind, repr(value)
-    fields = {name: getattr(value, name, None) for name in slots}
-    return kind, canonical({**fields, **getattr(value, "__dict__", {})})
+    return kind, canonical(_fields(value))
+
+
+def parts_of(value: Any) -> Iterator[Any]:
+    """Yield a result, and the first items and attributes inside it."""
+    pending = deque([value])
+    for _ in range(_PARTS_MAX):
+        if not pending:
+            return
+        yield (part := pending.popleft())
+        if isinstance(part, Mapping):
+            pending += [*part.values(), *part]
+        elif isinstance(part, list | tuple | deque):
+            pending += part
+        elif not isinstance(part, enum.Enum | uuid.UUID | type):
+            pending += _fields(part).values()
+
+
+def _fields(value: Any) -> dict[str, Any]:
+    slots: list[str] = copyreg._slotnames(type(value))  # type: ignore[attr-defined]
+    return {name: getattr(value, name, None) for name in slots} | getattr(value, "__dict__", {})
 
 
 def as_json(value: Any) -> Hashable | None:

@@ -1,0 +1,261 @@
+"""Errors that only some hosts have, wherever a machine's code calls ``use_host``.
+
+The model cannot predict such an error, nor which of several correct decisions the group takes. So a
+machine stores the mark that each ``use_host`` returns. The final state of one member then tells how
+far each command has got, and the model fails at the same places. All other members, all results and
+all answers during the history must agree with that one sequence of states.
+"""
+
+from __future__ import annotations
+
+import errno
+import importlib
+import itertools
+import threading
+import time
+from dataclasses import dataclass
+from typing import Any
+
+from consensus.machines.running import RUNNING, RunningCommand
+from consensus.testing.lifecycle import calls, faults
+from consensus.testing.lifecycle.arguments import Arguments
+from consensus.testing.lifecycle.reading import keep_reading
+from consensus.testing.lifecycle.records import CallOutcome
+from consensus.testing.lifecycle.registry import Choices, operation
+from consensus.testing.lifecycle.run import TIMEOUT_S, Extension, MemberState, Run, Skip
+
+Mark = tuple[int, int]
+"""The index of a command, and the number of a step that it has passed."""
+
+HALTING = ("import", "disk")
+STUCK_S = 3.0
+READS_AFTER_ERROR = 6
+
+
+def cause_error(kind: str) -> None:
+    """Raise an error as the system does. A ``raise`` in a machine would reach the caller."""
+    if kind == "memory":
+        bytes(2**62)
+    elif kind == "file":
+        open("/a/file/that/this/host/lacks")  # noqa: SIM115
+    elif kind == "import":
+        importlib.import_module("a_package_that_this_host_lacks")
+    raise OSError(errno.ENOSPC, "No space left on device")
+
+
+@dataclass
+class Fault:
+    halts: str
+    """One of ``HALTING``, or "" for an error about which the members vote."""
+    place: str
+    step: int
+    times: int
+
+
+class Hosts(Extension):
+    """The faults of one history's hosts, and what they have caused."""
+
+    def __init__(self, run: Run, kind: str) -> None:
+        self.run = run
+        self.kind = kind
+        """The error of all votes. A caller gets that of its own member, so they must be equal."""
+        self.faults: list[tuple[str, Fault]] = []
+        self.has_raised = threading.Event()
+        self._failed: set[int] = set()
+        self._passed: set[Mark] = set()
+        """The marks that some member has made."""
+        self._earlier_index = run.records.last_index
+        """The marks up to this index may have been made before these hosts were watched."""
+        self._final: set[Mark] = set()
+        self._lock = threading.Lock()
+        self._working_s = time.monotonic()
+
+    def use(self, machine: Any, mark: Mark, place: str) -> None:
+        for member in list(self.run.members.values()):
+            for name, each in list(member.machines.items()):
+                if each is machine:
+                    self._use_as_member(member, name, mark, place)
+                    return
+        if mark[0] in self._failed and mark not in self._final:  # the model
+            cause_error(self.kind)
+
+    def _use_as_member(self, member: MemberState, machine: str, mark: Mark, place: str) -> None:
+        with self._lock:
+            own = (each for name, each in self.faults if name == member.name and each.times)
+            fault = next((it for it in own if it.step == mark[1] and it.place in ("", place)), None)
+            if fault is None:
+                self._passed.add(mark)
+                return
+            fault.times -= 1
+            self._failed.add(mark[0])
+        member.may_halt |= bool(fault.halts)
+        self.run.counts.update([f"error {fault.halts or self.kind} in a {place}"])
+        if (unread := self.run.records.unread) is not None:
+            for _ in range(READS_AFTER_ERROR):
+                unread.put((member.name, machine))
+        self.has_raised.set()
+        cause_error(fault.halts or self.kind)
+
+    def intervene(self) -> None:
+        """Restart the members that need a state which no voter has, as their status advises.
+
+        The only member that has applied a command may be a learner, or may have been lost since.
+        """
+        run = self.run
+        live = [each for each in run.members.values() if run.group.is_live(each.name)]
+        statuses = {each.name: run.group.replicas[each.name].status() for each in live}
+        needy = [it for it in live if "needs the state" in str(statuses[it.name].problems)]
+        intact = [it for it in live if it.is_voter and not (it.is_leaving or it.was_rebuilt)]
+        if not needy or any(not statuses[each.name].paused_index for each in intact):
+            self._working_s = time.monotonic()
+        elif time.monotonic() > self._working_s + STUCK_S:
+            self.end()
+            for member in needy:
+                run.group.stop(member.name)
+                run.start(member)
+            self._working_s = time.monotonic()
+
+    def before_join(self) -> None:
+        with self._lock:
+            self.faults = [(name, each) for name, each in self.faults if not each.halts]
+
+    def end(self) -> None:
+        with self._lock:
+            self.faults.clear()
+
+    def conclude(self) -> None:
+        run = self.run
+        run.until(4, "failed migration is not repeated", self._repeat_migrations)
+        self._final = set()
+        for machine in machines_of(run):
+            run.until(4, "group does not recover", lambda name=machine: self._read_marks(name))
+        self._failed |= run.records.skipped
+        for index in run.records.skipped & run.records.log.keys():
+            machine, last = run.records.log[index][0], (index, 1)
+            was_applied = last in self._passed or index <= self._earlier_index
+            if was_applied and machine in machines_of(run) and last not in self._final:
+                self._forget_answers(machine)
+
+    def _repeat_migrations(self) -> str:
+        for replica in list(self.run.group.replicas.values()):
+            if failed := [each for each in replica.status().problems if "the migration of" in each]:
+                self.run.start_absent()
+                self.run.settle()
+                replica.activate_versions()
+                return failed[0]
+        return ""
+
+    def _read_marks(self, machine: str) -> None:
+        marks = calls.target_of(self.run, machine, self.run.member(0)).own_proxy().read_marks()
+        self._final.update(map(tuple, marks))
+
+    def _forget_answers(self, machine: str) -> None:
+        """The operator has skipped a command that a member had applied, and may have shown."""
+        records = self.run.records
+        self.run.counts.update(["outcome applied and then skipped"])
+        self.run.close_streams()
+        for call in records.calls:
+            if call.machine == machine and call.answers:
+                call.answers, call.outcome, call.ended = [], CallOutcome.UNKNOWN, None
+
+
+class _Current:
+    """Holds the hosts of the latest history. An instance keeps them from the members' checks."""
+
+    __slots__ = ()
+    hosts: Hosts | None = None
+
+
+def use_host(step: int, place: str = "command") -> Mark:
+    """Stand for code that needs memory, a file or a package. ``step`` is 0 or 1."""
+    running = RUNNING.get()
+    if not isinstance(running, RunningCommand):
+        return 0, step
+    mark = running.entry.index, step
+    hosts = _Current.hosts
+    if hosts is not None and not hosts.run.has_ended:
+        hosts.use(running.machine, mark, place)
+    return mark
+
+
+def machines_of(run: Run) -> list[str]:
+    return [name for name, each in run.subjects.items() if "read_marks" in each.kinds]
+
+
+def _fault(choices: Choices) -> Arguments:
+    random = choices.random
+    places = [place for it in choices.subjects for place in getattr(it.machine, "PLACES", ())]
+    some = tuple(random.sample(range(5), random.choice([1, 1, 2, 3])))
+    return {"members": random.choice([some, some, "all"]), "place": random.choice(places or [""])}
+
+
+@operation(
+    7,
+    _fault,
+    error=["memory", "memory", "file", "file", *HALTING],
+    step=[0, 1, 1, 1, None],
+    times=[1, 1, 1, 2],
+)
+def break_hosts(
+    run: Run,
+    members: tuple[int, ...] | str = (0,),
+    place: str = "",
+    error: str = "memory",
+    step: int | None = 1,
+    times: int = 1,
+) -> None:
+    """Let some members fail when they next reach a step; with None, at different steps."""
+    if not machines_of(run):
+        raise Skip
+    if "hosts" not in run.extensions:
+        hosts = Hosts(run, "file" if error == "file" else "memory")
+        run.extensions["hosts"] = _Current.hosts = hosts
+    if run.records.unread is None:
+        keep_reading(run)
+    names = list(run.members) if members == "all" else {run.member(it).name for it in members}
+    for name, turn in zip(sorted(names), itertools.cycle([0, 1])):
+        halts = error if error in HALTING else ""
+        fault = Fault(halts, place, turn if step is None else step, times)
+        run.extensions["hosts"].faults.append((name, fault))
+
+
+@operation(
+    8,
+    lambda choices: choices.call("command"),
+    member=lambda choices: choices.random.choice(["all", "all", "leader", choices.member()]),
+    moment=["error", "pause", "answer", "answer"],
+    how=["crash", "lose_power"],
+)
+def crash_at_vote(
+    run: Run,
+    machine: str,
+    method: str,
+    arguments: Arguments,
+    member: int | str = "all",
+    moment: str = "answer",
+    how: str = "crash",
+) -> None:
+    """Call a command while hosts are broken, and crash at its error, in its vote or just after."""
+    hosts = run.extensions.get("hosts")
+    if not (isinstance(hosts, Hosts) and machine in machines_of(run) and run.group.majority()):
+        raise Skip
+    if not any(each.times and each.place != "migration" for _, each in hosts.faults):
+        raise Skip
+    hosts.has_raised.clear()
+    call = run.begin("command", calls.command(run, machine, method, arguments))
+    ends_s = time.monotonic() + TIMEOUT_S
+    while call.is_alive() and time.monotonic() < ends_s:
+        if hosts.has_raised.is_set() and (
+            moment == "error" or (moment == "pause" and _pauses(run))
+        ):
+            break
+        call.join(0.002)
+    try:
+        if hosts.has_raised.is_set():
+            getattr(faults, how)(run, member)
+    except Skip:  # the member does not run. The step remains, because it has called a command
+        return
+
+
+def _pauses(run: Run) -> bool:
+    return any(replica.status().paused_index for replica in run.group.replicas.values())
