@@ -28,7 +28,7 @@ def keep_reading(run: Run) -> None:
     """Read the members in turn until the group ends, and at once those in ``Records.unread``."""
     if run.records.unread is not None:
         raise Skip
-    run.records.unread = unread = queue.SimpleQueue()
+    run.records.unread = unread = queue.SimpleQueue[tuple[str, str]]()
     run.readers.append(run.begin("reader", partial(_read, run, run.records, unread), ends=False))
 
 

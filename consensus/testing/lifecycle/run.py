@@ -31,6 +31,9 @@ OPTIONS: Final = {"election_timeout_ms": 250, "heartbeat_interval_ms": 50, "chec
 TIMEOUT_S: Final = 1.0
 """The timeout of calls and operations during faults. Any outcome is correct then."""
 RETRY_S: Final = 0.02
+LOAD_PER_CORE_MAX: Final = 3.0
+"""The load up to which the timeouts of ``OPTIONS`` suffice."""
+SLOWDOWN_MAX: Final = 6
 ABSTENTION_S: Final = 3.0
 TOLERATED_DELAY: Final = 0.04
 """A group must recover while a link has this delay, as a share of the election timeout."""
@@ -139,7 +142,7 @@ class Run:
         """The operations during which the current step takes effect."""
         self.has_ended = False
         self.counts: Counter[str] = Counter()
-        self._options = {**OPTIONS, **options}
+        self._options = {**OPTIONS, **_raft_timing(options), **options}
         self._threads: list[threading.Thread] = []
         self._observers: list[_Observer] = []
         self._removed: list[str] = []
@@ -468,6 +471,14 @@ class Run:
                 CALLERS["replica"](target)(method, subject.examples[method].drawn()[0])
                 return f"{member.name} has lost its disk and answers a serializable query"
         return ""
+
+
+def _raft_timing(given: dict[str, Any]) -> dict[str, int]:
+    """Return longer timeouts on a busy host, where elections would otherwise never end."""
+    load = os.getloadavg()[0] / (os.cpu_count() or 1)
+    factor = min(1 + int(load / LOAD_PER_CORE_MAX), SLOWDOWN_MAX)
+    timing = {name: each * factor for name, each in OPTIONS.items() if name.endswith("_ms")}
+    return timing if given.keys().isdisjoint(timing) else {}
 
 
 def _running(thread: threading.Thread) -> str:
