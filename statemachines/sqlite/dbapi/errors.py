@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import sqlite3
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
 
 from consensus.errors import (
     CommandFailed,
@@ -15,6 +15,13 @@ from consensus.errors import (
     OutcomeUnknown,
     Refused,
 )
+
+_DRIVER_TERMS: Final = {
+    "not allowed in a command": "not allowed in a transaction that has the lease",
+    "not allowed in a query": "not allowed in a statement that only reads",
+    "use it in a query": "read it outside a transaction",
+}
+"""Members word their refusals for the commands and queries of a machine."""
 
 
 class SerializationFailure(sqlite3.OperationalError):
@@ -46,6 +53,9 @@ class CommitUnknown(sqlite3.OperationalError):
 def statement_error(name: str, message: str, codes: Mapping[str, Any]) -> sqlite3.Error:
     """Return the exception of ``sqlite3`` that a member has described."""
     kind = getattr(sqlite3, name, None)
+    if kind is sqlite3.NotSupportedError:
+        for of_machine, of_driver in _DRIVER_TERMS.items():
+            message = message.replace(of_machine, of_driver)
     if isinstance(kind, type) and issubclass(kind, sqlite3.Error):
         error = kind(message)
     else:

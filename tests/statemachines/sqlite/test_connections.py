@@ -78,6 +78,11 @@ def test_autocommit_decides_when_a_transaction_begins(replica, connect, transact
         connection.autocommit = "sometimes"
 
 
+def test_a_refusal_speaks_of_transactions(connect):
+    with pytest.raises(dbapi.NotSupportedError, match="in a transaction that has the lease"):
+        connect().execute("INSERT INTO t SELECT * FROM pragma_page_count")
+
+
 def test_text_factory_applies_to_text_only(connect):
     connection = connect()
     connection.text_factory = lambda data: [data]
