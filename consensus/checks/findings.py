@@ -31,7 +31,7 @@ class Change(NamedTuple):
 def or_drop(*names: str) -> str:
     """Return the end of a remedy, which tells how to give up the data."""
     listed = ", ".join(f'"{name}"' for name in names)
-    return f"or give up the data with __dropped__ = [{listed}] in the machine's class"
+    return f"or give up the data with __dropped__ = [{listed}] in each machine that has them"
 
 
 class Findings:

@@ -162,15 +162,30 @@ def replaced_fields(
 
 
 def replacement(
-    name: str, removed: list[str], added: list[str], *, is_machine: bool = False
+    name: str,
+    removed: list[str],
+    added: list[str],
+    kind: type | None = None,
+    *,
+    is_machine: bool = False,
 ) -> Change:
-    """Return the change of a class whose lost fields may have been renamed."""
+    """Return the change of a class whose lost fields may have been renamed.
+
+    The fields have their stored names; ``kind``, the present class, tells their present names.
+    """
+    declared = getattr(kind, "__renamed_fields__", {})
+    present = [declared.get(field, field) for field in added]
+    if len(removed) == len(added) == 1:
+        later_names = [former for former, field in declared.items() if field == present[0]]
+        renames = dict.fromkeys([*removed, *later_names], present[0])
+    else:  # a guess could give a field the values of another one
+        renames = dict.fromkeys(removed, "new_name")
     names = removed if is_machine else [f"{name}.{field}" for field in removed]
     return Change(
-        f"{name} had {', '.join(removed)}, and now has {', '.join(added)}, which would not get "
+        f"{name} had {', '.join(removed)}, and now has {', '.join(present)}, which would not get "
         "the stored values",
-        f'Declare a rename with __renamed_fields__ = {{"{removed[0]}": "{added[0]}"}} in {name}, '
-        f"{or_drop(*names)}",
+        f"Declare a rename with __renamed_fields__ = {json.dumps(renames, ensure_ascii=False)} "
+        f"in {name}, {or_drop(*names)}",
     )
 
 

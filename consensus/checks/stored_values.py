@@ -64,6 +64,7 @@ class Inspector(ValueCodec):
         self._dropped = present.get("dropped", [])
         self._changed = {k for k, shape in self._former.items() if shape != self._present.get(k)}
         self._found = found
+        self._kinds = classes.by_name()
         self._removed_field = ""
         """The last field that a value had and its class has lost. It may have told keys apart."""
         self.failures = 0
@@ -94,6 +95,9 @@ class Inspector(ValueCodec):
         elif family in _CLASS_FAMILIES and name in self._changed and name in self._present:
             if isinstance(value, enum.Enum):
                 self._check_member(name, value, stored)
+            elif value is None:  # the codec reads every lost value so, if one member is dropped
+                if change := self._lost_member(name, stored):
+                    self._found(change, Severity.HARMFUL)
             elif type(stored) is dict:
                 self._check_record(name, stored)
         return value
@@ -106,18 +110,27 @@ class Inspector(ValueCodec):
                 f"Keep it, declare a rename with `{name} = NewName` in the machine's module, "
                 f"{or_drop(name)}",
             )
-        former_members = self._former.get(name, _NO_SHAPE).get("members", {})
-        if present and "members" in present:
-            for member, value in former_members.items():
-                if value == member_value(content, self):
-                    return Change(
-                        f"{name} has no member with the value {value!r}, which {member} had",
-                        f"Keep that value, map it in {name}._missing_, "
-                        f"{or_drop(f'{name}.{member}')}",
-                    )
+        if present and (change := self._lost_member(name, content)):
+            return change
         if present and type(content) is dict and (change := self._replacement(name, content)):
             return Change(change.text, f"{change.remedy}. A field that is new needs a default")
         return Change(str(error), "Let the class accept its stored values")
+
+    def _lost_member(self, name: str, content: Any) -> Change | None:
+        """Return the change for a value that an enumeration has lost, unless it is dropped."""
+        present = self._present[name]
+        if "members" not in present:
+            return None
+        value = member_value(content, self)
+        former = self._former.get(name, _NO_SHAPE).get("members", {})
+        members = [member for member, each in former.items() if each == value]
+        owners = name, present.get("alias_of", name)
+        if not members or any(f"{k}.{each}" in self._dropped for k in owners for each in members):
+            return None
+        return Change(
+            f"{name} has no member with the value {value!r}, which {members[0]} had",
+            f"Keep that value, map it in {name}._missing_, {or_drop(f'{name}.{members[0]}')}",
+        )
 
     def _replacement(self, name: str, content: dict[str, Any]) -> Change | None:
         """Return the change if a record has a field that is gone, and lacks a new one."""
@@ -126,7 +139,9 @@ class Inspector(ValueCodec):
         removed, added = replaced_fields(name, former, self._present[name], dropped)
         removed = [field for field in removed if field in content]
         added = [field for field in added if field not in stored]
-        return replacement(name, removed, added) if removed and added else None
+        if not removed or not added:
+            return None
+        return replacement(name, removed, added, self._kinds.get(name))
 
     def _check_record(self, name: str, content: dict[str, Any]) -> None:
         former, present = self._former[name], self._present[name]

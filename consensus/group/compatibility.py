@@ -27,7 +27,7 @@ from consensus.checks.programs import (
     changed_classes,
     describe_program,
 )
-from consensus.checks.shapes import replacement
+from consensus.checks.shapes import replacement, stored_names_of
 from consensus.checks.stored_keys import ChangedKeys
 from consensus.checks.stored_values import Inspector, changed_type
 from consensus.errors import IncompatibleProgram, InvalidCommand, StorageError
@@ -194,14 +194,17 @@ class CompatibilityCheck:
         if not former or adapter.own.dump_state or adapter.own.load_state:
             return
         before = former.get("attributes") or list(former.get("initial", ()))
-        unused = renamed_attributes(adapter.machine, state)[0]
+        kind, unused = type(adapter.machine), renamed_attributes(adapter.machine, state)[0]
+        # A declared rename may lead to a name that the class has given up since.
+        stored_names = stored_names_of(kind)
+        unused = [stored_names.get(each, each) for each in unused if each not in present["dropped"]]
         removed = [each for each in unused if each in before and each not in present["dropped"]]
         known = {*before, *former.get("dropped", ()), *(state or ())}
         added = [each for each in present["attributes"] if each not in known]
         if removed and added:
             # A new version may delete the attributes that an earlier migration has converted.
             is_same_version = former.get("version") == present["version"]
-            change = replacement(type(adapter.machine).__name__, removed, added, is_machine=True)
+            change = replacement(kind.__name__, removed, added, kind, is_machine=True)
             place.add(change, Severity.HARMFUL if is_same_version else Severity.WARNING)
 
     def _check_log(self) -> None:
