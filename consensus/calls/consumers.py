@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Iterator
 from typing import Any, Final
 
 from consensus.calls.event_kinds import EventJudge
-from consensus.errors import EventsCompacted, FeatureUnavailable
+from consensus.errors import EventsCompacted, FeatureUnavailable, InvalidCommand
 from consensus.group import headers
 from consensus.group.consumers import (
     COMMANDS_OF_0_4,
@@ -26,6 +27,20 @@ EVENTS_PER_POLL: Final = 256
 POLL_CHARACTERS: Final = 1024 * 1024
 """An answer takes no further event once its events have this size."""
 NEEDS_UPGRADE: Final = "named consumers need release 0.3.0 on all members"
+NEEDS_0_4: Final = (
+    "a consumer can be moved, or begin at the present, once all members run Raftyard 0.4"
+)
+
+
+@contextlib.contextmanager
+def explaining_release(method: str) -> Iterator[None]:
+    """Tell a client why a member of release 0.3.0 has refused a command of a consumer."""
+    try:
+        yield
+    except InvalidCommand as error:
+        if method in COMMANDS_OF_0_4 and "is no command of a consumer" in str(error):
+            raise FeatureUnavailable(NEEDS_0_4) from None
+        raise
 
 
 def prepare_command(node: Node, command: bytes) -> bytes:
@@ -42,9 +57,7 @@ def prepare_command(node: Node, command: bytes) -> bytes:
         raise FeatureUnavailable(NEEDS_UPGRADE)
     is_active = node.group.machine.time.release >= RELEASE_0_4
     if call.method in COMMANDS_OF_0_4 and not (is_active or node.group.activation.header()):
-        raise FeatureUnavailable(
-            "a consumer can be moved, or begin at the present, once all members run Raftyard 0.4"
-        )
+        raise FeatureUnavailable(NEEDS_0_4)
     call.arguments["machine"] = node.group.logged_name(machine)
     return header + encode_command(call.method, **call.arguments)
 

@@ -64,6 +64,13 @@ def stored_names_of(kind: type) -> dict[str, str]:
     return {present: former for former, present in reversed(renamed.items())}
 
 
+def oldest_name(kind: type | None, field: str) -> str:
+    """Return the name under which a class stores a field, from any of its declared names."""
+    renamed: Mapping[str, str] = getattr(kind, "__renamed_fields__", {})
+    present = renamed.get(field, field)
+    return next((former for former, each in renamed.items() if each == present), field)
+
+
 def member_value(value: Any, codec: ValueCodec) -> int | str:
     """Return the value of an enumeration's member, or its text if it has another type."""
     if type(value) is int or type(value) is str:

@@ -13,6 +13,7 @@ from consensus.checks.shapes import (
     fields_in,
     member_value,
     moved_members,
+    oldest_name,
     replaced_fields,
     replacement,
 )
@@ -137,11 +138,14 @@ class Inspector(ValueCodec):
         former, stored = self._former.get(name, _NO_SHAPE), {*content, *content.get(UNSET, ())}
         dropped = [*self._dropped, *self._formerly_dropped]
         removed, added = replaced_fields(name, former, self._present[name], dropped)
-        removed = [field for field in removed if field in content]
-        added = [field for field in added if field not in stored]
+        # A value that was stored before the declaration of a rename has a later name of its field.
+        kind = self._kinds.get(name)
+        oldest = {field: oldest_name(kind, field) for field in stored}
+        removed = [field for field in removed if field in content and oldest[field] not in added]
+        added = [field for field in added if field not in stored and field not in oldest.values()]
         if not removed or not added:
             return None
-        return replacement(name, removed, added, self._kinds.get(name))
+        return replacement(name, removed, added, kind)
 
     def _check_record(self, name: str, content: dict[str, Any]) -> None:
         former, present = self._former[name], self._present[name]

@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from consensus.calls.consumers import explaining_release
 from consensus.calls.dispatcher import Target
 from consensus.calls.options import CallOptions
 from consensus.calls.polls import Poll
@@ -86,7 +87,8 @@ def _describe(client: SyncClient, machine: str) -> dict[str, Any]:
 def _propose(client: SyncClient, method: str, machine: str, name: str, **arguments: Any) -> Any:
     command = encode_command(method, _describe(client, machine)["machine"], name, **arguments)
     try:
-        raise_error(result := client.propose(command, timeout_s()).result)
+        with explaining_release(method):
+            raise_error(result := client.propose(command, timeout_s()).result)
     except Refused as error:
         fail(f"refused: {error}")
     return result

@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Iterator
 from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar, overload
 
-from consensus.calls.consumers import NEEDS_UPGRADE
+from consensus.calls.consumers import NEEDS_UPGRADE, explaining_release
 from consensus.calls.dispatcher import PendingCommand, Target
 from consensus.calls.event_kinds import kind_names
 from consensus.calls.polls import Poll
@@ -406,8 +406,9 @@ async def _propose(proxy: object, method: str, machine: str, name: str, **argume
     channel, options = channel_of(proxy, "subscribe")
     dispatcher, data = channel.dispatcher(), encode_command(method, machine, name, **arguments)
     command = PendingCommand(dispatcher, (Target(), options.timeout_s, None), data, False)
-    await dispatcher.portal.wait_async(command)
-    raise_error(result := command.outcome().result)
+    with explaining_release(method):
+        await dispatcher.portal.wait_async(command)
+        raise_error(result := command.outcome().result)
     return result
 
 

@@ -261,6 +261,21 @@ REFACTORINGS = (
     Refactoring("remove a machine", PLACES, {"(Shop,)": "(Other,)"}),
     _safe("add a second machine", PLACES, {"(Shop,)": "(Shop, Other)"}),
     _safe("add a machine before the first", PLACES, {"(Shop,)": "(Other, Shop)"}),
+    Refactoring(
+        "rename a class and its field, only the class declared",
+        VALUE_PLACES,
+        {**_RENAME_FIELD, **_RENAME_CLASS, "def make(": "Item = Article\n\n\ndef make("},
+    ),
+    Refactoring(
+        "drop one member and give another a new value",
+        VALUE_PLACES,
+        {
+            "RED = 1": "BLUE = 5",
+            "Color.RED": "Color.BLUE",
+            "GREEN = 2": "GREEN = 7",
+            "# shop": '__dropped__ = ["Color.RED"]',
+        },
+    ),
 )
 
 _numbers = itertools.count()

@@ -1,11 +1,13 @@
 """The remedy of a refusal works as it is written, also after earlier refactorings."""
 
 import ast
+import itertools
 import re
 
 import pytest
 
 from consensus.errors import IncompatibleProgram
+from statemachines import subscribe
 from tests.consensus.hosting.test_compatibility import (  # noqa: F401
     assert_refused,
     declare,
@@ -68,3 +70,28 @@ def test_a_dropped_member_gives_up_no_other_member(member, release, green):
     assert_refused(member, one, "which GREEN had (stored: 1 in the state of Shop)")
     both = release(*changes, declare('__dropped__ = ["Color.RED", "Color.GREEN"]'))
     assert member(both).read()[2] == [None, None]
+
+
+@pytest.mark.parametrize("decorator", ["@dataclass", "@dataclass(slots=True)"])
+def test_a_rename_is_declared_after_values_were_stored_with_the_new_name(
+    member, release, decorator
+):
+    undeclared = release(("@dataclass", decorator), ("mail: str", "email: str"))
+    member(undeclared).put(1, undeclared.Person("ann@"))
+    declaration = '__renamed_fields__ = {"mail": "email"}\n    email: str'
+    declared = release(("@dataclass", decorator), ("mail: str", declaration))
+    assert member(declared).read()[2] == [declared.Person("ann@")]
+    assert not member.replica.status().problems
+
+
+def test_a_consumer_passes_over_the_events_of_a_dropped_class(member, release):
+    first = release()
+    shop = member(first)
+    list(subscribe(shop, name="mailer", idle_s=0.01))
+    for event in 1, first.Person("ann@"), None, [first.Person("bob@")]:
+        shop.emit(event)
+    removed = ("class Person", "class Customer")
+    assert_refused(member, release(removed), '__dropped__ = ["Person"]')
+    shop = member(release(removed, declare('__dropped__ = ["Person"]')))
+    events = itertools.islice(subscribe(shop, name="mailer"), 3)
+    assert [each.value for each in events] == [1, None, [None]]
