@@ -334,6 +334,7 @@ def test_a_mixed_group_reports_a_timer_that_one_program_cannot_run(release, tmp_
         group.proxy(first.Shop, member=b).order("ann")
         text = f"member {a} requires the argument 'language'"
         wait_until_sync(lambda: text in "".join(group.replicas[b].status().problems))
+        group.stop()  # so that no member reports a further problem
         group.problems()  # the changed code is reported too
 
 
