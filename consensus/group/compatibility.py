@@ -27,7 +27,7 @@ from consensus.checks.programs import (
     changed_classes,
     describe_program,
 )
-from consensus.checks.shapes import replacement
+from consensus.checks.shapes import replacement, stored_names_of
 from consensus.checks.stored_keys import ChangedKeys
 from consensus.checks.stored_values import Inspector, changed_type
 from consensus.errors import IncompatibleProgram, InvalidCommand, StorageError
@@ -43,7 +43,7 @@ from consensus.machines.codec import read_steps
 from consensus.machines.codec.levels import TAG
 from consensus.machines.frames import read_sections
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.router import PROGRAM, Router, missing_machine
+from consensus.machines.router import PROGRAM, Router, SectionReader, missing_machine
 from consensus.machines.state import renamed_attributes
 from consensus.machines.stored_rows import classes_to_decode, has_json_state, replace_groups
 from consensus.machines.versions import PREFIX, missing_version
@@ -158,7 +158,7 @@ class CompatibilityCheck:
         return _Place(self._adapters[name], former, self._program[name], add, if_undecodable)
 
     def _check_snapshot(self, chunks: Iterable[bytes]) -> None:
-        readers = {
+        readers: dict[str, SectionReader] = {
             CALLS: self._records.load_steps,
             EVENTS: self._events.load_steps,
             TIME: self._schedule.load_steps,
@@ -194,14 +194,17 @@ class CompatibilityCheck:
         if not former or adapter.own.dump_state or adapter.own.load_state:
             return
         before = former.get("attributes") or list(former.get("initial", ()))
-        unused = renamed_attributes(adapter.machine, state)[0]
+        kind, unused = type(adapter.machine), renamed_attributes(adapter.machine, state)[0]
+        # A declared rename may lead to a name that the class has given up since.
+        stored_names = stored_names_of(kind)
+        unused = [stored_names.get(each, each) for each in unused if each not in present["dropped"]]
         removed = [each for each in unused if each in before and each not in present["dropped"]]
         known = {*before, *former.get("dropped", ()), *(state or ())}
         added = [each for each in present["attributes"] if each not in known]
         if removed and added:
             # A new version may delete the attributes that an earlier migration has converted.
             is_same_version = former.get("version") == present["version"]
-            change = replacement(type(adapter.machine).__name__, removed, added, is_machine=True)
+            change = replacement(kind.__name__, removed, added, kind, is_machine=True)
             place.add(change, Severity.HARMFUL if is_same_version else Severity.WARNING)
 
     def _check_log(self) -> None:

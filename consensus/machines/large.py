@@ -1,7 +1,8 @@
 """Large calls and results are decoded, checked and copied outside the event loop.
 
-The work takes seconds, during which the member must send heartbeats. Later commands wait while a
-command's result is copied, because the result may be a part of the state.
+The work takes seconds, during which the member must send heartbeats. Only the commands
+themselves run on the event loop. Later commands wait while a result is copied, because the result
+may be a part of the state. For queries, see ``memory_queries``.
 """
 
 from __future__ import annotations

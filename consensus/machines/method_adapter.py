@@ -392,7 +392,7 @@ class MethodAdapter(Adapter):
         return self.answer_call(request)
 
     def answer_call(self, request: bytes, runner: RunQuery | None = None) -> Any:
-        """Answer a query; ``runner`` calls its method."""
+        """Return the answer to a query. ``runner`` calls its method, if it is given."""
         began_s = perf_counter()
         try:
             method, call, arguments = self.resolve_query(request)

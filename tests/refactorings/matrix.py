@@ -128,7 +128,7 @@ class Trial:
         release, shop, found = self.releases["a"], self.shop("a"), []
         assert len(subscriptions(shop)) == 1, "the consumer is lost"
         kind = int if self.place == "consumer" else type(release.make(0))
-        with contextlib.closing(subscribe(shop, kind, name=CONSUMER, idle_s=3)) as events:
+        with contextlib.closing(subscribe(shop, kind, name=CONSUMER, idle_s=TIMEOUT_S)) as events:
             for event in events:
                 value = event.value
                 found.append(meaning(value) if kind is int else release.view(value))
@@ -140,7 +140,8 @@ class Trial:
 def run(cell):
     """Return the refusal of a member, or ""; raise if the cell fails."""
     refactoring, place, deployment = cell
-    former, later = load(source_of(place)), load(source_of(place, refactoring))
+    preparation = refactoring.preparation if deployment == "rolling" else ""
+    former, later = load(source_of(place) + preparation), load(source_of(place, refactoring))
     size = 3 if deployment == "rolling" else 1
     with ReplicaGroup(*former.MACHINES, size=size, checking=False, timeout_s=TIMEOUT_S) as group:
         trial = Trial(group, place, former)

@@ -127,12 +127,14 @@ class Refactoring(NamedTuple):
     """A change of ``SOURCE``: each text in ``edits`` is replaced wherever it occurs.
 
     In the places ``allowed``, the manual allows the change, so no member may refuse it.
+    ``preparation`` is what the manual asks of the former release for a rolling upgrade.
     """
 
     name: str
     places: tuple
     edits: dict
     allowed: tuple = ()
+    preparation: str = ""
 
 
 def _safe(name, places, edits, allowed=None):
@@ -175,7 +177,7 @@ REFACTORINGS = (
     ),
     _safe(
         "change the type of a field",
-        VALUE_PLACES,
+        (*RECORD_PLACES, "table key"),  # the key of a timer has no float
         {"count: int = 0": "count: float = 0.0", "count=number": "count=float(number)"},
         (),
     ),
@@ -184,7 +186,7 @@ REFACTORINGS = (
         "rename a class, declared",
         VALUE_PLACES,
         {**_RENAME_CLASS, "def make(": "Item = Article\n\n\ndef make("},
-    ),
+    )._replace(preparation="Article = Item"),
     _safe("add a class", VALUE_PLACES, {"def make(": "@dataclass\nclass New: ...\ndef make("}),
     _safe(
         "add a subclass",
@@ -261,6 +263,21 @@ REFACTORINGS = (
     Refactoring("remove a machine", PLACES, {"(Shop,)": "(Other,)"}),
     _safe("add a second machine", PLACES, {"(Shop,)": "(Shop, Other)"}),
     _safe("add a machine before the first", PLACES, {"(Shop,)": "(Other, Shop)"}),
+    Refactoring(
+        "rename a class and its field, only the class declared",
+        VALUE_PLACES,
+        {**_RENAME_FIELD, **_RENAME_CLASS, "def make(": "Item = Article\n\n\ndef make("},
+    ),
+    Refactoring(
+        "drop one member and give another a new value",
+        VALUE_PLACES,
+        {
+            "RED = 1": "BLUE = 5",
+            "Color.RED": "Color.BLUE",
+            "GREEN = 2": "GREEN = 7",
+            "# shop": '__dropped__ = ["Color.RED"]',
+        },
+    ),
 )
 
 _numbers = itertools.count()
