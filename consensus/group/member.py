@@ -241,8 +241,9 @@ class GroupMember:
             )
 
     def _new_machine(self) -> GroupMachine:
-        kind = DurableGroupMachine if self.adapter.is_durable else GroupMachine
-        kind = kind if self.deduplicates else PlainGroupMachine
+        kind: type[GroupMachine] = PlainGroupMachine
+        if self.deduplicates:
+            kind = DurableGroupMachine if self.adapter.is_durable else GroupMachine
         replaced = self.admission.update_setup
         return kind(self._router, self.monitor, self._resolver, self.activation, replaced)
 
