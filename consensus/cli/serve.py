@@ -104,7 +104,8 @@ DEFAULT_PEER_URL: Final = "http://localhost:2380"
 @click.option(
     "--max-command-bytes",
     type=click.IntRange(min=1),
-    help="Length of the longest command, at most 128 MiB. Raise --election-timeout with it.",
+    help="Length of the longest command; a client sends at most about 60 MiB. Raise "
+    "--election-timeout with it.  [default: 16 MiB]",
 )
 @click.option(
     "--max-log-bytes",
