@@ -89,6 +89,66 @@ def timers_run_once_and_in_time(run: Run, replay: ModelReplay) -> None:
         run.until(1, "timer does not run", overdue)
 
 
+class Metronome(MethodMachine):
+    """Has periodic timers with keys, which a second ``begin`` must leave as they are."""
+
+    def __init__(self) -> None:
+        self.periods: dict[int, int] = {}
+        self.earliest: dict[int, float] = {}
+        """The next run is not before this time. Omitted runs and restores only postpone it."""
+        self.latest: dict[int, float] = {}
+        self.mistakes: list[str] = []
+
+    @command
+    def begin(self, key: int, every: int) -> None:
+        context.schedule_unless_pending(self.beat, key, every=every, key=key)
+        if key not in self.periods:
+            self._expect(key, every)
+
+    @command
+    def change(self, key: int, every: int) -> None:
+        context.schedule(self.beat, key, every=every, key=key)
+        self._expect(key, every)
+
+    @command
+    def end(self, key: int) -> None:
+        context.cancel(key)
+        for times in self.periods, self.earliest, self.latest:
+            times.pop(key, None)
+
+    @command
+    def beat(self, key: int) -> None:
+        if key not in self.periods or context.time() < self.earliest[key]:
+            self.mistakes.append(f"timer {key} ran at {context.time()}; next: {self.earliest}")
+            return
+        self.earliest[key] += self.periods[key]
+        self.latest[key] = context.time() + self.periods[key]
+
+    @query
+    def read(self) -> dict[int, float]:
+        return dict(self.latest)
+
+    def _expect(self, key: int, every: int) -> None:
+        self.periods[key] = every
+        self.earliest[key] = self.latest[key] = context.time() + every
+
+
+@invariant
+def periodic_timers_keep_their_periods(run: Run, replay: ModelReplay) -> None:
+    if "Metronome" not in replay.models:
+        return
+    metronome, now_s = replay.models["Metronome"].machine, run.group.clock.now().timestamp()
+    if metronome.mistakes:
+        raise Violation(1, "timer runs early or again", metronome.mistakes[0])
+
+    def overdue() -> list[int]:
+        check_log(run, replay)
+        return [key for key, latest in metronome.latest.items() if latest <= now_s]
+
+    if not (run.records.skipped or run.records.first_index):
+        run.until(1, "timer does not run", overdue)
+
+
 class Seal:
     """An object that needs its host when it is stored."""
 
@@ -160,8 +220,11 @@ def subjects() -> list[Subject]:
         "order": {"key": st.integers(0, 2), "after": st.integers(0, 1)},
         "pay": None,
     }
+    key = {"key": st.integers(0, 1)}
+    period = {**key, "every": st.integers(1, 3)}
     return [
         Subject(Vault, arguments=arguments),
+        Subject(Metronome, arguments={"begin": period, "change": period, "end": key, "beat": None}),
         Subject(archive(2), earlier=archive(1)),
         Subject(Articles),
     ]

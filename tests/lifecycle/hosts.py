@@ -16,7 +16,9 @@ import time
 from dataclasses import dataclass
 from typing import Any
 
+from consensus.machines.current import active_release
 from consensus.machines.running import RUNNING, RunningCommand
+from consensus.runtime.releases import RELEASE_0_4
 from consensus.testing.lifecycle import calls, faults
 from consensus.testing.lifecycle.arguments import Arguments
 from consensus.testing.lifecycle.reading import keep_reading
@@ -28,6 +30,8 @@ Mark = tuple[int, int]
 """The index of a command, and the number of a step that it has passed."""
 
 HALTING = ("import", "disk")
+VOTED_SINCE_0_4 = ("SQL function", "migration")
+"""Until the activation, an error in these places can make the members differ."""
 STUCK_S = 3.0
 READS_AFTER_ERROR = 6
 
@@ -83,7 +87,7 @@ class Hosts(Extension):
         with self._lock:
             own = (each for name, each in self.faults if name == member.name and each.times)
             fault = next((it for it in own if it.step == mark[1] and it.place in ("", place)), None)
-            if fault is None:
+            if fault is None or (place in VOTED_SINCE_0_4 and active_release() < RELEASE_0_4):
                 self._passed.add(mark)
                 return
             fault.times -= 1

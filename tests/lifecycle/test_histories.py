@@ -10,6 +10,7 @@ import pytest
 
 from consensus.testing.lifecycle import History, Lifecycle, Setup, Step
 from consensus.testing.lifecycle.registry import OPERATIONS
+from tests.lifecycle import refactorings
 from tests.lifecycle.machines import subjects
 
 pytestmark = pytest.mark.slow
@@ -95,6 +96,12 @@ def test_a_random_history(name: str) -> None:
 )
 def test_a_shrunk_history(history: History) -> None:
     check(history)
+
+
+def test_a_history_with_a_release_from_the_matrix() -> None:
+    steps: list[str] = []
+    refactorings.explore(9, steps)
+    assert "upgrade all" in steps[refactorings.STEPS :]
 
 
 def test_the_runner_reports_every_operation() -> None:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import itertools
+
 import pytest
 
-from consensus import Replica, SnapshotFailed
+from consensus import Replica, SnapshotFailed, context
+from consensus.group.activation import Activation
 from consensus.machines import method_adapter
 from consensus.machines.exceptions import Origin
 from consensus.testing.lifecycle import History, Lifecycle, Result, Setup, Step
@@ -38,6 +41,30 @@ def test_an_error_without_a_vote_is_found(monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.setattr(method_adapter, "origin_of", lambda *arguments: Origin.COMMAND)
     violation = run("Vault", Step("break_hosts", members=(1,)), TRANSFER).violation
     assert violation and violation.kind in ("wrong answer", "wrong state")
+
+
+def begin(every: int) -> Step:
+    arguments = {"key": 0, "every": every}
+    return Step("command", machine="Metronome", method="begin", arguments=arguments, timeout_s=30)
+
+
+def test_a_replaced_periodic_timer_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    steps = begin(3), begin(1), Step("advance_clock"), Step("crash"), Step("advance_clock")
+    assert run("Metronome", *steps).violation is None
+    monkeypatch.setattr(context, "schedule_unless_pending", context.schedule)
+    violation = run("Metronome", *steps).violation
+    assert violation and violation.kind == "timer runs early or again"
+
+
+def test_the_model_follows_a_late_activation(monkeypatch: pytest.MonkeyPatch) -> None:
+    def after_the_first_command(activation: Activation) -> bytes:
+        return header(activation) if next(proposals) else b""
+
+    header, proposals = Activation.header, itertools.count()
+    monkeypatch.setattr(Activation, "header", after_the_first_command)
+    result = run("Metronome", begin(1), begin(2))
+    assert result.violation is None, f"{result.violation}\n{result.history}"
+    assert result.counts["success Metronome.begin"] == 1
 
 
 def test_a_group_works_with_a_slow_link_and_a_slow_query() -> None:

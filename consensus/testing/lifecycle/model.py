@@ -20,6 +20,7 @@ from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.results import ErrorResult, decode_result
 from consensus.machines.running import running_command
 from consensus.machines.timers import CHANGE
+from consensus.runtime.releases import Release
 from consensus.statemachine import NodeContext, StateMachine, read_chunks, run_steps
 from consensus.testing.lifecycle.records import Answer, RecordedCall
 from consensus.testing.lifecycle.subject import Subject, create, derive
@@ -67,10 +68,11 @@ class Model:
             self.machine = self._create(False)
             run_steps(adapter_of(self.machine).restore_steps(chunks, self._position))
 
-    def apply(self, entry: Entry) -> Answer:
-        """Apply the next entry, and return what its caller must receive."""
+    def apply(self, entry: Entry, release: Release) -> Answer:
+        """Apply the next entry as the active release does, and return what its caller must receive."""
         adapter = adapter_of(self.machine)
         if isinstance(adapter, MethodAdapter):
+            adapter.time.release = release
             adapter.versions.active = self._version
             if not self._position.index:
                 adapter.versions.begin(entry)

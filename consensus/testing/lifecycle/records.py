@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 import attrs
 
 from consensus.errors import CommandFailed, Refused
+from consensus.runtime.releases import Release
 from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.values import as_json, canonical, short
 from consensus.types import Entry
@@ -115,6 +116,8 @@ class Records:
     last_index: int = 0
     upgraded_after: int | None = None
     """The last index that only earlier releases have applied; None until the upgrade."""
+    releases: dict[int, Release] = attrs.Factory(dict)
+    """The release of Raftyard that was active at each entry of a ``MethodMachine``."""
     paused_s: dict[int, float] = attrs.Factory(dict)
     """When the test first saw a member that was paused at an index."""
     skipped: set[int] = attrs.Factory(set)
@@ -144,8 +147,15 @@ class Records:
                     details = f"{short(tuple(first[1]))} and {short(tuple(entry))}"
                     self.violations.append(Violation(1, "two entries at one index", details))
 
+    def add_release(self, release: Release, entries: Sequence[Entry]) -> None:
+        for entry in entries:
+            if (first := self.releases.setdefault(entry.index, release)) != release:
+                details = f"members have applied index {entry.index} as {first} and as {release}"
+                self.violations.append(Violation(1, "two releases at one index", details))
+
     def restored(self, index: int) -> Records:
         """Return the records of a new group that begins with the state at ``index``."""
         log = {at: each for at, each in self.log.items() if at <= index}
         upgraded = None if self.upgraded_after is None else min(self.upgraded_after, index)
-        return Records(log, index, index, upgraded)
+        releases = {at: each for at, each in self.releases.items() if at <= index}
+        return Records(log, index, index, upgraded, releases)

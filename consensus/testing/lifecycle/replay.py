@@ -9,6 +9,7 @@ from datetime import datetime
 from typing import NamedTuple, TypeVar
 
 from consensus.errors import Refused
+from consensus.runtime.releases import NEWEST_RELEASE
 from consensus.testing.lifecycle.history import Violation
 from consensus.testing.lifecycle.model import Model
 from consensus.testing.lifecycle.records import Answer, CallOutcome, RecordedCall, Records
@@ -67,7 +68,8 @@ class ModelReplay:
                 self._answer_queries(model, first, last)
             if entry is None:
                 return
-            first, answer = entry.index, model.apply(entry)
+            first = entry.index
+            answer = model.apply(entry, self.records.releases.get(first, NEWEST_RELEASE))
             if first in self.records.skipped and answer.is_error:
                 answer = answer._replace(alternative=Answer.of_error(Refused()).exact)
             method, arguments = model.call_in(entry)

@@ -18,6 +18,8 @@ import attrs
 
 from consensus.errors import ConsensusError, MemberWasRemoved, Removed
 from consensus.hosting.replica import Replica
+from consensus.machines.adapter import adapter_of
+from consensus.machines.method_adapter import MethodAdapter
 from consensus.statemachine import StateMachine
 from consensus.testing import disks
 from consensus.testing.group import Machines, ReplicaGroup
@@ -96,6 +98,8 @@ class _Observer:
 
     def applying(self, entries: Sequence[Entry]) -> None:
         self.has_applied = True
+        if isinstance(adapter := adapter_of(self.machine), MethodAdapter):
+            self.records.add_release(adapter.time.release, entries)
         self.records.add_entries(self.name, entries)
 
     def discarding(self) -> None:
