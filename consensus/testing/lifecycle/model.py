@@ -69,7 +69,7 @@ class Model:
             run_steps(adapter_of(self.machine).restore_steps(chunks, self._position))
 
     def apply(self, entry: Entry, release: Release) -> Answer:
-        """Apply the next entry as the active release does, and return what its caller must receive."""
+        """Apply the next entry as ``release`` does, and return what its caller must receive."""
         adapter = adapter_of(self.machine)
         if isinstance(adapter, MethodAdapter):
             adapter.time.release = release
