@@ -79,7 +79,8 @@ async def log_moves(
         except (errors.Halted, errors.Stopped, errors.StorageError):
             raise
         except errors.ConsensusError as error:
-            report(f"the group has not stored the new addresses yet: {error}")
+            if pending:  # otherwise only the read has failed that confirms the addresses
+                report(f"the group has not stored the new addresses yet: {error}")
         await asyncio.sleep(RETRY_S)
 
 
