@@ -93,23 +93,24 @@ class Activation:
         self._engine = engine
         self._reports = reports
         self._time = GroupTime()
-        self._is_closed = False
+        self._is_open = False
         self._opened_s = 0.0
         self._founders_until_s: float | None = None
 
     def open(self, group_time: GroupTime) -> None:
         """Keep the active release in ``group_time``, whose state has applied no entry yet."""
         self._time, self._opened_s = group_time, time.monotonic()
+        self._is_open = True
         self._reports.own["release"] = __version__
 
     def close(self) -> None:
         """Propose no further header."""
-        self._is_closed = True
+        self._is_open = False
 
     @property
     def is_pending(self) -> bool:
         """Whether this member runs, and the group has not activated its release yet."""
-        return self._time.release < NEWEST_RELEASE and not self._is_closed
+        return self._is_open and self._time.release < NEWEST_RELEASE
 
     # -- proposing -----------------------------------------------------------------------------
 

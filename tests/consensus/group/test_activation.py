@@ -4,8 +4,10 @@ import pytest
 from structlog.testing import capture_logs
 
 from consensus import MethodMachine, Replay, StorageError, Table, command, context, query, read_log
+from consensus.errors import Halted
 from consensus.group import activation
 from consensus.testing import ReplicaGroup
+from consensus.testing.machines import RecordingMachine
 from tests.waiting import wait_until_sync
 
 OLD, NEW = (0, 3), (0, 4)
@@ -111,3 +113,18 @@ def test_a_member_of_the_release_before_is_refused_afterwards(replica_group, mon
 def test_a_later_release_is_refused_with_a_remedy():
     with pytest.raises(StorageError, match=r"activated Raftyard 9\.0.*data are intact"):
         activation.supported((9, 0))
+
+
+def test_a_plain_machine_receives_no_header_after_a_rebuild(replica_group):
+    group = replica_group(RecordingMachine)
+    group.callers["a"][0].propose(b"before")
+    group.settle()
+    with pytest.raises(Halted):
+        group.replicas["b"].rebuild()
+    group.problems()
+    group.stop("b")
+    machine = RecordingMachine()
+    group.start("b", machines=[lambda: machine])
+    group.callers["b"][0].propose(b"after")
+    assert machine.discarded
+    assert machine.commands == [b"before", b"after"]
