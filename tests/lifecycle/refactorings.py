@@ -42,7 +42,12 @@ def explore(seed: int, steps: list[str]) -> None:
     refactoring = random.choice(REFACTORINGS)
     place = random.choice(refactoring.places)
     steps.append(f"{refactoring.name} / {place}")
-    former, later = load(source_of(place)), load(source_of(place, refactoring))
+    former = load(source_of(place) + refactoring.preparation)
+    later = load(source_of(place, refactoring))
+    # To roll back a new machine is to remove it, which a member refuses without ``skip_calls``.
+    changes = ["upgrade", "upgrade"]
+    if len(later.MACHINES) <= len(former.MACHINES):
+        changes.append("roll back")
     options = {"checking": False, "timeout_s": TIMEOUT_S, "power_loss": disks.IS_SUPPORTED}
     with ReplicaGroup(*former.MACHINES, **options) as group:
         trial = Trial(group, place, former)
@@ -52,7 +57,7 @@ def explore(seed: int, steps: list[str]) -> None:
         for _ in range(STEPS):
             member = random.choice(group.names)
             faults = _faults(group, member)
-            step = random.choice(["store", "store", "upgrade", "upgrade", "roll back", *faults])
+            step = random.choice(["store", "store", *changes, *faults])
             steps.append(f"{step} {member}")
             if step == "store":
                 trial.store(member)
