@@ -43,6 +43,14 @@ def test_an_error_without_a_vote_is_found(monkeypatch: pytest.MonkeyPatch) -> No
     assert violation and violation.kind in ("wrong answer", "wrong state")
 
 
+def test_an_absent_member_is_started_for_a_vote_after_a_refused_rebuild() -> None:
+    steps = [TRANSFER, SETTLE, Step("add_absent"), SETTLE, Step("rebuild")]
+    steps += [Step("break_hosts", members="all"), TRANSFER]
+    result = Lifecycle(SUBJECTS["Vault"]).replay(History(Setup(size=1, founders=1), steps))
+    assert result.violation is None, f"{result.violation}\n{result.history}"
+    assert result.counts["error memory in a command"] == 1
+
+
 def begin(every: int) -> Step:
     arguments = {"key": 0, "every": every}
     return Step("command", machine="Metronome", method="begin", arguments=arguments, timeout_s=30)

@@ -260,8 +260,11 @@ class Run:
     def start_absent(self) -> None:
         """Start the absent members, if another member can tell them about the group."""
         for known in list(self.members.values()):
-            is_informed = known.is_voter and not (known.is_leaving or known.was_rebuilt)
-            if (is_informed or not self.is_changing) and self.group.is_live(known.name):
+            if not self.group.is_live(known.name):
+                continue
+            is_paused = self.group.replicas[known.name].status().paused_index
+            has_state = is_paused or (known.is_voter and not known.was_rebuilt)
+            if (has_state and not known.is_leaving) or not self.is_changing:
                 while self.absent:
                     self.join(known.name, self.absent.pop())
 
