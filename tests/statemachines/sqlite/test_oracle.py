@@ -100,7 +100,9 @@ class Program:
         self.pairs = [self.connect_at_random() for _ in range(count)]
 
     def connect(self, level, timeout=0):
-        theirs = sqlite3.connect(self.path, 0, isolation_level=level, check_same_thread=False)
+        theirs = sqlite3.connect(
+            self.path, timeout=0, isolation_level=level, check_same_thread=False
+        )
         theirs.execute("PRAGMA foreign_keys = ON")
         theirs.execute("PRAGMA synchronous = OFF")
         options = {"isolation_level": level, "timeout": timeout, "lease_s": 3600, **self.options}
