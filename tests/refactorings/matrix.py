@@ -143,7 +143,10 @@ def run(cell):
     preparation = refactoring.preparation if deployment == "rolling" else ""
     former, later = load(source_of(place) + preparation), load(source_of(place, refactoring))
     size = 3 if deployment == "rolling" else 1
-    with ReplicaGroup(*former.MACHINES, size=size, checking=False, timeout_s=TIMEOUT_S) as group:
+    options = {"checking": False, "timeout_s": TIMEOUT_S, "size": size}
+    if refactoring.adds_machine and deployment == "rolling":
+        options["skip_calls"] = ["Other"]
+    with ReplicaGroup(*former.MACHINES, **options) as group:
         trial = Trial(group, place, former)
         if place in ("event", "consumer"):
             list(subscribe(trial.shop("a"), name=CONSUMER, idle_s=0.01))

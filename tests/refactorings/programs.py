@@ -127,7 +127,8 @@ class Refactoring(NamedTuple):
     """A change of ``SOURCE``: each text in ``edits`` is replaced wherever it occurs.
 
     In the places ``allowed``, the manual allows the change, so no member may refuse it.
-    ``preparation`` is what the manual asks of the former release for a rolling upgrade.
+    ``preparation`` is what the manual asks of the former release for a rolling upgrade. If a change
+    ``adds_machine``, its rollback removes a machine, which needs ``skip_calls``.
     """
 
     name: str
@@ -135,6 +136,7 @@ class Refactoring(NamedTuple):
     edits: dict
     allowed: tuple = ()
     preparation: str = ""
+    adds_machine: bool = False
 
 
 def _safe(name, places, edits, allowed=None):
@@ -261,8 +263,10 @@ REFACTORINGS = (
         {**_RENAME_MACHINE, "Store(MethodMachine": 'Store(MethodMachine, renamed_from="Shop"'},
     ),
     Refactoring("remove a machine", PLACES, {"(Shop,)": "(Other,)"}),
-    _safe("add a second machine", PLACES, {"(Shop,)": "(Shop, Other)"}),
-    _safe("add a machine before the first", PLACES, {"(Shop,)": "(Other, Shop)"}),
+    _safe("add a second machine", PLACES, {"(Shop,)": "(Shop, Other)"})._replace(adds_machine=True),
+    _safe("add a machine before the first", PLACES, {"(Shop,)": "(Other, Shop)"})._replace(
+        adds_machine=True
+    ),
     Refactoring(
         "rename a class and its field, only the class declared",
         VALUE_PLACES,
