@@ -48,6 +48,9 @@ HEADER_KIND: Final = MAGIC + b"a"
 HEADER: Final = struct.Struct("<4sBB")
 """The kind, and the numbers of a release. The command follows with its other headers."""
 
+ACTIVATION_WAITS: Final = "warning: the activation of Raftyard"
+"""The beginning of the problem of a group whose members run different releases."""
+
 FOUNDERS_S: Final = 0.5
 """For so long, the first command of a new group waits for founders that have not connected."""
 POLL_S: Final = 0.01
@@ -141,7 +144,7 @@ class Activation:
             for name, release in self._awaited_members().items()
         )
         return members and (
-            f"warning: the activation of Raftyard {release_name(NEWEST_RELEASE)} waits for "
+            f"{ACTIVATION_WAITS} {release_name(NEWEST_RELEASE)} waits for "
             f"{members}. Start each with this release, or remove it. Until then the group keeps "
             f"the behaviour of {release_name(self._time.release)}"
         )

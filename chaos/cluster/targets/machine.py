@@ -25,6 +25,7 @@ from chaos.cluster.targets.base import (
 )
 from consensus.client import Client
 from consensus.errors import ConfigError, ConsensusError
+from consensus.group.activation import ACTIVATION_WAITS
 from consensus.hosting.application import SERVE_STATE_VARIABLE
 from consensus.hosting.loading import load_machine
 from consensus.remote.wire import BadRequest
@@ -96,10 +97,11 @@ async def machine_snapshot(address: str, index: int, timeout_s: float) -> bytes 
 
 
 async def machine_problems(address: str, timeout_s: float) -> tuple[str, ...]:
-    """Return the problems in a member's status."""
+    """Return the problems in a member's status. A group of mixed releases is no problem."""
     async with Client([address]) as client:
         (status,) = (await client.status(timeout_s)).values()
-    return tuple(status.get("problems", ()))
+    problems = status.get("problems", ())
+    return tuple(each for each in problems if not each.startswith(ACTIVATION_WAITS))
 
 
 class MachineTarget(Target):
