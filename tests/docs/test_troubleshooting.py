@@ -17,14 +17,14 @@ ROOT = Path(__file__).resolve().parents[2]
 UNRELATED = re.compile(
     r"/(cli|engines|remote|runtime|shell|storage|syncobj|testing|transport)/|sqlite/(transfer|findings)"
 )
-REPORTS = re.compile(r"\b_?report\(|problems\.replace\(|def \w*problems?\(|\bproblems = \(")
+REPORTS = re.compile(r"\b_?report\(|problems\.(replace|warn)\(|def \w*problems?\(|\bproblems = \(")
 TEXT_CHARS_MIN = 25
 PARTS = (
     *("If the host is the cause", "It waits for a", "To continue without the command"),
     *("To find the index", "To read or back up", "the members have not voted yet"),
     *(" Otherwise call correct_time", "not all members run", "the leader has not heard from"),
     *("…. Correct the script", "….… of a new machine has", "… functions and collations"),
-    " Its earlier files are kept in",
+    *(" Its earlier files are kept in", "has another migration for", "requires the argument"),
 )
 """The beginnings of texts that are only a part of a problem, or only a log message."""
 BUILDS_TEXT = re.compile(r"(^|str, |Iterator\[|\[tuple\[)str\b")
