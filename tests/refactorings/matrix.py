@@ -163,4 +163,6 @@ def run(cell):
         trial.verify()
         problems = group.problems()
         assert all(map(group.is_live, group.names)), f"a member has halted: {problems}"
+        group.stop()
+        group.problems()  # members of different releases may report that until they stop
     return trial.refusal

@@ -149,7 +149,7 @@ def test_a_member_that_joins_during_the_vote_abstains(members):
     group.proxies["a"].add("before")
     joined = group["a"].add_member("d", addresses("d")["d"], learner=True)
     index = group.send("a", "parse", DEEP)
-    group.wait_paused(index, "has never connected")
+    group.wait_paused(index, "d may have applied it and did not answer")
     group.start("d", members=joined, join=True)
     assert group.states() == [["before"]] * 4
 
