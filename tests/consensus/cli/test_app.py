@@ -131,10 +131,9 @@ def test_renamed_machine_skips_the_given_calls(tmp_path: Path) -> None:
         served.machine = "tests.consensus.served:Remarks"
         served.launch("ann")
         assert served.processes["ann"].wait(60) == 1
-        last = served.log("ann").read_text().splitlines()[-1]
-        assert last.startswith("raftyard: stopped: ") and "--skip-call add" in last
-        _, halted, rest = served.log("ann").read_text().partition("node halted")
-        assert halted and not re.search(r"\bready\b", rest)
+        _, refused, rest = served.log("ann").read_text().partition("cannot use the data in")
+        assert refused and "Remarks has no command 'add'" in rest
+        assert not re.search(r"\bready\b", rest)
         served.launch("ann", "--skip-call", "add")
         assert raftyard("query", "all", "--timeout", "30", *endpoint).stdout == "[]\n"
 
