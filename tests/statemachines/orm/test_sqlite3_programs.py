@@ -8,6 +8,7 @@ import pytest
 from consensus import SyncClient
 from consensus.launcher.cluster import Cluster, Program
 from statemachines.sqlite import dbapi
+from tests.waiting import wait_until_sync
 
 
 def test_a_function_that_the_members_lack_fails_only_where_it_is_used(address):
@@ -32,7 +33,14 @@ def test_a_transaction_continues_after_the_leader_was_killed(tmp_path):
         Cluster(Program.serve("statemachines:Database"), tmp_path) as cluster,
         closing(SyncClient(cluster.endpoints)) as client,
     ):
-        leader = cluster.named(max(client.status().values(), key=lambda s: s["term"])["leader"])
+        leaders = []
+
+        def has_leader():
+            leaders.append(max(client.status().values(), key=lambda s: s["term"])["leader"])
+            return leaders[-1] is not None
+
+        wait_until_sync(has_leader, 60)
+        leader = cluster.named(leaders[-1])
         endpoints = sorted(cluster.endpoints, key=lambda each: each != leader.client)
         url = f"raftyard://{','.join(endpoints)}?transactions=sqlite3&timeout=120&lease_s=120"
         with closing(dbapi.connect(url)) as writer, closing(dbapi.connect(url)) as reader:
