@@ -11,7 +11,7 @@ import os
 import random
 import sqlite3
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import pytest
 
@@ -90,7 +90,8 @@ def outcome(connection, method, *arguments):
 class Program:
     """Runs each step on a connection of ``sqlite3`` and on its counterpart of the driver."""
 
-    def __init__(self, seed, count, path, replica, loop, **options):
+    def __init__(self, seed, count, path, replica, loop, cleanup, **options):
+        self.cleanup = cleanup
         self.rng, self.trace = random.Random(seed), []
         self.path, self.replica, self.loop, self.options = path, replica, loop, options
         self.statements = STATEMENTS + (ONE_CONNECTION if count == 1 else [])
@@ -103,6 +104,7 @@ class Program:
         theirs = sqlite3.connect(
             self.path, timeout=0, isolation_level=level, check_same_thread=False
         )
+        self.cleanup.callback(theirs.close)  # also if the program fails
         theirs.execute("PRAGMA foreign_keys = ON")
         theirs.execute("PRAGMA synchronous = OFF")
         options = {"isolation_level": level, "timeout": timeout, "lease_s": 3600, **self.options}
@@ -202,9 +204,9 @@ class Program:
 def run_program(directory, seed, count, steps, *, is_async=False, transactions="sqlite3"):
     replica = Replica("127.0.0.1:1", directory=directory / "member", engine="local")
     replica.replicate(Database())
-    with replica, closing(asyncio.new_event_loop()) as loop:
+    with replica, closing(asyncio.new_event_loop()) as loop, ExitStack() as cleanup:
         path, loop = directory / "plain.sqlite", loop if is_async else None
-        program = Program(seed, count, path, replica, loop, transactions=transactions)
+        program = Program(seed, count, path, replica, loop, cleanup, transactions=transactions)
         for _ in range(steps):
             program.step()
         program.finish()
