@@ -109,15 +109,17 @@ async def follow_members(
     """Connect to the members that the ``known`` ones name, while there is no leader.
 
     Only the leader accepts a new member or a new address. It may have joined after this member has
-    learned its list of members. This runs until it is cancelled.
+    learned its list of members. The address in ``join`` is asked too, because all the known members
+    may have been removed. This runs until it is cancelled.
     """
     found = dict(known)
+    contacts = [settings.join] if isinstance(settings.join, str) and settings.join else []
     try:
         while True:
             await asyncio.sleep(FOLLOW_INTERVAL_S)
             if engine.status().leader is not None:
                 continue
-            others = {*found.values(), *known.values()} - {settings.address}
+            others = {*found.values(), *known.values(), *contacts} - {settings.address}
             answers = [ask(settings, address, cluster) for address in others]
             for answer in await asyncio.gather(*answers, return_exceptions=True):
                 if not isinstance(answer, BaseException):

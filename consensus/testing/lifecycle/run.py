@@ -454,8 +454,20 @@ class Run:
                 f"members {' '.join(each.id for each in it.engine.members)}) {it.problems or ''}"
                 for it in statuses
             ]
+            self._restart_if_stranded(member)
             return "\n".join([f"{member.name}: {error}", *views])
         return ""
+
+    def _restart_if_stranded(self, member: MemberState) -> None:
+        """Give a joining member another address if its contact was removed before it could join.
+
+        The member may not know any of the remaining members, so an operator has to do that.
+        """
+        contact = self.group._members[member.name].join
+        has_joined = bool(self.group.replicas[member.name].status().engine.members)
+        if contact and contact not in self.group.names and not has_joined:
+            self.group.stop(member.name)
+            self.start(member)
 
     def _remove(self, member: MemberState) -> None:
         staying = [each for each in self.members.values() if each.is_voter and not each.is_leaving]
