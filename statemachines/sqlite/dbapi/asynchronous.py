@@ -70,7 +70,7 @@ class AsyncConnection(BaseConnection):
         """See ``Connection.close``."""
         await self._calls.run_async(self._session.close())
 
-    async def create_function(self, name: str, *definition: Any, **options: Any) -> None:
+    async def create_function(self, name: str = "", *definition: Any, **options: Any) -> None:
         """See ``Connection.create_function``."""
         self._session.check_open()
         await self._calls.run_async(require_definition("function", name, self._session.options))
@@ -78,7 +78,7 @@ class AsyncConnection(BaseConnection):
     create_aggregate = create_window_function = create_function
     """Like ``create_function``."""
 
-    async def create_collation(self, name: str, callable: Any) -> None:
+    async def create_collation(self, name: str = "", *definition: Any, **options: Any) -> None:
         """See ``Connection.create_collation``."""
         self._session.check_open()
         await self._calls.run_async(require_definition("collation", name, self._session.options))

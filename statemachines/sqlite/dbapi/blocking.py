@@ -99,7 +99,7 @@ class Connection(BaseConnection):
         """Roll the transaction back, and refuse further statements."""
         self._calls.run(self._session.close())
 
-    def create_function(self, name: str, *definition: Any, **options: Any) -> None:
+    def create_function(self, name: str = "", *definition: Any, **options: Any) -> None:
         """Confirm that the members define a function. Statements use the members' definition.
 
         Raises:
@@ -113,7 +113,7 @@ class Connection(BaseConnection):
     create_aggregate = create_window_function = create_function
     """Like ``create_function``."""
 
-    def create_collation(self, name: str, callable: Any) -> None:
+    def create_collation(self, name: str = "", *definition: Any, **options: Any) -> None:
         """Like ``create_function``, for a collation."""
         self._session.check_open()
         self._calls.run(require_definition("collation", name, self._session.options))

@@ -26,7 +26,7 @@ def require_definition(kind: str, name: str, options: Options) -> Steps[None]:
     if not isinstance(name, str):
         raise TypeError(f"the name of a {kind} must be str, not {type(name).__name__}")
     answer = yield Call("read_once", ([_IS_BUILT_IN[kind], [name], False], False))
-    if not answer["rows"] and options.transactions == "sqlite3":
+    if name and not answer["rows"] and options.transactions == "sqlite3":
         return
     if all(is_built_in for (is_built_in,) in answer["rows"]):
         raise sqlite3.NotSupportedError(
