@@ -20,9 +20,9 @@ from statistics import median
 from typing import Any, Final
 
 from consensus import MethodMachine, Node, Replica, command, query, with_options
-from consensus.checks.hashing import StateHasher
+from consensus.codec import Table
+from consensus.group.checks.hashing import StateHasher
 from consensus.launcher.ports import free_addresses
-from consensus.machines.codec import Table
 
 TIMEOUT_S: Final = 600.0
 LOADED_ROWS: Final = 2000

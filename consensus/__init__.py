@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from consensus.calls.streams import Stream
     from consensus.calls.subscriptions import Event, GroupStatus, events, observe
     from consensus.client import Client, SyncClient
+    from consensus.codec import InvalidValue, Table, register_type
     from consensus.engine import Capabilities, Engine, EngineHost, Fault
     from consensus.errors import (
         AddressTaken,
@@ -55,7 +56,6 @@ if TYPE_CHECKING:
         UnknownMember,
         Unsupported,
     )
-    from consensus.machines.codec import InvalidValue, Table, register_type
     from consensus.machines.durable import DurableMethodMachine
     from consensus.machines.machine_set import MachineSet
     from consensus.methods import MethodMachine, Refused, command, migration, query
@@ -186,7 +186,7 @@ export_lazily(
     ".statemachine",
     ".engine",
     ".settings",
-    ".machines.codec",
+    ".codec",
     ".methods",
     ".machines.machine_set",
     ".node.node",

@@ -14,9 +14,9 @@ from collections.abc import Callable, Collection, Mapping
 from itertools import chain, islice
 from typing import Any, Final, NamedTuple
 
-from consensus.checks.outside import look_into
+from consensus.codec.children import BASE_CONTAINERS
+from consensus.group.checks.outside import look_into
 from consensus.machines.code import names_in, own_functions
-from consensus.machines.codec.children import BASE_CONTAINERS
 from consensus.runtime.logs import get_logger
 
 log = get_logger(__name__)

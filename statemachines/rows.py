@@ -23,8 +23,7 @@ from typing import Any, Final, Self, cast
 import attrs
 
 from consensus import MethodMachine, Position, StateSnapshot
-from consensus.machines.adapter import ReplaceState, adapter_of
-from consensus.machines.codec import (
+from consensus.codec import (
     JsonSnapshot,
     Level,
     NeedsUpgrade,
@@ -33,7 +32,8 @@ from consensus.machines.codec import (
     hash_steps,
     read_steps,
 )
-from consensus.machines.codec.records import UNSET
+from consensus.codec.records import UNSET
+from consensus.machines.adapter import ReplaceState, adapter_of
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.state import attributes_of, take_attributes
 from consensus.runtime.logs import get_logger

@@ -12,10 +12,10 @@ from typing import Any
 
 import attrs
 
+from consensus.codec.columns import contents_of
+from consensus.codec.conversions import CONVERSIONS
+from consensus.codec.levels import TRAILERS
 from consensus.group.snapshots import machine_states
-from consensus.machines.codec.columns import contents_of
-from consensus.machines.codec.conversions import CONVERSIONS
-from consensus.machines.codec.levels import TRAILERS
 from statemachines.sqlite.directory import MAGIC
 
 _BUILT_IN = {kind.__name__: conversion.value_of for kind, conversion in CONVERSIONS.items()}

@@ -19,8 +19,8 @@ from consensus.backup.file import storage_errors
 from consensus.engines.native.proposals.batches import decode_batch, entry_command_count
 from consensus.engines.native.startup.repair import newest_configuration
 from consensus.errors import StorageError, Unsupported
-from consensus.failures.notes import Notes
-from consensus.failures.votes import PREFIX, Ballot, Verdict, Vote
+from consensus.group.failures.notes import Notes
+from consensus.group.failures.votes import PREFIX, Ballot, Verdict, Vote
 from consensus.raft.configuration import Configuration
 from consensus.storage.directory import IDENTITY
 from consensus.storage.files import File, FileSystem

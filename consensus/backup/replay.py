@@ -36,12 +36,12 @@ from consensus.backup.history import StoredHistory, StoredState, read_history
 from consensus.backup.replay_node import ReplayNode
 from consensus.backup.times import LogTimes
 from consensus.backup.untagged import loads_untagged
+from consensus.codec.table import replaying
 from consensus.errors import ConfigError, DataDamaged, Stopped
-from consensus.failures import notes
-from consensus.failures.votes import NO_EFFECT, Outcome, Verdict
 from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY
+from consensus.group.failures import notes
+from consensus.group.failures.votes import NO_EFFECT, Outcome, Verdict
 from consensus.machines.adapter import adapter_of
-from consensus.machines.codec.table import replaying
 from consensus.machines.machine_record import FILE_NAME
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.results import EncodedResult, is_failure, raise_error

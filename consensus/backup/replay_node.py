@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any, Final, cast
 
 from consensus.backup.history import StoredState
-from consensus.checks.checking import hashes_of
 from consensus.engine import EngineHost
 from consensus.engines.local import LocalEngine, LocalLog
 from consensus.errors import ConsensusError, Halted, ProposalDropped, Stopped
+from consensus.group.checks.checking import hashes_of
 from consensus.machines.versions import is_activation
 from consensus.node.node import Node
 from consensus.statemachine import StateMachine

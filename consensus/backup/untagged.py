@@ -8,8 +8,8 @@ from datetime import timedelta, timezone
 from functools import partial
 from typing import Any
 
-from consensus.machines.codec.columns import contents_of
-from consensus.machines.codec.levels import TRAILERS
+from consensus.codec.columns import contents_of
+from consensus.codec.levels import TRAILERS
 
 
 def loads_untagged(text: str) -> Any:

@@ -16,10 +16,10 @@ from consensus.calls.options import CallOptions
 from consensus.calls.polls import Poll
 from consensus.calls.queries import PendingQuery
 from consensus.calls.streams import Stream
+from consensus.codec import SCALARS
 from consensus.errors import InvalidCommand, Unsupported
 from consensus.machines.call_sizes import as_sent
 from consensus.machines.calls import Call
-from consensus.machines.codec import SCALARS
 from consensus.machines.method_machine import MethodMachine
 from consensus.machines.results import ErrorResult, decode_result
 from consensus.machines.running import RUNNING, RunningCommand

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from types import NoneType
 from typing import Any
 
-from consensus.machines.codec import ValueCodec
+from consensus.codec import ValueCodec
 
 
 def kind_names(kind: Any, codec: ValueCodec) -> list[list[str]]:

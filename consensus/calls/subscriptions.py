@@ -13,7 +13,7 @@ from consensus.calls.dispatcher import Target
 from consensus.calls.polls import Poll
 from consensus.calls.proxies import channel_of
 from consensus.calls.streams import SKIP, Stream
-from consensus.machines.codec import InvalidValue, ValueCodec
+from consensus.codec import InvalidValue, ValueCodec
 from consensus.machines.method_machine import MethodMachine
 from consensus.node.node import READ_TIMEOUT_S
 

@@ -14,7 +14,7 @@ from consensus.backup.restore import restore_backup
 from consensus.backup.show import write_backup_json
 from consensus.cli.common import EXIT_FAILED, print_table, timeout_s, with_client
 from consensus.cli.flags import parse_founders
-from consensus.failures import notes
+from consensus.group.failures import notes
 from consensus.remote.client import SyncClient
 from consensus.types import Consistency
 

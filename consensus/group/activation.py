@@ -24,9 +24,9 @@ from operator import attrgetter
 from typing import Final
 
 from consensus import __version__
-from consensus.checks.reports import ReportTable
 from consensus.engine import Engine
 from consensus.errors import ConsensusError, StorageError
+from consensus.group.checks.reports import ReportTable
 from consensus.group.headers import MAGIC
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import (

@@ -14,13 +14,13 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final
 
-from consensus.checks.exchange import Exchange
-from consensus.checks.programs import Program, missing_capabilities, missing_part
-from consensus.checks.reports import MemberReport
 from consensus.engine import Engine
 from consensus.errors import ConsensusError, InvalidCommand, ProposalDropped, ReadFailed
 from consensus.group import headers
 from consensus.group.activation import Activation
+from consensus.group.checks.exchange import Exchange
+from consensus.group.checks.programs import Program, missing_capabilities, missing_part
+from consensus.group.checks.reports import MemberReport
 from consensus.group.consumers import CONSUMERS
 from consensus.machines.calls import Call, decode_call
 from consensus.machines.durable import DurableAdapter, durable_adapters

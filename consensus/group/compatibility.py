@@ -20,27 +20,27 @@ from typing import Final
 
 import attrs
 
-from consensus.checks.findings import Change, Findings, Severity, or_drop
-from consensus.checks.programs import (
+from consensus.codec import read_steps
+from consensus.codec.levels import TAG
+from consensus.errors import IncompatibleProgram, InvalidCommand, StorageError
+from consensus.group import headers
+from consensus.group.activation import split_header
+from consensus.group.checks.findings import Change, Findings, Severity, or_drop
+from consensus.group.checks.programs import (
     MachineDescription,
     Program,
     changed_classes,
     describe_program,
 )
-from consensus.checks.shapes import replacement, stored_names_of
-from consensus.checks.stored_keys import ChangedKeys
-from consensus.checks.stored_values import Inspector, changed_type
-from consensus.errors import IncompatibleProgram, InvalidCommand, StorageError
-from consensus.group import headers
-from consensus.group.activation import split_header
+from consensus.group.checks.shapes import replacement, stored_names_of
+from consensus.group.checks.stored_keys import ChangedKeys
+from consensus.group.checks.stored_values import Inspector, changed_type
 from consensus.group.consumers import CONSUMERS
 from consensus.group.events import EventHistory
 from consensus.group.records import CallRecords
 from consensus.group.schedule import TIME, Schedule
 from consensus.group.snapshots import CALLS, EVENTS, VERSIONS, read_lines
 from consensus.machines.calls import Call, decode_call
-from consensus.machines.codec import read_steps
-from consensus.machines.codec.levels import TAG
 from consensus.machines.frames import read_sections
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import PROGRAM, Router, SectionReader, missing_machine

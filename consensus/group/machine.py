@@ -16,20 +16,20 @@ from pathlib import Path
 from time import monotonic
 from typing import Any, Final
 
-from consensus.checks.monitor import Monitor
+from consensus.codec import SCALARS, ValueCodec
 from consensus.errors import InvalidCommand
-from consensus.failures.resolver import Resolver
-from consensus.failures.votes import NO_EFFECT, UNKNOWN_EFFECT
 from consensus.group import headers
 from consensus.group.activation import RELEASE, Activation, has_header, supported
+from consensus.group.checks.monitor import Monitor
 from consensus.group.consumers import CONSUMERS
 from consensus.group.events import EventHistory
+from consensus.group.failures.resolver import Resolver
+from consensus.group.failures.votes import NO_EFFECT, UNKNOWN_EFFECT
 from consensus.group.records import CallRecords
 from consensus.group.schedule import TIME, Schedule
 from consensus.group.snapshots import CALLS, EVENTS, VERSIONS, LinesSnapshot, read_lines
 from consensus.machines.adapter import Adapter, ReplaceState
 from consensus.machines.calls import decode_call
-from consensus.machines.codec import SCALARS, ValueCodec
 from consensus.machines.durable import DurableAdapter
 from consensus.machines.exceptions import UncertainFailure
 from consensus.machines.large import LARGE_BYTES, has_many_objects, thread_steps

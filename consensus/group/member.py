@@ -13,8 +13,6 @@ from typing import Any, Final
 
 import attrs
 
-from consensus.checks.monitor import Monitor
-from consensus.checks.timers import TimerComparison
 from consensus.engine import Engine
 from consensus.errors import (
     ConfigError,
@@ -25,11 +23,13 @@ from consensus.errors import (
     StorageError,
     Unsupported,
 )
-from consensus.failures.resolver import Resolver
 from consensus.group.activation import Activation
 from consensus.group.admission import Admission
+from consensus.group.checks.monitor import Monitor
+from consensus.group.checks.timers import TimerComparison
 from consensus.group.durable import MACHINES_DIRECTORY, DurableGroupMachine, machine_directory
 from consensus.group.events import Event, position_after
+from consensus.group.failures.resolver import Resolver
 from consensus.group.machine import GroupMachine, PlainGroupMachine
 from consensus.group.names import logged_name
 from consensus.machines.adapter import Adapter, adapter_of

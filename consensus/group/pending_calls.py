@@ -11,10 +11,10 @@ from typing import Final
 
 import attrs
 
-from consensus.checks.findings import Change, Findings
-from consensus.checks.monitor import Monitor
-from consensus.checks.programs import Program, changed_classes, missing_part
 from consensus.errors import InvalidCommand
+from consensus.group.checks.findings import Change, Findings
+from consensus.group.checks.monitor import Monitor
+from consensus.group.checks.programs import Program, changed_classes, missing_part
 from consensus.group.compatibility import PENDING_TIMERS, unresolved_call
 from consensus.group.machine import GroupMachine
 from consensus.machines.calls import Call, decode_call

@@ -18,12 +18,12 @@ from typing import Any, Final
 
 import attrs
 
+from consensus.codec import SCALARS, ValueCodec, dumps_scalar
 from consensus.errors import InvalidCommand
 from consensus.group import headers
 from consensus.group.names import former_name
 from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
 from consensus.machines.calls import decode_call
-from consensus.machines.codec import SCALARS, ValueCodec, dumps_scalar
 from consensus.machines.results import ErrorResult, dump_result, refusal_result, unknown_result
 from consensus.machines.router import Router
 from consensus.statemachine import StateSnapshot, Steps

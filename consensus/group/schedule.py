@@ -18,8 +18,8 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from consensus.checks.timers import FrozenTimers
 from consensus.group import names
+from consensus.group.checks.timers import FrozenTimers
 from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
 from consensus.machines.calls import decode_call, encode_call
 from consensus.machines.method_adapter import MethodAdapter

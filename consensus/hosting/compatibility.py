@@ -14,13 +14,13 @@ import attrs
 
 from consensus.backup.file import open_backup, storage_errors
 from consensus.backup.history import StoredHistory, StoredState, read_history
-from consensus.checks import reports
-from consensus.checks.findings import Findings
 from consensus.errors import IncompatibleProgram, StorageError, Unsupported
-from consensus.failures.notes import Notes
-from consensus.failures.votes import Outcome
+from consensus.group.checks import reports
+from consensus.group.checks.findings import Findings
 from consensus.group.compatibility import CompatibilityCheck, StoredData
 from consensus.group.durable import read_checkpoint
+from consensus.group.failures.notes import Notes
+from consensus.group.failures.votes import Outcome
 from consensus.group.member import _takes_calls
 from consensus.machines.adapter import adapter_of
 from consensus.machines.machine_record import MachineRecord

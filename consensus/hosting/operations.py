@@ -22,7 +22,7 @@ from consensus.errors import (
     SnapshotFailed,
     Unsupported,
 )
-from consensus.failures import messages, notes
+from consensus.group.failures import messages, notes
 from consensus.hosting import leader
 from consensus.hosting.runner import Runner
 from consensus.operations import TIMEOUT_S, Health, Operations, save_backup

@@ -13,14 +13,14 @@ from typing import Final, Protocol
 import attrs
 
 from consensus.calls.links import NodeLink
-from consensus.checks.findings import Findings
 from consensus.engine import Engine
 from consensus.engines.native import NativeEngine
 from consensus.errors import ConfigError, ConsensusError, Halted, ReadFailed, Stopped, StorageError
-from consensus.failures import messages
 from consensus.group import discarded
+from consensus.group.checks.findings import Findings
 from consensus.group.compatibility import PENDING_TIMERS
 from consensus.group.durable import MACHINES_DIRECTORY
+from consensus.group.failures import messages
 from consensus.group.pending_calls import PendingCallWatch
 from consensus.hosting.compatibility import check_backup, check_start
 from consensus.hosting.leader import POLL_S, LeaderService

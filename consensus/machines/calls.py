@@ -20,10 +20,10 @@ from typing import Any, Final
 
 import attrs
 
+from consensus.codec import SCALARS, InvalidValue, ValueCodec, dumps_scalar
+from consensus.codec.pieces import LARGE_BYTES, decoder_for, dumps_in_pieces, nests_deeper
+from consensus.codec.values import ENCODER, LARGE_CHARACTERS, no_garbage_collection
 from consensus.errors import InvalidCommand
-from consensus.machines.codec import SCALARS, InvalidValue, ValueCodec, dumps_scalar
-from consensus.machines.codec.pieces import LARGE_BYTES, decoder_for, dumps_in_pieces, nests_deeper
-from consensus.machines.codec.values import ENCODER, LARGE_CHARACTERS, no_garbage_collection
 
 CALL_DEPTH_MAX: Final = 100
 """Deepest nesting of lists and objects in a call. Python's own limit depends on the stack of the

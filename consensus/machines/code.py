@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, Final, NamedTuple
 
-from consensus.machines.codec.classes import own_bases
+from consensus.codec.classes import own_bases
 
 _SYMBOL_OPERATIONS: Final = frozenset(dis.opname[each] for each in dis.hasname)
 """Operations on global variables, attributes and modules, unlike locals and constants."""

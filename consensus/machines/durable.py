@@ -9,10 +9,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import wait
 from typing import Any, ClassVar, NamedTuple
 
+from consensus.codec import dumps_json
 from consensus.errors import InvalidCommand, UncertainError
 from consensus.machines.adapter import Adapter
 from consensus.machines.calls import decode_call
-from consensus.machines.codec import dumps_json
 from consensus.machines.exceptions import UncertainFailure
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.method_machine import MethodMachine

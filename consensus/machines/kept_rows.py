@@ -9,9 +9,9 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Any, Final
 
-from consensus.machines.codec import SCALARS, Table, ValueCodec
-from consensus.machines.codec.children import has_children, sample_of
-from consensus.machines.codec.sharing import is_mutable
+from consensus.codec import SCALARS, Table, ValueCodec
+from consensus.codec.children import has_children, sample_of
+from consensus.codec.sharing import is_mutable
 from consensus.machines.state import attributes_of
 from consensus.runtime.logs import get_logger
 

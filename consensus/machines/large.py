@@ -16,9 +16,9 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Any, Final, NamedTuple
 
-from consensus.machines.codec import ValueCodec
-from consensus.machines.codec.pieces import LARGE_BYTES as LARGE_BYTES
-from consensus.machines.codec.pieces import is_large as is_large
+from consensus.codec import ValueCodec
+from consensus.codec.pieces import LARGE_BYTES as LARGE_BYTES
+from consensus.codec.pieces import is_large as is_large
 from consensus.machines.results import EncodedResult, copy_result, encoded_result, unknown_result
 from consensus.runtime.starvation import own_jobs
 from consensus.runtime.threadpool import ThreadPool

@@ -11,9 +11,9 @@ from collections.abc import Mapping
 from itertools import islice
 from typing import Any, Final
 
-from consensus.machines.codec import SCALARS, ValueCodec
-from consensus.machines.codec.children import CONTAINERS, MAPPINGS, Siblings, known_children
-from consensus.machines.codec.records import stored_attributes
+from consensus.codec import SCALARS, ValueCodec
+from consensus.codec.children import CONTAINERS, MAPPINGS, Siblings, known_children
+from consensus.codec.records import stored_attributes
 
 OBJECTS_MAX: Final = 200
 ITEMS_MAX: Final = 16

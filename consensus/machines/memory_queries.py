@@ -18,10 +18,10 @@ from functools import partial
 from time import monotonic, thread_time
 from typing import Any, Final, NamedTuple, NoReturn, TypeGuard
 
+from consensus.codec import SCALARS
+from consensus.codec.current import WATCHED, TableUser
 from consensus.errors import ConsensusError, InvalidCommand, ReadFailed, Refused
 from consensus.machines.adapter import Adapter
-from consensus.machines.codec import SCALARS
-from consensus.machines.current import WATCHED, TableUser
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.query_threads import PendingAnswer
 from consensus.machines.results import copy_result, encoded_result

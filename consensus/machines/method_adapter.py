@@ -21,10 +21,7 @@ from typing import Any, ClassVar, Final, Self
 
 import attrs
 
-from consensus.errors import ConsensusError, InvalidCommand, Refused, UncertainError
-from consensus.machines.adapter import Adapter, ReplaceState
-from consensus.machines.calls import Call, decode_call, split_call
-from consensus.machines.codec import (
+from consensus.codec import (
     SCALARS,
     JsonSnapshot,
     Level,
@@ -33,8 +30,11 @@ from consensus.machines.codec import (
     hash_steps,
     read_steps,
 )
-from consensus.machines.codec.corrections import as_release
-from consensus.machines.current import WATCHED
+from consensus.codec.corrections import as_release
+from consensus.codec.current import WATCHED
+from consensus.errors import ConsensusError, InvalidCommand, Refused, UncertainError
+from consensus.machines.adapter import Adapter, ReplaceState
+from consensus.machines.calls import Call, decode_call, split_call
 from consensus.machines.exceptions import Origin, UncertainFailure, origin_of
 from consensus.machines.frames import read_sections
 from consensus.machines.kept_rows import KeptRows
@@ -98,7 +98,7 @@ class CommandStats:
 
 
 class AdapterObserver:
-    """Receives the events of one method machine. ``consensus.checks`` has the implementation."""
+    """Receives the events of one method machine. ``group.checks`` has the implementation."""
 
     run_command: RunCommand | None = None
     run_query: RunQuery | None = None

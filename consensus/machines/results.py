@@ -12,9 +12,9 @@ import re
 from collections.abc import ItemsView, Iterator, KeysView, ValuesView
 from typing import Any, Final
 
+from consensus.codec import SCALARS, InvalidValue, ValueCodec
+from consensus.codec.copying import Copier, deep_copy
 from consensus.errors import CommandFailed, OutcomeUnknown, Refused
-from consensus.machines.codec import SCALARS, InvalidValue, ValueCodec
-from consensus.machines.codec.copying import Copier, deep_copy
 from consensus.machines.exceptions import create_exception, describe_exception
 from consensus.machines.signatures import MethodTable
 from consensus.machines.tracebacks import traceback_text

@@ -18,9 +18,9 @@ from typing import Any, Final
 
 import attrs
 
+from consensus.codec.current import CURRENT, TableUser
 from consensus.errors import InvalidCommand
 from consensus.machines.calls import decode_call
-from consensus.machines.current import CURRENT, TableUser
 from consensus.machines.signatures import MethodTable
 from consensus.machines.timers import CHANGE, Duration, Timers, duration_ms
 from consensus.machines.timers import EPOCH as EPOCH

@@ -15,10 +15,10 @@ from typing import Any, Final
 
 import attrs
 
+from consensus.codec import ClassTable, InvalidValue, Level, ValueCodec
+from consensus.codec.sharing import is_mutable
 from consensus.errors import InvalidCommand
 from consensus.machines.calls import Call, decode_call, encode_call
-from consensus.machines.codec import ClassTable, InvalidValue, Level, ValueCodec
-from consensus.machines.codec.sharing import is_mutable
 from consensus.machines.dropped import dropped_names
 
 MARK: Final = "_raftyard_method"

@@ -20,11 +20,10 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
-from consensus.machines.code import usage_of
-from consensus.machines.codec.classes import own_bases
-from consensus.machines.codec.copying import CLASSLESS_CODEC, Copier, deep_copy, is_same
-from consensus.machines.codec.levels import Level
-from consensus.machines.codec.records import (
+from consensus.codec.classes import own_bases
+from consensus.codec.copying import CLASSLESS_CODEC, Copier, deep_copy, is_same
+from consensus.codec.levels import Level
+from consensus.codec.records import (
     UNCHANGED,
     UNSET,
     caches_of,
@@ -34,7 +33,8 @@ from consensus.machines.codec.records import (
     with_present_names,
     with_stored_names,
 )
-from consensus.machines.codec.sharing import is_mutable, may_be_shared
+from consensus.codec.sharing import is_mutable, may_be_shared
+from consensus.machines.code import usage_of
 
 _CLASS_PREFIX: Final = "class."
 _NOT_STATE: Final = ("__", "_raftyard", "_abc_")

@@ -13,9 +13,9 @@ import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any, Final
 
+from consensus.codec.references import tag_start
+from consensus.codec.table import GROUP_CHARACTERS
 from consensus.machines.adapter import Adapter
-from consensus.machines.codec.references import tag_start
-from consensus.machines.codec.table import GROUP_CHARACTERS
 from consensus.machines.method_adapter import MethodAdapter
 
 _START: Final = f"{tag_start('rows')}["

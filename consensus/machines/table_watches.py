@@ -13,11 +13,11 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final, Self
 
+from consensus.codec import Table, rowtree
+from consensus.codec.current import WATCHED, TableUser
+from consensus.codec.pieces import is_large
+from consensus.codec.table import Read, Rows, current_rows
 from consensus.errors import ConsensusError
-from consensus.machines.codec import Table, rowtree
-from consensus.machines.codec.pieces import is_large
-from consensus.machines.codec.table import Read, Rows, current_rows
-from consensus.machines.current import WATCHED, TableUser
 from consensus.machines.state import attributes_of, changed_class_attributes
 
 OTHER_OBJECTS_MAX: Final = 500

@@ -14,6 +14,7 @@ from functools import partial
 from itertools import accumulate, count, repeat
 from typing import Any, Final
 
+from consensus.codec import InvalidValue, snapshot_error
 from consensus.engine import Engine
 from consensus.errors import (
     ConsensusError,
@@ -23,15 +24,14 @@ from consensus.errors import (
     StateUnavailable,
     StorageError,
 )
-from consensus.failures import messages
-from consensus.failures.progress import ReplayProgress
-from consensus.failures.resolver import Pause, Resolver
-from consensus.failures.votes import PREFIX
 from consensus.group.discarded import set_aside
 from consensus.group.durable import MACHINES_DIRECTORY
+from consensus.group.failures import messages
+from consensus.group.failures.progress import ReplayProgress
+from consensus.group.failures.resolver import Pause, Resolver
+from consensus.group.failures.votes import PREFIX
 from consensus.group.machine import PlainGroupMachine
 from consensus.machines.adapter import adapter_of
-from consensus.machines.codec import InvalidValue, snapshot_error
 from consensus.machines.exceptions import UncertainFailure
 from consensus.machines.unknown_calls import UnknownCall
 from consensus.node.proposals import ProposalQueue
@@ -73,7 +73,7 @@ class Applier:
 
     One task runs at a time, in steps: applying a batch, freezing a snapshot, or other work for
     which the state must not change. Batches that are committed meanwhile wait. They also wait
-    while the member is paused at a command; see ``consensus.failures``.
+    while the member is paused at a command; see ``consensus.group.failures``.
 
     Args:
         machine: the state machine; ``start`` replaces it.

@@ -8,7 +8,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterat
 from functools import cached_property
 from typing import Final, Self
 
-from consensus.checks import reports
 from consensus.engine import Engine
 from consensus.errors import (
     CommandTooLarge,
@@ -22,7 +21,8 @@ from consensus.errors import (
     StorageError,
     Unsupported,
 )
-from consensus.failures.resolver import QUESTION, Resolver
+from consensus.group.checks import reports
+from consensus.group.failures.resolver import QUESTION, Resolver
 from consensus.group.member import GroupMember
 from consensus.machines.state_hash import state_hash_steps
 from consensus.node import timekeeper

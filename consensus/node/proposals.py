@@ -19,7 +19,7 @@ from consensus.errors import (
     OutcomeUnknown,
     ProposalDropped,
 )
-from consensus.failures.votes import PREFIX
+from consensus.group.failures.votes import PREFIX
 from consensus.runtime.clock import SteadyClock
 from consensus.runtime.deadlines import Deadline, Deadlines
 from consensus.types import Applied, Committed, Proposal, ProposalId
@@ -153,7 +153,7 @@ class ProposalQueue:
         return [*map(batch.outcomes.__getitem__, sequences)]
 
     async def propose_vote(self, vote: bytes) -> None:
-        """Replicate an entry of ``consensus.failures``; raise the errors of a proposal."""
+        """Replicate an entry of ``consensus.group.failures``; raise the errors of a proposal."""
         self._votes.add(vote)
         try:
             timeout_s = self._engine.scaled_timeout_s(VOTE_TIMEOUT_S)

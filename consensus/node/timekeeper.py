@@ -25,9 +25,9 @@ import secrets
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
-from consensus.checks import reports
 from consensus.engine import Engine
 from consensus.errors import ConsensusError, ProposalDropped, ReadFailed, Stopped, Unsupported
+from consensus.group.checks import reports
 from consensus.group.member import NEWEST_FORMATS_RELEASE, GroupMember
 from consensus.group.schedule import encode_command
 from consensus.node.applier import Applier

@@ -14,6 +14,8 @@ from typing import Any, Final
 import attrs
 
 from consensus import errors
+from consensus.codec import InvalidValue, ValueCodec
+from consensus.codec.pieces import dumps_in_pieces
 from consensus.errors import (
     CommandFailed,
     ConsensusError,
@@ -27,8 +29,6 @@ from consensus.errors import (
     Stopped,
 )
 from consensus.machines.calls import encode_call
-from consensus.machines.codec import InvalidValue, ValueCodec
-from consensus.machines.codec.pieces import dumps_in_pieces
 from consensus.machines.results import (
     EncodedResult,
     ErrorResult,

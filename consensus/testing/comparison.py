@@ -8,9 +8,9 @@ import time
 from collections.abc import Collection, Mapping
 from typing import Final
 
-from consensus.checks.differences import StateDifferences
-from consensus.checks.reports import MemberReport, ReportTable
 from consensus.errors import ConsensusError
+from consensus.group.checks.differences import StateDifferences
+from consensus.group.checks.reports import MemberReport, ReportTable
 from consensus.hosting.replica import Replica
 from consensus.node.node import Node
 from consensus.statemachine import Steps

@@ -17,10 +17,10 @@ import attrs
 
 from consensus.calls.dispatcher import Dispatcher
 from consensus.calls.proxies import Machine, proxy
-from consensus.checks.differences import differing_part
 from consensus.client import SyncClient
 from consensus.engines.native import NativeEngine
 from consensus.errors import ConfigError, OutcomeUnknown, ProposalDropped, ReadFailed, Stopped
+from consensus.group.checks.differences import differing_part
 from consensus.hosting.replica import TIMEOUT_S, Replica
 from consensus.launcher.ports import ReservedPorts
 from consensus.node.node import Node

@@ -19,9 +19,9 @@ from consensus.calls.polls import Poll
 from consensus.calls.proxies import channel_of
 from consensus.calls.streams import SKIP
 from consensus.calls.subscriptions import check_kind, select_event
+from consensus.codec import InvalidValue
 from consensus.errors import ConsensusError, EventsCompacted, FeatureUnavailable, Refused
 from consensus.group.consumers import TEXT_CHARACTERS_MAX, encode_command, logged_position
-from consensus.machines.codec import InvalidValue
 from consensus.machines.method_machine import MethodMachine
 from consensus.machines.results import raise_error
 from consensus.runtime.logs import get_logger

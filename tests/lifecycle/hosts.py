@@ -16,7 +16,7 @@ import time
 from dataclasses import dataclass
 from typing import Any
 
-from consensus.machines.current import active_release
+from consensus.codec.current import active_release
 from consensus.machines.running import RUNNING, RunningCommand
 from consensus.runtime.releases import RELEASE_0_4
 from consensus.testing.lifecycle import calls, faults

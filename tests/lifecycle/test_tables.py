@@ -8,7 +8,7 @@ import pytest
 from hypothesis import strategies as st
 
 from consensus import MethodMachine, Refused, command, context, migration, query
-from consensus.machines.codec import Table
+from consensus.codec import Table
 from consensus.testing.lifecycle import Lifecycle, Subject
 from tests.waiting import wait_until_sync
 

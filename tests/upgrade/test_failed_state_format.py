@@ -3,11 +3,11 @@
 import contextlib
 
 from consensus import Entry
-from consensus.failures.states import FailedStates
+from consensus.group.failures.states import FailedStates
 from consensus.machines.adapter import adapter_of
 from consensus.runtime.threadpool import ThreadPool
 from consensus.statemachine import run_steps
-from tests.consensus.failures.machines import Shelf
+from tests.consensus.group.failures.machines import Shelf
 from tests.upgrade.make_samples import STORED
 
 

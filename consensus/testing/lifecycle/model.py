@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from consensus import context
-from consensus.checks.hashing import complete_steps
+from consensus.group.checks.hashing import complete_steps
 from consensus.machines.adapter import adapter_of
 from consensus.machines.calls import decode_call
 from consensus.machines.exceptions import UncertainFailure

@@ -6,7 +6,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from consensus import CommandFailed, Refused, SyncClient, proxy, with_options
 from consensus.launcher.ports import free_addresses
 from tests.consensus.backup.machines import Diary
-from tests.consensus.failures.machines import Table
+from tests.consensus.group.failures.machines import Table
 
 
 def test_the_caller_gets_the_traceback_and_the_state_does_not(member, tmp_path):

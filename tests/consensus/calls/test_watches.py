@@ -18,9 +18,9 @@ from consensus import (
     with_options,
 )
 from consensus.calls import polls
+from consensus.codec import InvalidValue
 from consensus.engines.local import LocalEngine
 from consensus.launcher.ports import free_addresses
-from consensus.machines.codec import InvalidValue
 from consensus.statemachine import SLICE_S
 from tests.consensus.calls.ledger import Booking
 

@@ -3,9 +3,9 @@ import contextlib
 import pytest
 
 from consensus import Node
-from consensus.checks import exchange, hashing, monitor
 from consensus.engines.local import LocalEngine, LocalLog
 from consensus.group import admission
+from consensus.group.checks import exchange, hashing, monitor
 from tests.waiting import wait_until
 
 

@@ -22,8 +22,8 @@ from consensus import (
     proxy,
     query,
 )
-from consensus.checks.hashing import interval_ms
 from consensus.errors import ReadFailed, SnapshotFailed
+from consensus.group.checks.hashing import interval_ms
 from consensus.statemachine import run_steps
 from statemachines import Counter
 from tests.waiting import wait_until

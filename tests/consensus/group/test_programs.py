@@ -6,8 +6,8 @@ import enum
 import pytest
 
 from consensus import InvalidCommand, MachineSet, MethodMachine, Node, command, migration, proxy
-from consensus.checks.programs import fingerprint
 from consensus.engines.native import NativeEngine
+from consensus.group.checks.programs import fingerprint
 from consensus.launcher.ports import free_ports
 from consensus.testing import ReplicaGroup
 from consensus.types import Proposal, ProposalId

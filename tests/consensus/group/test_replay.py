@@ -10,8 +10,8 @@ import uuid
 import pytest
 
 from consensus import ConfigError, MethodMachine, Node, command, proxy, query
-from consensus.checks.replay import FILE_NAME
 from consensus.engines.native import NativeEngine
+from consensus.group.checks.replay import FILE_NAME
 from consensus.launcher.ports import free_addresses
 from tests.waiting import wait_until
 

@@ -10,9 +10,9 @@ from click.testing import CliRunner
 
 from consensus import MachineSet, Replica, with_options
 from consensus.cli.app import main
+from consensus.codec import ValueCodec
 from consensus.errors import IncompatibleProgram
 from consensus.launcher.ports import free_addresses
-from consensus.machines.codec import ValueCodec
 from consensus.machines.router import Router
 from consensus.testing import ReplicaGroup, check_release
 from statemachines import SqliteMachine, subscribe

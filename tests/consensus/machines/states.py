@@ -18,7 +18,7 @@ import attrs
 import pydantic
 
 from consensus import MethodMachine, command
-from consensus.machines.codec import JsonSnapshot, hash_steps, read_steps, register_type
+from consensus.codec import JsonSnapshot, hash_steps, read_steps, register_type
 from consensus.machines.state import get_state, isolate_class_attributes, set_state
 
 T = TypeVar("T")

@@ -8,7 +8,7 @@ from decimal import Decimal
 
 import pytest
 
-from consensus.machines.codec import (
+from consensus.codec import (
     ClassTable,
     InvalidValue,
     Level,

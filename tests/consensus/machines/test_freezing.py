@@ -10,10 +10,10 @@ from typing import Any, NamedTuple
 import pytest
 
 from consensus import MethodMachine
-from consensus.machines.codec import JsonSnapshot, hash_steps
-from consensus.machines.codec.children import grouped
-from consensus.machines.codec.pieces import no_garbage_collection
-from consensus.machines.codec.sharing import SharedObjects
+from consensus.codec import JsonSnapshot, hash_steps
+from consensus.codec.children import grouped
+from consensus.codec.pieces import no_garbage_collection
+from consensus.codec.sharing import SharedObjects
 from consensus.statemachine import run_steps
 
 

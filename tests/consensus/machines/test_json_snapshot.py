@@ -25,11 +25,11 @@ from consensus import (
     command,
     query,
 )
+from consensus.codec import JsonSnapshot, read_steps
 from consensus.engines.local import LocalEngine
 from consensus.engines.native import NativeEngine
 from consensus.errors import SnapshotFailed
 from consensus.group.snapshots import machine_states
-from consensus.machines.codec import JsonSnapshot, read_steps
 from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX
 from consensus.types import Entry
 from tests.counting import lines_of

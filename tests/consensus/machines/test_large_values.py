@@ -23,9 +23,9 @@ from consensus import (
     register_type,
     with_options,
 )
+from consensus.codec import Table, pieces
 from consensus.engines.local import LocalEngine
 from consensus.machines import table_watches
-from consensus.machines.codec import Table, pieces
 from tests.waiting import wait_until
 
 RUNS: Counter[Any] = Counter()

@@ -15,9 +15,7 @@ import pytest
 
 from consensus import ConsensusError, Entry, InvalidCommand, MethodMachine, command
 from consensus.backup.untagged import loads_untagged
-from consensus.checks.shapes import changed_meaning, shapes_of
-from consensus.machines.calls import Call
-from consensus.machines.codec import (
+from consensus.codec import (
     ClassTable,
     InvalidValue,
     Level,
@@ -27,6 +25,8 @@ from consensus.machines.codec import (
     hash_steps,
     read_steps,
 )
+from consensus.group.checks.shapes import changed_meaning, shapes_of
+from consensus.machines.calls import Call
 from consensus.machines.lookups import default_sizes, undo_defaults
 from tests.consensus.machines import ordinary
 from tests.consensus.machines.ordinary import CODEC, Holder, Node, Order, chain_of

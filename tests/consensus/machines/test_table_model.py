@@ -14,9 +14,9 @@ from hypothesis import strategies as st
 
 from consensus import MethodMachine, Table, command, query
 from consensus.backup.untagged import loads_untagged
+from consensus.codec import ValueCodec
 from consensus.errors import SnapshotFailed
 from consensus.machines.adapter import adapter_of
-from consensus.machines.codec import ValueCodec
 from consensus.runtime.releases import RELEASE_0_3, RELEASE_0_4
 from consensus.statemachine import run_steps
 from tests.consensus.machines.test_tables import STORED, apply, saved

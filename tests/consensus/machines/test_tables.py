@@ -19,10 +19,10 @@ from hypothesis import strategies as st
 
 from consensus import MethodMachine, Refused, command, query
 from consensus.backup.untagged import loads_untagged
+from consensus.codec import Table, rowtree
+from consensus.codec.table import current_rows
 from consensus.errors import SnapshotFailed
 from consensus.machines.adapter import adapter_of
-from consensus.machines.codec import Table, rowtree
-from consensus.machines.codec.table import current_rows
 from consensus.machines.results import is_failure
 from consensus.statemachine import NodeContext, run_steps
 from consensus.types import Entry, Position
@@ -291,7 +291,7 @@ def test_a_table_works_but_is_not_written_while_an_older_member_is_in_the_group(
 def test_a_table_is_suggested_once_for_a_dict_that_makes_commands_wait(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("consensus.machines.codec.snapshot.SLOW_FREEZE_S", 0)
+    monkeypatch.setattr("consensus.codec.snapshot.SLOW_FREEZE_S", 0)
     shop = Shop()
     for size, warnings in ((100, 0), (10_000, 1), (10_000, 1)):
         shop.orders = dict.fromkeys(range(size))

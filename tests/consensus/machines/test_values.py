@@ -19,8 +19,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from consensus import Entry, InvalidCommand, MethodMachine, Position, command
+from consensus.codec import InvalidValue
 from consensus.machines.adapter import adapter_of
-from consensus.machines.codec import InvalidValue
 from consensus.machines.unknown_calls import UnknownCall
 from consensus.statemachine import NodeContext
 
@@ -144,7 +144,7 @@ def test_a_number_may_be_divided_between_chunks():
 @pytest.mark.slow
 def test_sets_have_the_same_text_in_every_process():
     program = (
-        "from consensus.machines.codec import JsonSnapshot\n"
+        "from consensus.codec import JsonSnapshot\n"
         "print(*JsonSnapshot('M', [set('abcdefg'), [[[[set('abcdefg')]]]]]).chunks())"
     )
     outputs = {

@@ -10,8 +10,8 @@ from consensus import MethodMachine, Replica, command, context, query
 from consensus.node import clock_file
 from consensus.node.readings import Reading, majority_range, passed_clock_ms, running_clock_ms
 from statemachines import Locks
-from tests.consensus.failures.conftest import Members
-from tests.consensus.failures.machines import WEAK, Shelf, Strict
+from tests.consensus.group.failures.conftest import Members
+from tests.consensus.group.failures.machines import WEAK, Shelf, Strict
 from tests.waiting import wait_until_sync
 
 DAY_S = 86_400

@@ -31,13 +31,13 @@ class Places(SqliteMachine):
 
 OLD_MEMBER = f"""
 import os, sys
-import consensus.checks.hashing
+import consensus.group.checks.hashing
 from consensus import Replica, command
 from statemachines import Database, SqliteMachine
 
 {inspect.getsource(Places)}
 
-consensus.checks.hashing.INTERVAL_MS_MAX = 1024
+consensus.group.checks.hashing.INTERVAL_MS_MAX = 1024
 replica = Replica("c", eval(sys.argv[1]), "c")
 replica.replicate(Database()), replica.replicate(Places())
 with replica:
@@ -49,7 +49,7 @@ with replica:
 def test_transactions_work_in_a_mixed_group_and_hashes_raise_no_false_alarm(
     members, tmp_path, monkeypatch
 ):
-    monkeypatch.setattr("consensus.checks.hashing.INTERVAL_MS_MAX", 1024)
+    monkeypatch.setattr("consensus.group.checks.hashing.INTERVAL_MS_MAX", 1024)
     monkeypatch.setattr("consensus.group.admission.START_S", 0)
     (tmp_path / "old.py").write_text(OLD_MEMBER)
     program = [sys.executable, "old.py", repr(members.addresses)]

@@ -1,0 +1,199 @@
+"""The classes whose instances a machine accepts as values.
+
+Stored and transmitted values name their class without its module, so a module can be moved, or run
+as ``__main__`` on one member only. Names are looked up here; data never causes an import.
+"""
+
+from __future__ import annotations
+
+import abc
+import builtins
+import contextlib
+import inspect
+import sys
+import typing
+from collections import Counter, OrderedDict, UserDict, UserList, deque
+from collections.abc import Callable, Container, Iterator
+from typing import Any, Final
+
+from consensus.codec.forms import Form, object_form
+from consensus.codec.models import generic_origin, is_model, is_struct
+from consensus.codec.records import is_value_class
+
+_FRAMEWORK_PACKAGES: Final = ("consensus", "builtins", "typing")
+_HARMLESS_BASES: Final = (
+    *(object, abc.ABC, typing.Generic, typing.Protocol, int, float, str, bytes, tuple, list, dict),
+    *(set, frozenset, deque, Counter, OrderedDict, UserDict, UserList),
+)
+_BUILT_IN: Final[dict[str, type]] = {
+    name: value
+    for name, value in vars(builtins).items()
+    if isinstance(value, type) and issubclass(value, Exception)
+}
+
+
+def own_bases(machine: type) -> list[type]:
+    """Return a machine's class and its base classes, without those of the framework."""
+    return [
+        base
+        for base in machine.__mro__
+        if base.__module__.partition(".")[0] not in _FRAMEWORK_PACKAGES
+        and base is not abc.ABC  # a class that ``type()`` creates has that module too
+    ]
+
+
+class ClassTable:
+    """The classes in the modules of a machine and its base classes, and in their annotations."""
+
+    def __init__(self, machine: type = object) -> None:
+        self.machine = machine
+        self.tried: set[Any] = set()
+        """The record classes and members of enumerations that were written and read once."""
+        self.has_defaults = False
+        """Whether a ``defaultdict`` has occurred among the values."""
+        self.dropped: set[tuple[str, str]] = set()
+        """The classes and names of removed fields that stored records still had."""
+        self.large_attributes: set[str] = set()
+        """The attributes for which a table was suggested."""
+        self.row_codec: Any = None
+        """The result of ``ValueCodec.for_rows``."""
+        self._classes: dict[str, type] = {}
+        self._ordinary: dict[str, type] = {}
+        """The classes that need level 3. Those inside a class have names like ``Order.Status``."""
+        self.full_names: dict[type, str] = {}
+        """The names of classes inside classes, if their short names are ambiguous."""
+        self._forms: dict[type, Form | None] = {}
+
+    def by_name(self) -> dict[str, type]:
+        """Search the classes again, because one may be defined after its machine."""
+        self._classes = self._collect()
+        self._ordinary = self._collect_ordinary()
+        classes = {**self._ordinary, **self._classes}
+        counts = Counter(kind.__name__ for kind in set(classes.values()))
+        self.full_names = {
+            kind: name
+            for name, kind in self._ordinary.items()
+            if counts[kind.__name__] > 1 and name == _full_name(kind)
+        }
+        return classes
+
+    def find(self, name: str) -> type:
+        """Return a class by its name.
+
+        Raises:
+            TypeError: the machine does not know such a class.
+        """
+        kind = self._classes.get(name) or self._ordinary.get(name) or _BUILT_IN.get(name)
+        if (kind := kind or self.by_name().get(name)) is None:
+            raise TypeError(
+                f"{self.machine.__name__} does not know the class {name}: define or import it in "
+                f"the machine's module. If it was renamed, add `{name} = NewName` there"
+            )
+        return kind
+
+    def name_of(self, kind: type) -> str:
+        """Return the name of a class; raise ``TypeError`` unless ``find`` returns that class."""
+        if self._classes.get(kind.__name__) is kind:
+            return kind.__name__
+        if origin := generic_origin(kind):
+            name = self.name_of(origin)
+            return kind.__name__ if self._classes.get(kind.__name__) is kind else name
+        if self._ordinary.get(name := _full_name(kind)) is not kind:
+            self.by_name()
+        if self._classes.get(kind.__name__) is not kind and self._ordinary.get(name) is kind:
+            return name
+        if self.find(kind.__name__) is not kind:
+            raise TypeError(
+                f"{self.machine.__name__} knows another class named {kind.__name__}: "
+                "rename one of them"
+            )
+        return kind.__name__
+
+    def is_ordinary(self, kind: type) -> bool:
+        """Return whether a member needs level 3 for a name that ``name_of`` has returned."""
+        kind = generic_origin(kind) or kind
+        return self._classes.get(kind.__name__) is not kind
+
+    def form_of(self, kind: type) -> Form | None:
+        """Return the form of an ordinary class or exception, if the machine declares it."""
+        if kind not in self._forms:
+            self._forms[kind] = None
+            if _BUILT_IN.get(kind.__name__) is kind or self._is_declarable(kind):
+                with contextlib.suppress(TypeError):
+                    self._forms[kind] = object_form(kind, self.name_of(kind))
+        return self._forms[kind]
+
+    def _is_declarable(self, kind: Any) -> bool:
+        """Return whether naming a class suffices. Creating one of a library may do anything."""
+        if not issubclass(type(kind), type) or hasattr(kind, "__del__"):
+            return False
+        if is_value_class(kind) or is_struct(kind) or issubclass(kind, Exception):
+            return True
+        packages = {_package(base) for base in own_bases(self.machine)}
+        return _package(kind) in packages and all(
+            _package(base) in packages
+            or base in _HARMLESS_BASES
+            or base.__module__ == "collections.abc"
+            for base in kind.__mro__
+        )
+
+    def _declared(
+        self, is_wanted: Callable[[Any], bool], taken: Container[str]
+    ) -> tuple[dict[str, type], list[Any]]:
+        """Return the classes in the machine's namespaces, and all that may name further ones."""
+        classes: dict[str, type] = {}
+        annotated: list[Any] = []
+        for base in own_bases(self.machine):
+            module = getattr(sys.modules.get(base.__module__), "__dict__", {})
+            for name, value in {**module, **vars(base)}.items():
+                if name not in taken and is_wanted(value):
+                    annotated.append(classes.setdefault(name, value))
+            annotated += [base, *filter(inspect.isfunction, vars(base).values())]
+        return classes, annotated
+
+    def _collect_ordinary(self) -> dict[str, type]:
+        classes, found = self._declared(self._is_declarable, self._classes)
+        pending = [*self._classes.values(), *found]
+        for outer in pending:  # grows with the classes that are found
+            members = vars(outer).values() if inspect.isclass(outer) else ()
+            inner = [each for each in members if issubclass(type(each), type)]
+            for kind in _classes_in([outer, *inner, *_annotations(outer)], self._is_declarable):
+                if (name := _full_name(kind)) not in classes and name not in self._classes:
+                    classes[name] = kind
+                    pending.append(kind)
+        return classes
+
+    def _collect(self) -> dict[str, type]:
+        classes, pending = self._declared(is_value_class, ())
+        for annotated in pending:  # grows with the classes that are found
+            for kind in _classes_in([annotated, *_annotations(annotated)], is_value_class):
+                if kind.__name__ not in classes:
+                    classes[kind.__name__] = kind
+                    pending.append(kind)
+        return classes
+
+
+def _package(kind: type) -> str:
+    return kind.__module__.partition(".")[0]
+
+
+def _full_name(kind: type) -> str:
+    return kind.__qualname__.rpartition("<locals>.")[2]
+
+
+def _annotations(annotated: Any) -> list[Any]:
+    if is_value_class(annotated) and is_model(annotated):
+        fields = annotated.model_fields.values()
+        return [generic_origin(annotated), *(field.annotation for field in fields)]
+    try:
+        return list(typing.get_type_hints(annotated).values())
+    except Exception:  # such as names that are imported for type checkers only
+        return []
+
+
+def _classes_in(annotations: list[Any], is_wanted: Callable[[Any], bool]) -> Iterator[type]:
+    for annotation in annotations:
+        kind = typing.get_origin(annotation) or annotation
+        if is_wanted(kind):
+            yield kind
+        yield from _classes_in(list(typing.get_args(annotation)), is_wanted)

@@ -1,0 +1,154 @@
+"""The order of the keys of a ``Table``.
+
+The *order* of a key is a tuple: the rank of the key's kind, then what compares keys of that kind.
+Members of enumerations are ordered by their values. A key with such members has one further item,
+the names of their classes. It only breaks ties, so keys have the same sequence with and without
+it. Until a group has activated release 0.4, keys that differ only in that item are one key.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Iterator
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from itertools import islice
+from typing import Any, Final
+from uuid import UUID
+
+from consensus.codec import rowtree
+from consensus.codec.corrections import are_corrected
+from consensus.codec.rowtree import Order, Tree
+
+LOWEST: Final[Order] = ()
+HIGHEST: Final[Order] = (100,)
+
+_CLASSES: Final = -1
+"""The rank of the item with the names of enumerations. It is below the rank of any key."""
+_NONE, _TUPLE, _ENUM = 0, 9, 10
+_RANKS: Final[dict[type, int]] = {int: 1, bool: 1, str: 2, bytes: 3, date: 5, timedelta: 8}
+_KINDS: Final = (
+    *("None", "a number", "text", "bytes", "a UUID", "a date", "a naive datetime"),
+    *("a datetime with a time zone", "a timedelta", "a tuple"),
+)
+"""By rank."""
+
+
+def order_of(key: Any) -> Order:
+    """Return a value by which keys of all types are compared. Equal keys have equal values."""
+    if (kind := type(key)) in _RANKS:
+        return _RANKS[kind], key
+    classes: list[str] = []
+    order = _value_order(key, classes)
+    return (*order, (_CLASSES, *classes)) if classes else order
+
+
+def _value_order(key: Any, classes: list[str]) -> Order:
+    """Return the order of a key without its enumerations, and append their names to ``classes``."""
+    kind = type(key)
+    if kind in _RANKS:
+        return _RANKS[kind], key
+    if kind is UUID:
+        return 4, key.int
+    if isinstance(key, tuple):
+        return _TUPLE, *[_value_order(part, classes) for part in key]
+    if isinstance(key, enum.Enum):
+        if isinstance(key, int | str):  # it is equal to its value
+            return _value_order(key.value, [])
+        classes.append(kind.__qualname__.rpartition("<locals>.")[2])
+        return _ENUM, _value_order(key.value, [])
+    if kind is datetime:
+        is_naive = key.utcoffset() is None
+        return (6, key) if is_naive else (7, key - datetime.min.replace(tzinfo=UTC))
+    if key is None:
+        return (_NONE,)
+    if (kind is float and key == key) or (kind is Decimal and not key.is_nan()):
+        return 1, Decimal.from_float(key) if kind is float else key
+    raise TypeError(
+        "a key of a Table must be text, a number, bytes, a UUID, a date, a datetime, a timedelta, "
+        f"a member of an enumeration, None, or a tuple of these; this {kind.__name__} is not"
+    )
+
+
+def classes_in(order: Order) -> tuple[str, ...]:
+    """Return the names of the enumerations in a key, from left to right."""
+    has_classes = len(order) > 2 and order[-1][0] == _CLASSES
+    return order[-1][1:] if has_classes else ()
+
+
+def without_classes(order: Order) -> Order:
+    """Return the order that comes directly before all keys with the same values as this key."""
+    return order[:-1] if classes_in(order) else order
+
+
+def order_in(tree: Tree, key: Any) -> Order:
+    """Return the order under which the running call finds or adds a key."""
+    order = order_of(key)
+    if len(order) > 2 and classes_in(order) and not are_corrected():
+        for stored, _ in rowtree.items(tree, order[:-1], (*order[:-1], (_NONE,))):
+            return stored
+    return order
+
+
+def common_classes(first: Any, second: Any) -> tuple[str, ...]:
+    """Return the names of the enumerations in the parts with which two tuples both begin."""
+    common = []
+    if isinstance(first, tuple) and isinstance(second, tuple):
+        for one, other in zip(first, second, strict=False):
+            if order_of(one) != order_of(other):
+                break
+            common.append(one)
+    return classes_in(order_of(tuple(common)))
+
+
+def check_limit(tree: Tree, limit: Order) -> None:
+    """Raise ``TypeError`` if a table has keys, and none of them is of the kind of a limit.
+
+    Tuples are compared part by part, as far as both have parts. The neighbours of the limit
+    nearly always decide. The other keys are read only if both neighbours are of other kinds.
+    """
+    wanted = _kinds(limit)
+
+    def agreement(item: tuple[Order, str]) -> tuple[int, str]:
+        """Return how many kinds of a key are as wanted, and the kind that follows instead."""
+        pairs = list(zip(wanted, _kinds(item[0]), strict=False))
+        others = ((count, found) for count, (kind, found) in enumerate(pairs) if kind != found)
+        return next(others, (len(pairs), ""))
+
+    neighbours = (
+        *islice(rowtree.items(tree, start=limit), 1),
+        *islice(rowtree.items(tree, stop=limit, reverse=True), 1),
+    )
+    count, found = max(map(agreement, neighbours), default=(0, ""))
+    if not found:
+        return
+    first = (_TUPLE, limit[1][:1]) if count > 1 else limit[:1]
+    for item in rowtree.items(tree, first, _after(first)):
+        count, found = max((count, found), agreement(item))
+        if count == len(wanted):
+            return
+    if found:
+        place = " in that place" if count else ""
+        raise TypeError(
+            f"a limit or prefix has {wanted[count]}, but no key of the Table has one{place}; "
+            f"some have {found}. Convert the limit to the type of the keys"
+        )
+
+
+def _after(start: Order) -> Order:
+    """Return the end of the keys that have the rank of ``start``, or of its only part."""
+    return (start[0] + 1,) if len(start) == 1 else (_TUPLE, _after(start[1]))
+
+
+def _kinds(order: Order) -> list[str]:
+    """Return the kind of a key, and of a tuple's parts up to the end of its first inner tuple."""
+    classes = iter(classes_in(order))
+
+    def walk(order: Order) -> Iterator[str]:
+        yield f"a member of {next(classes)}" if order[0] == _ENUM else _KINDS[order[0]]
+        for part in order[1:] if order[0] == _TUPLE else ():
+            yield from walk(part)
+            if part[0] == _TUPLE:
+                return
+
+    return list(walk(without_classes(order)))

@@ -1,0 +1,113 @@
+"""Types that the program has registered."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Any, Final, TypeVar
+
+from consensus.codec.conversions import CONVERSIONS
+from consensus.codec.forms import Form, object_form, record_form
+from consensus.codec.models import is_struct
+from consensus.codec.records import is_value_class, layout_of
+from consensus.codec.table import Table
+
+T = TypeVar("T")
+
+
+BY_TYPE: Final[dict[type, Form]] = {}
+BY_NAME: Final[dict[str, type]] = {}
+
+
+def _checked(kind: type, name: str, encode: Any, decode: Any) -> Callable[[Any], Any]:
+    """Return ``encode`` with ``TypeError`` for every mistake. The first value is also decoded."""
+    decoded: type | None = None
+
+    def content_of(value: Any) -> Any:
+        nonlocal decoded
+        try:
+            content = encode(value)
+            if decoded is not kind:
+                decoded = type(decode(encode(value)))
+        except (MemoryError, RecursionError):
+            raise
+        except Exception as error:
+            raise TypeError(
+                f"a function that is registered for {name} raised {type(error).__name__}"
+            ) from error
+        if type(content) is kind or decoded is not kind:
+            raise TypeError(
+                f"encode must turn a {name} into other types, and decode must turn them back"
+            )
+        return content
+
+    return content_of
+
+
+def register_type(
+    kind: type[T],
+    encode: Callable[[T], Any] | None = None,
+    decode: Callable[[Any], T] | None = None,
+    *,
+    name: str | None = None,
+) -> type[T]:
+    """Allow instances of a class in the state, arguments and results of all machines.
+
+    Call it in the machine's module, so that all members and clients run it::
+
+        register_type(SortedDict)   # stored as ``copy.copy`` would copy it
+        register_type(Fraction, str, Fraction)
+
+    Classes that the machine's module defines need no registration.
+
+    Args:
+        kind: the class. Subclasses are registered separately.
+        encode: returns a value of supported types, the same on every member.
+        decode: returns the object for that value, without changing the value.
+        name: the name in stored data; by default that of the class.
+
+    Raises:
+        TypeError: only one function is given, the class is built in, or its name is taken.
+    """
+    if not isinstance(kind, type):
+        raise TypeError(f"register_type expects a class, not a {type(kind).__name__}")
+    name = name or kind.__name__
+    if kind in CONVERSIONS or kind in (bool, float, str, list, type(None), Table):
+        raise TypeError(f"{kind.__name__} is supported without registration")
+    if not re.fullmatch(r"[\w.\[\]-]+", name):
+        raise TypeError(f"the name {name!r} must consist of letters, digits, '_', '-' and '.'")
+    if name in BY_NAME and not _is_same_definition(BY_NAME[name], kind):
+        raise TypeError(f"another class is registered as {name}: pass name=...")
+    if encode is None and decode is None:
+        form = _own_form(kind, name)
+    elif callable(encode) and callable(decode):
+        form = Form(_checked(kind, name, encode, decode), decode, "type", name, has_children=True)
+    else:
+        raise TypeError("register_type needs both functions, encode and decode, or neither")
+    BY_TYPE[kind], BY_NAME[name] = form, kind
+    return kind
+
+
+def _own_form(kind: type, name: str) -> Form:
+    """Return the form of a class that is registered without functions."""
+    form = object_form(kind, name)
+    try:
+        layout_of(kind)
+    except TypeError:
+        if form.is_record:
+            raise
+        return form
+    by_attributes = record_form(kind, "type", name)
+    if is_struct(kind):
+        return form
+    return (
+        by_attributes
+        if form.is_record or is_value_class(kind)
+        else form._replace(older=by_attributes)
+    )
+
+
+def _is_same_definition(first: type, second: type) -> bool:
+    """Return whether two classes result from running one module twice."""
+    modules = {first.__module__, second.__module__} - {"__main__", "__mp_main__"}
+    return first.__qualname__ == second.__qualname__ and len(modules) <= 1

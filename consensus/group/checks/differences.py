@@ -1,0 +1,147 @@
+"""Finds the members whose states or programs differ, from their reports."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Mapping
+
+from consensus.group.checks.programs import Program, changed_commands
+from consensus.group.checks.reports import REPORTED_HASHES, ReportTable, StateHashes
+from consensus.types import NodeId
+
+
+class StateDifferences:
+    """The results of the latest comparison with each other member."""
+
+    def __init__(self) -> None:
+        self._found: dict[NodeId, dict[str, str]] = {}
+        self._found_at: dict[NodeId, int] = {}
+        self.compared_index = 0
+        """The highest index at which this member's state was compared with another."""
+
+    def update(self, table: ReportTable) -> dict[str, str]:
+        """Return a problem for each part of the state that differs."""
+        hashes = {name: dict(report["hashes"]) for name, report in table.others.items()}
+        own = hashes[table.node_id] = dict(table.own["hashes"])
+        programs = table.programs()
+        for name in table.others:
+            if index := max(own.keys() & hashes[name].keys(), default=0):
+                at_index = {member: each[index] for member, each in hashes.items() if index in each}
+                self.compared_index = max(self.compared_index, index)
+                self._found_at[name] = index
+                self._found[name] = {
+                    f"{machine}.{part}": _describe(at_index, index, machine, part)
+                    for machine, part in _differing(at_index, programs, table.node_id, name)
+                    if not _is_left_over(at_index, table, name, machine, part)
+                }
+            elif name in self._found and any(
+                self._found_at[name] not in each and len(each) < REPORTED_HASHES
+                for each in (own, hashes[name])
+            ):
+                del self._found[name]  # one of the two states was replaced
+        self._found = {name: found for name, found in self._found.items() if name in table.others}
+        return {topic: text for found in self._found.values() for topic, text in found.items()}
+
+
+def _is_left_over(
+    hashes: Mapping[NodeId, StateHashes], table: ReportTable, other: NodeId, machine: str, part: str
+) -> bool:
+    """Return whether only one of two members has an attribute, and its class does not use it."""
+    reports = {table.node_id: table.own, other: table.others[other]}
+    holders = [report for member, report in reports.items() if part in hashes[member][machine]]
+    return len(holders) == 1 and part in holders[0].get("unused", {}).get(machine, ())
+
+
+def _differing(
+    hashes: Mapping[NodeId, StateHashes],
+    programs: Mapping[NodeId, Program],
+    one: NodeId,
+    other: NodeId,
+) -> list[tuple[str, str]]:
+    differing = []
+    for machine in sorted(hashes[one].keys() & hashes[other].keys()):
+        if not hash_equally(*(layouts_of(programs[each], machine) for each in (one, other))):
+            continue  # the same records have other hashes until both run one release
+        ours, theirs = hashes[one][machine], hashes[other][machine]
+        # Another release of the machine may have other attributes.
+        same_release = programs[one].get(machine) == programs[other].get(machine)
+        parts = ours.keys() | theirs.keys() if same_release else ours.keys() & theirs.keys()
+        differing += [(machine, k) for k in sorted(parts) if ours.get(k) != theirs.get(k)]
+    return differing
+
+
+def layouts_of(program: Program, machine: str) -> dict[str, list[str]]:
+    """Return what hashes contain of each class of a machine: its real name and its fields."""
+    return {
+        name: [shape.get("alias_of", name), *shape.get("fields", ())]
+        for name, shape in program[machine]["classes"].items()
+    }
+
+
+def hash_equally(one: Mapping[str, list[str]], other: Mapping[str, list[str]]) -> bool:
+    """Return whether releases with these results of ``layouts_of`` hash equal states equally."""
+    return all(one[name] == other[name] for name in one.keys() & other.keys())
+
+
+def _describe(hashes: Mapping[NodeId, StateHashes], index: int, machine: str, part: str) -> str:
+    by_hash = defaultdict(list)
+    for member in sorted(hashes):
+        if machine in hashes[member]:
+            by_hash[hashes[member][machine].get(part)].append(member)
+    fewest, *others = (", ".join(each) for each in sorted(by_hash.values(), key=len))
+    return (
+        f"the state differs between members at index {index}: {machine}{part and '.'}{part} on "
+        f"{fewest} is not as on {' or '.join(others)}. A command is not deterministic, or the "
+        "state was changed outside a command: find the call with checking=True and correct it. "
+        "The majority is not always right, because each member has answered callers from its own "
+        "state. A rebuild discards a member's state for good: first back up every member, and "
+        "decide which state to keep"
+    )
+
+
+def differing_part(problem: str) -> str:
+    """Return the part of the state of which a problem says that it differs, or ""."""
+    found = re.match(r"the state differs between members at index \d+: (.+?) on ", problem)
+    return found[1] if found else ""
+
+
+def code_differences(table: ReportTable) -> dict[str, str]:
+    """Return a problem for each command whose code is another on some member."""
+    return {
+        f"{machine}.{method}": (
+            f"member {member} has other code for the command {machine}.{method}. If its effect has "
+            "changed, a call makes the states differ: give the new behaviour a new name"
+        )
+        for member, report in table.others.items()
+        for machine, method in changed_commands(table.own["program"], report["program"])
+    }
+
+
+def environment_differences(table: ReportTable) -> dict[str, str]:
+    """Return a problem for each machine that has another library or setting on some member."""
+    own = table.own["program"]
+    return {
+        name: (
+            f"{name} has {theirs} on member {member}, and {ours} on {table.node_id}. A command "
+            "that depends on the difference makes the states differ"
+        )
+        for member, report in table.others.items()
+        for name, machine in report["program"].items()
+        if name in own
+        and (theirs := machine.get("environment", "")) != (ours := own[name].get("environment", ""))
+    }
+
+
+def diverging_calls(table: ReportTable, calls: Mapping[int, str]) -> dict[str, str]:
+    """Return a problem for each of the ``calls``, by index, that made equal states differ."""
+    own = {index: (before, after) for index, before, after in table.own["trace"]}
+    return {
+        f"diverging {calls[index]}": (
+            f"{calls[index]} at index {index} is not deterministic: it had another effect on "
+            f"member {member}. Does it depend on the order of a set, or on the environment?"
+        )
+        for member, report in table.others.items()
+        for index, before, after in report["trace"]
+        if index in calls and index in own and before == own[index][0] and after != own[index][1]
+    }

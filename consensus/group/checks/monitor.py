@@ -1,0 +1,284 @@
+"""The checks of one member: states that differ or cannot be stored, and code that has changed."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import deque
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from concurrent.futures import Future
+from functools import partial
+from typing import Final
+
+from consensus.engine import Engine
+from consensus.errors import InvalidCommand, SnapshotFailed
+from consensus.group.checks import reports
+from consensus.group.checks.differences import (
+    StateDifferences,
+    code_differences,
+    diverging_calls,
+    environment_differences,
+)
+from consensus.group.checks.exchange import Exchange
+from consensus.group.checks.hashing import StateHasher
+from consensus.group.checks.observer import UNSTORABLE, MachineObserver, unstorable_problem
+from consensus.group.checks.problems import Problems
+from consensus.group.checks.programs import (
+    Program,
+    changed_attributes,
+    changed_classes,
+    changed_commands,
+    describe_program,
+    unreadable_attributes,
+)
+from consensus.group.checks.replay import ReplayCheck
+from consensus.group.checks.reports import REPORTED_HASHES, MemberReport, ReportTable, StateHashes
+from consensus.machines.adapter import Adapter
+from consensus.machines.calls import decode_call
+from consensus.machines.durable import durable_adapters
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.runtime.logs import get_logger
+from consensus.runtime.threadpool import ThreadPool
+from consensus.statemachine import Hashes, Steps
+from consensus.storage.durable import replace_text
+from consensus.types import Entry
+
+log = get_logger(__name__)
+
+TICK_S: Final = 0.25
+IDLE_HASH_DELAY_MS: Final = 250
+"""An idle member hashes this long after the agreed time, because commands may still arrive."""
+TRACED_COMMANDS: Final = 2000
+
+
+class Monitor:
+    """Observes the machines of one member, and collects their ``problems``.
+
+    Args:
+        adapters: the machines by name.
+        engine: reaches the leader.
+        clock_ms: the member's clock.
+        files: the thread that writes files.
+        checking: whether each call is checked; see ``checking``.
+    """
+
+    def __init__(
+        self,
+        adapters: Mapping[str, Adapter],
+        engine: Engine,
+        clock_ms: Callable[[], int],
+        files: ThreadPool,
+        checking: bool,
+    ) -> None:
+        self._adapters = adapters
+        self._engine = engine
+        self._clock_ms = clock_ms
+        self._files = files
+        self._checking = checking
+        self.problems = Problems()
+        self._observers: dict[Adapter, MachineObserver] = {}
+        self._table = ReportTable(engine.node_id)
+        self.exchange = Exchange(engine, self._table)
+        self.exchange.listeners += [self._compare, self._save_table]
+        self.hasher = StateHasher(adapters, clock_ms, self._hash_steps, self._set_storable)
+        self.differences = StateDifferences()
+        self.replay = ReplayCheck(self.problems)
+        self.changed_commands: set[tuple[str, str]] = set()
+        """The commands, with their machines, whose code has changed since the member's last run."""
+        self._previous: Program = {}
+        self._traced: deque[tuple[int, str, int, int]] = deque(maxlen=TRACED_COMMANDS)
+        self._has_new_trace = False
+        self._saved_table: object = None
+        self._is_closed = False
+
+    def open(self, *, only_warns: bool) -> None:
+        """Describe this member's program, and compare it with the program of its last run.
+
+        ``only_warns`` is for a plain machine, whose equal states may have different snapshots.
+        """
+        self.problems.uncertain = ("state", "change", "replay", UNSTORABLE) if only_warns else ()
+        program = self._table.own["program"] = describe_program(self._adapters)
+        if (directory := self._engine.data_directory) is not None:
+            self._previous = self._table.load(directory)
+            self.replay.load(directory, program)
+        self.changed_commands = set(changed_commands(self._previous, program))
+        for name, adapter in self._adapters.items():
+            adapter.description = program[name]
+        changes = changed_classes(self._previous, program)
+        self.problems.warn("class", {change: str(change) for _, change in changes})
+        for warning in (
+            *changed_attributes(self._previous, program),
+            *unreadable_attributes(self._previous, self._adapters),
+        ):
+            log.warning(warning)
+
+    def observe(self, machine: str, adapter: MethodAdapter) -> MachineObserver | None:
+        """Return the observer for a method machine in memory; see ``NodeContext.observe``."""
+        if not adapter.is_durable:
+            report, trace = partial(self._report, machine), self._trace if self._checking else None
+            self._observers[adapter] = MachineObserver(adapter, report, trace)
+        return self._observers.get(adapter)
+
+    def start(self, hash_now: Callable[[], Awaitable[None]]) -> list[Callable[[], Awaitable[None]]]:
+        """Return the background work. ``hash_now`` begins a hash between two batches."""
+        self.replay.started(self._engine.status().log_index)
+        self.exchange.update()
+        return [self.exchange.run, self.exchange.follow_leader, partial(self._hash, hash_now)]
+
+    def close(self) -> None:
+        """Write no further files, and end all waits for an exchange."""
+        self._is_closed = True
+        self.exchange.close()
+
+    def state_replaced(self) -> None:
+        """Forget the hashes of the former state, so that they are compared with no later ones."""
+        self.hasher.is_stale = True
+        self._table.own["hashes"] = []
+        self._table.own["version"] += 1
+        self.problems.replace("change", {})
+
+    def needs_log(self, applied_index: int) -> bool:
+        """Return whether a snapshot would lose data, or would keep a state that may be wrong."""
+        return self.replay.can_be_undone(applied_index) or any(
+            observer.needs_log for observer in self._observers.values()
+        )
+
+    @property
+    def replayed_changes(self) -> bool:
+        """Whether ``check_replay`` has found a command."""
+        return self._table.original is not None
+
+    def _report(self, machine: str, topic: str, problem: str) -> None:
+        self.problems.report(f"{topic} of {machine}", problem)
+
+    def _former_index(self) -> float:
+        """Return the highest index whose result an earlier run may have given to a caller."""
+        return min(self.replay.log_index, self._table.stopped_at)
+
+    def stopped_cleanly(self, applied_index: int) -> None:
+        """Tell the next run that this member has acknowledged no command after that index."""
+        if (directory := self._engine.data_directory) is not None:
+            text = self._table.file_text(stopped_at=max(applied_index, self._former_index()))
+            self._files.submit(replace_text, directory / reports.FILE_NAME, text)
+
+    def check_replay(self, machine: str, entries: Sequence[Entry]) -> None:
+        """Report commands that an earlier run may have applied with other code."""
+        for entry in entries:
+            if entry.index > self._former_index():
+                return
+            with contextlib.suppress(InvalidCommand):
+                method = decode_call(entry.command).method
+                if (machine, method) in self.changed_commands:
+                    self.changed_commands.remove((machine, method))
+                    self._table.original = self._previous
+                    self._save_table()
+                    self._report(
+                        machine,
+                        f"replay of {method}",
+                        f"the code of {machine}.{method} has changed, and its calls from index "
+                        f"{entry.index} on were applied again with the new code. If its effect has "
+                        "changed, this member's state is wrong: start it with the former code and "
+                        "stop it cleanly. A rebuild discards this member's state and log, so use "
+                        "it only if the other members have the right state",
+                    )
+
+    def _trace(self, index: int, call: str, before: int, after: int) -> None:
+        self._traced.append((index, call, before, after))
+        self._has_new_trace = True
+
+    async def _hash(self, hash_now: Callable[[], Awaitable[None]]) -> None:
+        """Finish hashes and report them, until cancelled. An idle member also begins them here."""
+        hasher = self.hasher
+        hasher.schedule()
+        saving: Future[None] | None = None
+        unsaved: Callable[[], None] | None = None
+        while True:
+            await asyncio.sleep(TICK_S)
+            if self._clock_ms() >= hasher.due_ms + IDLE_HASH_DELAY_MS:
+                with contextlib.suppress(SnapshotFailed):
+                    await hash_now()
+            finished = await hasher.finish()
+            if self._update_report(finished):
+                self.exchange.request()
+                if finished and self._engine.data_directory:
+                    index, hashes = finished
+                    if kept := {k: each for k, each in hashes.items() if not self._is_durable(k)}:
+                        unsaved = partial(self.replay.save, index, hasher.hashed_clock_ms, kept)
+            if unsaved is not None and (saving is None or saving.done()):
+                saving, unsaved = self._files.submit(unsaved), None
+
+    def _is_durable(self, machine: str) -> bool:
+        return self._adapters[machine].is_durable
+
+    def _hash_steps(self, machine: str) -> Steps[Hashes]:
+        adapter = self._adapters[machine]
+        return self._observers.get(adapter, adapter).hash_steps()
+
+    def _update_report(self, hashes: tuple[int, StateHashes] | None) -> bool:
+        """Add new hashes and traced commands to this member's report; return whether it changed."""
+        own = self._table.own
+        if not self._has_new_trace and (hashes is None or hashes in own["hashes"][-1:]):
+            return False
+        if hashes is not None:
+            if own["hashes"] and own["hashes"][-1][0] == hashes[0]:
+                self._report_changes(own["hashes"][-1][1], hashes[1])
+            own["hashes"] = [*own["hashes"], hashes][-REPORTED_HASHES:]
+        own["unused"] = self._unused()
+        own["trace"] = [(index, before, after) for index, _, before, after in self._traced]
+        own["version"] += 1
+        self._has_new_trace = False
+        return True
+
+    def _unused(self) -> dict[str, list[str]]:
+        return {
+            name: self._observers[each].unused
+            for name, each in self._adapters.items()
+            if each in self._observers
+        }
+
+    def report_steps(self, index: int) -> Steps[MemberReport]:
+        """Return a report with only the hashes of the current state, which is that of ``index``."""
+        hashes = yield from self.hasher.current_steps(self._adapters)
+        return {**self._table.own, "hashes": [(index, hashes)], "unused": self._unused()}
+
+    def _compare(self) -> None:
+        table, problems = self._table, self.problems
+        problems.replace("state", self.differences.update(table))
+        problems.replace("code", code_differences(table))
+        problems.replace("environment", environment_differences(table))
+        calls = {index: call for index, call, _, _ in self._traced}
+        for topic, problem in diverging_calls(table, calls).items():
+            problems.report(topic, problem)
+
+    def _save_table(self) -> None:
+        content = self._table.programs(), self._table.original
+        directory = self._engine.data_directory
+        if content != self._saved_table and directory is not None and not self._is_closed:
+            self._saved_table = content  # if the write fails, the members report again later
+            self._files.submit(replace_text, directory / reports.FILE_NAME, self._table.file_text())
+
+    def ask_machines(self) -> None:
+        """Update the problems that the machines report themselves."""
+        stores = [each.store for each in durable_adapters(self._adapters).values()]
+        self.problems.replace(
+            "machine", {text: text for each in stores for text in each.problems()}
+        )
+
+    def _report_changes(self, before: StateHashes, after: StateHashes) -> None:
+        """Report the differences between two hashes at the same index."""
+        for machine in before.keys() & after.keys():
+            if self._is_durable(machine):
+                continue
+            for part in {part for part, _ in before[machine].items() ^ after[machine].items()}:
+                self._report(
+                    machine,
+                    f"change: {part}",
+                    f"{machine}{part and '.'}{part} has changed without a command, so the change "
+                    "is not replicated and a crash loses it. A query or the program has changed "
+                    "it: use a method with @command. checking=True names such a query",
+                )
+
+    def _set_storable(self, machine: str, reason: str) -> None:
+        if observer := self._observers.get(self._adapters[machine]):
+            observer.set_unstorable(reason)
+        self._report(machine, UNSTORABLE, reason and unstorable_problem(machine, reason))

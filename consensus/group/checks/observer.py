@@ -1,0 +1,201 @@
+"""Observes one method machine in memory, and reports data that a restart would lose."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any, Final
+
+from consensus.codec import NeedsUpgrade, snapshot_error
+from consensus.errors import SnapshotFailed
+from consensus.group.checks import checking
+from consensus.group.checks.outside import OutsideVariables
+from consensus.group.checks.problems import WARNING, ReportProblem
+from consensus.machines.calls import Call
+from consensus.machines.method_adapter import AdapterObserver, MethodAdapter
+from consensus.machines.results import ErrorResult, failure_result
+from consensus.machines.signatures import Method
+from consensus.machines.state import lost_slots, renamed_attributes
+from consensus.runtime.logs import get_logger
+from consensus.statemachine import Hashes, StateSnapshot, Step, Steps, digest_steps
+
+log = get_logger("consensus.methods")
+
+UNSTORABLE: Final = "unstorable state"
+"""Topic of the problem."""
+_CHECK_CALLS_MAX: Final = 4096
+"""A sample of the state is checked after 1, 2, 4, ... calls of a command, and then this often."""
+_STATE_METHODS: Final = ("dump_state", "load_state", "snapshot", "restore")
+
+
+def unstorable_problem(machine: str, reason: str) -> str:
+    """Return the text of the problem ``UNSTORABLE``."""
+    return f"the state of {machine} cannot be stored, so the log is kept and grows: {reason}"
+
+
+class _WatchedSnapshot(StateSnapshot):
+    """Passes the error of another snapshot to ``failed`` before it is raised."""
+
+    def __init__(self, snapshot: StateSnapshot, failed: Callable[[Exception], None]) -> None:
+        self._snapshot = snapshot
+        self._failed = failed
+
+    def freeze_steps(self) -> Iterator[Step]:
+        return self._snapshot.freeze_steps()
+
+    def chunks(self) -> Iterator[bytes]:
+        try:
+            yield from self._snapshot.chunks()
+        except Exception as error:
+            self._failed(error)
+            raise
+
+    def release(self) -> None:
+        self._snapshot.release()
+
+
+class MachineObserver(AdapterObserver):
+    """The checks of one attached machine. ``trace`` switches the checking mode on."""
+
+    def __init__(
+        self, adapter: MethodAdapter, report: ReportProblem, trace: checking.Trace | None
+    ) -> None:
+        assert adapter.context is not None
+        self._adapter = adapter
+        self._name = type(adapter.machine).__name__
+        self._report = report
+        self._context = adapter.context
+        commands = [each.name for each in adapter.table if each.mark.kind == "command"]
+        own = [name for name in _STATE_METHODS if getattr(adapter.own, name)]
+        self._outside = OutsideVariables(adapter.machine, commands, own)
+        self.needs_log = False
+        """Whether the log has data that a snapshot would lack."""
+        self.unused: list[str] = []
+        """The attributes of the last snapshot that the class never names."""
+        self._unstorable = ""
+        """Why the state cannot be stored, according to the status."""
+        self._untold = ""
+        """The same reason, until a caller has received it."""
+        self._snapshot_has_failed = False
+        if trace is not None:
+            self.run_command = partial(checking.run_command, adapter, report, trace)
+            self.run_query = partial(checking.run_query, adapter, report)
+
+    def command(self, method: Method, call: Call) -> ErrorResult | None:
+        self._check_outside_variables()
+        own, stats = self._adapter.own, self._adapter.stats[method.name]
+        reason, self._untold = self._untold, ""
+        told = "" if reason else self._unstorable
+        if not self._context.stores_results:
+            try:
+                # The cost of a class's own methods may grow with the state.
+                if stats.observe_at <= 1 or not (own.snapshot or own.dump_state):
+                    self._adapter.check_state()
+            except TypeError as error:
+                reason = str(error)
+            except Exception:  # the next snapshot reports it
+                pass
+        if reason:
+            self._unstorable = reason
+            self._report(UNSTORABLE, unstorable_problem(self._name, reason))
+            # A single machine keeps working with its log alone, so only one call of a proxy fails.
+            is_of_proxy = call.encode_result and call.encode_exception
+            tells = self._context.in_set or (is_of_proxy and reason != told)
+            if tells and self._adapter.fails_if_unstorable:
+                message = f"{method.name} was applied, but the state cannot be stored: {reason}"
+                return failure_result(TypeError(message))
+        stats.observe_at = stats.calls + min(stats.calls, _CHECK_CALLS_MAX)
+        return None
+
+    def set_unstorable(self, reason: str) -> None:
+        """Let the next command tell its caller what a pass over the whole state has newly found."""
+        if bool(reason) != bool(self._unstorable) and not self._context.stores_results:
+            self._untold = self._unstorable = reason
+            for stats in self._adapter.stats.values():
+                stats.observe_at = 0
+
+    def snapshot(self, take: Callable[[], StateSnapshot]) -> StateSnapshot:
+        self._check_outside_variables()
+        try:
+            return _WatchedSnapshot(take(), self._snapshot_failed)
+        except Exception as error:
+            self._snapshot_failed(error)
+            raise
+
+    def _snapshot_failed(self, error: Exception) -> None:
+        if not (isinstance(error.__cause__ or error, NeedsUpgrade) or self._context.stores_results):
+            self._snapshot_has_failed = True
+            self.set_unstorable(reason := str(self._as_snapshot_error(error)))
+            self._report(UNSTORABLE, unstorable_problem(self._name, reason))
+
+    def _as_snapshot_error(self, error: Exception) -> Exception:
+        return error if isinstance(error, SnapshotFailed) else snapshot_error(self._name, error)
+
+    def hash_steps(self) -> Steps[Hashes]:
+        """Return the machine's hashes; raise if its last snapshot failed and would fail again."""
+        self._check_outside_variables()
+        if self._snapshot_has_failed:  # a state may have a hash although it has no snapshot
+            try:
+                yield from digest_steps(self._adapter.trial_snapshot())
+            except Exception as error:
+                raise self._as_snapshot_error(error) from None
+            self._snapshot_has_failed = False
+        return (yield from self._adapter.hash_steps())
+
+    @contextlib.contextmanager
+    def restore(self, state: Any) -> Iterator[None]:
+        machine, own = self._adapter.machine, self._adapter.own
+        if not (own.dump_state or own.load_state):
+            self._check_missing_attributes(state)
+        types = {name: type(value) for name, value in vars(machine).items()}
+        yield
+        self._outside.accept_changes()
+        for name, value in vars(machine).items() if own.load_state else ():
+            kind = type(value)
+            if kind in (dict, list) and kind in types.get(name, kind).__mro__[1:]:
+                self._report(
+                    f"type of {name}",
+                    f"{self._name}.{name} is a {kind.__name__} after a restore: load_state must "
+                    f"convert it to a {types[name].__name__}",
+                )
+
+    def _check_missing_attributes(self, state: Any) -> None:
+        lost = ", ".join(lost_slots(self._adapter.machine, state))
+        problem = (
+            f"the snapshot of {self._name} lacks {lost}, which now have their initial values. "
+            "Unless these attributes are new, their data are lost: releases before 0.2.0 did not "
+            "store attributes in slots"
+        )
+        self._report("lost slots", problem if lost else "")
+        self.unused, missing = renamed_attributes(self._adapter.machine, state)
+        unused = ", ".join(name for name in self.unused if name not in self._adapter.table.dropped)
+        new = ", ".join(missing)
+        problem = (
+            f"{WARNING}the snapshot of {self._name} has {unused}, which the class does not use, "
+            f"and lacks {new}, which now have their initial values. If an attribute was renamed, "
+            "declare it in __renamed_fields__"
+        )
+        self._report("renamed attributes", problem if unused and new else "")
+
+    def _check_outside_variables(self) -> None:
+        """Warn about changed variables that commands use, and that a snapshot does not contain."""
+        for variable in self._outside.newly_changed():
+            if variable.place == "class":
+                self.needs_log = True
+                self._report(
+                    f"class attribute {variable.name}",
+                    f"{variable.label} has changed, but this class attribute is not stored, so the "
+                    "next snapshot loses the change. Create it in __init__ and use it through self",
+                )
+            elif variable.place == "instance":
+                log.warning(
+                    f"{variable.label} has changed, but the methods that store the state do not "
+                    "use it, so a restart loses the change. Unless it is a cache, store it"
+                )
+            else:
+                log.warning(
+                    f"{variable.label} has changed, and commands of {self._name} use it. It is "
+                    "neither replicated nor stored, so a restart loses the change. Unless it is a "
+                    "cache, make it an attribute of the machine"
+                )

@@ -1,0 +1,212 @@
+"""The description of a program: its machines with their commands, classes and attributes.
+
+Members report it to each other, so that no call is logged that stops a member. Snapshots carry it,
+so that a later program can tell what has changed. It is no part of the state or of its hashes.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Mapping
+from typing import Final, NotRequired, TypedDict
+
+from consensus import __version__
+from consensus.codec.records import UNCHANGED, UNSET
+from consensus.group.checks.findings import Change
+from consensus.group.checks.shapes import (
+    Shape,
+    annotated_types,
+    changed_initial_values,
+    changed_meaning,
+    initial_values,
+    missing_shape,
+    shapes_of,
+)
+from consensus.machines.adapter import Adapter
+from consensus.machines.calls import Call
+from consensus.machines.durable import DurableAdapter
+from consensus.machines.fingerprints import fingerprint, has_changed
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.signatures import Method, matches_types
+from consensus.machines.state import attribute_names
+from consensus.machines.versions import PREFIX
+
+FORMAT: Final = 2
+"""Rises when a release of Raftyard changes what it reports or hashes. 0.2.0 has no such key."""
+
+
+class CommandDescription(TypedDict):
+    """A command, with its arguments by every name that it accepts."""
+
+    arguments: list[str] | None
+    """None if it has ``**kwargs``."""
+    required: list[list[str]]
+    types: dict[str, list[str]]
+    """The types that are checked."""
+    annotations: NotRequired[dict[str, list[str]]]
+    code: str
+
+
+class MachineDescription(TypedDict):
+    """A machine, with its commands by every name; None if it accepts other commands than calls."""
+
+    commands: dict[str, CommandDescription] | None
+    classes: dict[str, Shape]
+    code: str
+    environment: NotRequired[str]
+    capabilities: NotRequired[list[str]]
+    format: NotRequired[int]
+    version: NotRequired[int]
+    initial: NotRequired[dict[str, str]]
+    """See ``initial_values``."""
+    release: NotRequired[str]
+    """The release of Raftyard. Release 0.3.0 has neither this key nor the following ones."""
+    attributes: NotRequired[list[str]]
+    dropped: NotRequired[list[str]]
+
+
+Program = dict[str, MachineDescription]
+
+
+def describe_program(adapters: Mapping[str, Adapter]) -> Program:
+    """Return the description of this member's machines."""
+    return {name: _describe_machine(adapter) for name, adapter in adapters.items()}
+
+
+def _describe_machine(adapter: Adapter) -> MachineDescription:
+    if not isinstance(adapter, MethodAdapter) or not adapter.takes_only_calls:
+        return {"commands": None, "classes": {}, "code": "", "format": FORMAT}
+    kind = type(adapter.machine)
+    commands = {
+        name: _describe_command(kind, method)
+        for method in adapter.table
+        if method.mark.kind == "command"
+        for name in (method.name, *method.mark.former_names)
+    }
+    for version in range(2, adapter.versions.declared + 1):
+        commands[f"{PREFIX}{version}"]["code"] = adapter.versions.code(version)
+    classes = shapes_of(adapter.table.codec)
+    if adapter.initial_values is None:
+        state = {} if adapter.is_durable or adapter.own.dump_state else adapter.dump_state()
+        codec = adapter.table.codec.for_state_of(adapter.machine)
+        adapter.initial_values = initial_values(state, codec)
+    return {
+        "commands": commands,
+        "classes": classes,
+        "initial": adapter.initial_values,
+        "release": __version__,
+        "attributes": sorted(
+            {*attribute_names(kind), *adapter.initial_values} - {UNSET, UNCHANGED}
+        ),
+        "dropped": sorted(adapter.table.dropped),
+        "format": FORMAT,
+        "version": adapter.versions.declared,
+        "code": fingerprint(kind, "__init__"),
+        "environment": str(adapter.store.environment())
+        if isinstance(adapter, DurableAdapter)
+        else "",
+        "capabilities": sorted(adapter.store.own_capabilities())
+        if isinstance(adapter, DurableAdapter)
+        else [],
+    }
+
+
+def _describe_command(machine: type, method: Method) -> CommandDescription:
+    current = {**{name: name for name in method.by_name}, **method.mark.former_arguments}
+    takes_any = any(each.kind is each.VAR_KEYWORD for each in method.signature.parameters.values())
+    annotated = annotated_types(method.function)
+    return {
+        "annotations": {k: annotated[each] for k, each in current.items() if each in annotated},
+        "arguments": None if takes_any else sorted(current),
+        "required": [
+            sorted(name for name in current if current[name] == each)
+            for each in sorted(method.required)
+        ],
+        "types": {
+            name: [kind.__name__ for kind in method.types[each]]
+            for name, each in current.items()
+            if each in method.types
+        },
+        "code": fingerprint(machine, method.name),
+    }
+
+
+def missing_part(program: Program, name: str, call: Call | None) -> str:
+    """Return what a program lacks to apply a call with decoded arguments, or ""."""
+    if name not in program:
+        return f"has no machine {name!r}"
+    commands = program[name]["commands"]
+    if commands is None or call is None:
+        return ""
+    command = commands.get(call.method)
+    if command is None:
+        return f"has no command {name}.{call.method}"
+    if call.method.startswith(PREFIX) and has_changed(
+        str(call.arguments.get("code")), command["code"]
+    ):
+        return f"has another migration for {name}.{call.method}"
+    for argument, value in call.arguments.items():
+        if command["arguments"] is not None and argument not in command["arguments"]:
+            return f"has no argument {argument!r} in {name}.{call.method}"
+        if argument in command["types"] and not matches_types(value, command["types"][argument]):
+            return f"accepts no {type(value).__name__} as {argument!r} of {name}.{call.method}"
+    for names in command["required"]:
+        if {*call.arguments, *(call.defaults or ())}.isdisjoint(names):
+            return f"requires the argument {names[0]!r} of {name}.{call.method}"
+    return call.tagged_text and missing_shape(call.tagged_text, program[name]["classes"])
+
+
+def missing_capabilities(programs: Mapping[str, Program], name: str) -> Iterator[tuple[str, str]]:
+    """Yield a member, and a capability of a machine that it lacks and another member has."""
+    owned = {k: set(it[name].get("capabilities", ())) for k, it in programs.items() if name in it}
+    for member, own in owned.items():
+        yield from ((member, each) for each in sorted(set().union(*owned.values()) - own))
+
+
+def changed_classes(before: Program, after: Program) -> Iterator[tuple[str, Change]]:
+    """Yield the name of each class whose stored values mean something else now, and the change."""
+    for machine in sorted(before.keys() & after.keys()):
+        old, new = before[machine]["classes"], after[machine]["classes"]
+        dropped = [*before[machine].get("dropped", ()), *after[machine].get("dropped", ())]
+        for name in sorted(old.keys() & new.keys()):
+            if change := changed_meaning(name, old[name], new[name], dropped):
+                yield name, change
+
+
+def changed_attributes(before: Program, after: Program) -> Iterator[str]:
+    """Yield a warning for each attribute whose initial value has changed."""
+    for name in sorted(before.keys() & after.keys()):
+        old, new = before[name].get("initial", {}), after[name].get("initial", {})
+        if before[name].get("version", 1) == after[name].get("version", 1):
+            yield from changed_initial_values(name, old, new)
+
+
+def unreadable_attributes(before: Program, adapters: Mapping[str, Adapter]) -> Iterator[str]:
+    """Yield a warning for each initial value that the machine's former version cannot read."""
+    for name in sorted(before.keys() & adapters.keys()):
+        adapter, former = adapters[name], before[name]
+        if not isinstance(adapter, MethodAdapter) or adapter.is_durable or adapter.own.dump_state:
+            continue
+        is_newer = adapter.versions.declared > former.get("version", 1)
+        for attribute, value in adapter.dump_state().items() if is_newer else ():
+            with contextlib.suppress(TypeError, ValueError):  # ``check_state`` reports it
+                if lack := missing_shape(adapter.table.codec.dumps(value), former["classes"]):
+                    yield (
+                        f"the former release {lack}, which __init__ puts into {name}.{attribute}, "
+                        "so it cannot read this member's snapshots. Create the value in the "
+                        "migration"
+                    )
+
+
+def changed_commands(one: Program, other: Program) -> Iterator[tuple[str, str]]:
+    """Yield the machine and the name of each command whose code differs between two programs.
+
+    Commands of another version are expected to differ.
+    """
+    for name in one.keys() & other.keys():
+        if one[name].get("version", 1) != other[name].get("version", 1):
+            continue
+        ours, theirs = one[name]["commands"] or {}, other[name]["commands"] or {}
+        for method in ours.keys() & theirs.keys():
+            if has_changed(ours[method]["code"], theirs[method]["code"]):
+                yield name, method

@@ -1,0 +1,96 @@
+"""Checks that applying the log again gives the state that the member had before its restart.
+
+This needs no other member, and finds what changes on all of them at once, such as a constant.
+``hashes.json`` holds the latest hashes. It is not synced: without it, one check is omitted.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import math
+from pathlib import Path
+from typing import Final
+
+from consensus.group.checks.differences import hash_equally, layouts_of
+from consensus.group.checks.problems import Problems
+from consensus.group.checks.programs import Program
+from consensus.group.checks.reports import StateHashes
+from consensus.storage.durable import write_private
+
+FILE_NAME: Final = "hashes.json"
+
+
+class ReplayCheck:
+    """Compares the state with the hashes of the member's last run."""
+
+    def __init__(self, problems: Problems) -> None:
+        self._path: Path | None = None
+        self._classes: dict[str, dict[str, list[str]]] = {}
+        self._problems = problems
+        self.index = math.inf
+        """The index after which ``compare`` must be called."""
+        self.log_index = math.inf
+        """The index up to which the log is from before this start."""
+        self._clock_ms = 0
+        self._hashes: StateHashes = {}
+        self._has_differed = False
+
+    def load(self, directory: Path, program: Program) -> None:
+        """Read the hashes in the data directory; ``program`` is the program of this run."""
+        self._path = directory / FILE_NAME
+        self._classes = {name: layouts_of(program, name) for name in program}
+        with contextlib.suppress(OSError, ValueError, KeyError, TypeError, AttributeError):
+            stored = json.loads(self._path.read_bytes())
+            if stored["format"] == 1:
+                self._hashes = {
+                    name: dict(parts)
+                    for name, parts in stored["hashes"].items()
+                    if hash_equally(stored["classes"][name], self._classes.get(name, {}))
+                }
+                self._clock_ms, self.index = stored["clock_ms"], int(stored["index"])
+
+    def started(self, log_index: int) -> None:
+        """Set ``log_index``. Later commands come from other members."""
+        self.log_index = log_index
+        if self.index > log_index:
+            self.cancel()
+
+    def cancel(self) -> None:
+        """Omit the comparison, because the state was replaced."""
+        self.index = math.inf
+
+    def compare(self, clock_ms: int, hashes: StateHashes) -> None:
+        """Compare the state after the command at ``index``, whose timestamp is ``clock_ms``."""
+        names = [
+            f"{machine}{part and '.'}{part}"
+            for machine, parts in sorted(hashes.items())
+            for part, digest in parts.items()
+            # Another release of the machine may have other attributes.
+            if self._hashes.get(machine, {}).get(part, digest) != digest
+        ]
+        if names and clock_ms == self._clock_ms:  # otherwise it is another log
+            self._has_differed = True
+            self._problems.report(
+                "replay",
+                f"the log was applied again, and at index {self.index} {', '.join(names)} is not "
+                "as before the restart. If code or a constant has changed, stop this member "
+                "before the next command, start it with the former program and stop that cleanly. "
+                "Otherwise __init__ or a command is not deterministic, or the state was changed "
+                "outside a command: find the call with checking=True",
+            )
+        self.cancel()
+
+    def can_be_undone(self, applied_index: int) -> bool:
+        """Return whether the state is wrong, and only the log leads back to the former one."""
+        return self._has_differed and applied_index <= self.log_index
+
+    def save(self, index: int, clock_ms: int, hashes: StateHashes) -> None:
+        """Write the hashes for the next start. It blocks for the disk."""
+        if self._path is None or index < self.index < math.inf or self.can_be_undone(index):
+            return
+        stored = {"index": index, "clock_ms": clock_ms, "hashes": hashes, "classes": self._classes}
+        with contextlib.suppress(OSError):
+            temporary = self._path.with_name(f"{FILE_NAME}.tmp")
+            write_private(temporary, json.dumps({"format": 1, **stored}))
+            temporary.replace(self._path)

@@ -1,0 +1,115 @@
+"""What the members know about each other: their programs and the hashes of their states.
+
+Each member sends its table of reports to the leader, which answers with its own. Nothing of this is
+logged. ``group.json`` keeps the programs, because a member that is down still has to apply every
+call later. Members of release 0.2.0 require the key ``upgraded`` in messages and in the file.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import time
+from collections.abc import Collection, Mapping
+from pathlib import Path
+from typing import Any, Final, NotRequired, TypedDict
+
+from consensus.group.checks.programs import Program
+from consensus.runtime.logs import get_logger
+from consensus.types import NodeId
+
+log = get_logger(__name__)
+
+FILE_NAME: Final = "group.json"
+REQUEST: Final = b"\xffRYm"
+"""Beginning of the request for ``Engine.ask_leader``, and of its answer."""
+
+REPORTED_HASHES: Final = 8
+"""A report has so many hashes, or all since the state was loaded."""
+
+StateHashes = dict[str, dict[str, str]]
+"""The hash of each part of each machine."""
+
+
+class MemberReport(TypedDict):
+    """What one member tells the others."""
+
+    version: int
+    """Grows with each change, also across restarts."""
+    program: Program
+    hashes: list[tuple[int, StateHashes]]
+    """The latest hashes with their indexes."""
+    trace: list[tuple[int, int, int]]
+    """In checking mode: the latest commands' indexes, with checksums before and after them."""
+    unused: NotRequired[dict[str, list[str]]]
+    """The attributes of each machine that only a snapshot has, as after a rollback."""
+    skipped: NotRequired[list[str]]
+    """The member's ``skip_calls``. Release 0.2.0 does not report them."""
+    release: NotRequired[str]
+    """The member's release of Raftyard. Release 0.3.0 does not report it."""
+    timers: NotRequired[list[tuple[int, dict[str, int]]]]
+    """The latest indexes, with a hash of the pending timers of each command."""
+
+
+class ReportTable:
+    """The latest report of each member."""
+
+    def __init__(self, node_id: NodeId) -> None:
+        self.node_id = node_id
+        self.own = MemberReport(version=time.time_ns(), program={}, hashes=[], trace=[])
+        self.others: dict[NodeId, MemberReport] = {}
+        self.original: Program | None = None
+        """The program of the last run, if its log was applied again with changed commands."""
+        self.stopped_at = math.inf
+        """After a clean stop: the highest index that earlier runs may have acknowledged."""
+
+    def load(self, directory: Path) -> Program:
+        """Read the file, if there is one; return this member's program of its last run."""
+        try:
+            stored = json.loads((directory / FILE_NAME).read_bytes())
+            self._merge(stored)
+            self.stopped_at = float(stored.get("stopped_at", math.inf))
+            previous: Program = stored["reports"].get(self.node_id, self.own)["program"]
+            return {} if stored.get("original") == self.own["program"] else previous
+        except (FileNotFoundError, NotADirectoryError):
+            pass
+        except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
+            log.warning(f"ignored {FILE_NAME}: the members report again", error=repr(error))
+        return {}
+
+    def programs(self) -> dict[NodeId, Program]:
+        return {name: report["program"] for name, report in self._reports().items()}
+
+    def file_text(self, **more: float) -> str:
+        reports = {
+            name: {**report, "hashes": [], "trace": [], "timers": []}
+            for name, report in self._reports().items()
+        }
+        return json.dumps(
+            {"format": 1, "upgraded": True, "reports": reports, "original": self.original, **more}
+        )
+
+    def message(self) -> bytes:
+        table = {"upgraded": True, "reports": self._reports()}
+        return REQUEST + json.dumps(table).encode()
+
+    def receive(self, message: bytes) -> None:
+        """Take the newer reports of another member's ``message``."""
+        if message.startswith(REQUEST):
+            self._merge(json.loads(message[len(REQUEST) :]))
+
+    def keep_only(self, members: Collection[NodeId]) -> None:
+        self.others = {name: report for name, report in self.others.items() if name in members}
+
+    def _reports(self) -> dict[NodeId, MemberReport]:
+        return {**self.others, self.node_id: self.own}
+
+    def _merge(self, table: Mapping[str, Any]) -> None:
+        for name, report in table["reports"].items():
+            if not report.keys() >= {"version", "program", "hashes", "trace"}:
+                raise ValueError("a report is incomplete")
+            if name == self.node_id:
+                if report["version"] > self.own["version"]:  # the clock was set back
+                    self.own["version"] = report["version"] + 1
+            elif name not in self.others or report["version"] > self.others[name]["version"]:
+                self.others[name] = report

@@ -1,0 +1,128 @@
+"""What a member says while it is paused or halted at a command. No text quotes an argument."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from pathlib import Path
+
+from consensus.group.failures.notes import SKIP_WARNING
+from consensus.group.failures.votes import Ballot
+
+
+def undecided(
+    index: int, cause: str, ballot: Ballot, members: Collection[str], obstacle: str
+) -> str:
+    """Return the problem of a member that waits for the votes of the others."""
+    reasons, remedies = [], []
+    if silent := ", ".join(each for each in ballot.silent if each in members):
+        reasons.append(f"{silent} may have applied it and did not answer")
+        remedies.append(f"Start {silent}.")
+    if removed := ", ".join(each for each in ballot.silent if each not in members):
+        reasons.append(f"{removed} may have applied it and was removed")
+    if ballot.unsure:
+        reasons.append(f"{', '.join(ballot.unsure)} may have applied it before a restart")
+        remedies.append("If the host is the cause, as with too little memory, correct it.")
+    reason = "; ".join(reasons) or obstacle or "the members have not voted yet"
+    return (
+        f"this member is paused at index {index}: the command has failed here with {cause}, and "
+        f"{reason}. {' '.join([*remedies, after_halt(range(index, index + 1))])}"
+    )
+
+
+def unsettled(index: int) -> str:
+    """Return why a member that has not paused yet refuses a query."""
+    return f"this member answers no query until the members have decided about index {index}"
+
+
+def needs_state(index: int, cause: str, obstacle: str) -> str:
+    """Return the problem of a member whose state is not that of its group."""
+    waits = f"It cannot take it: {obstacle}" if obstacle else "It waits for a voter that has it"
+    return (
+        f"this member is paused at index {index} after {cause}, and needs the state of the other "
+        f"members. {waits}. If the host is the cause, as with too little memory, correct it and "
+        f"start this member again. If no member has that state: {how_to_skip(index)}"
+    )
+
+
+def has_applied_skipped(index: int, skipped_index: int, obstacle: str) -> str:
+    """Return the problem of a member that has applied a command before the group skipped it."""
+    waits = f"It cannot take it: {obstacle}" if obstacle else "It waits for a member that has it"
+    return (
+        f"this member is paused at index {index}, because it may have the command at index "
+        f"{skipped_index}, which the group has decided against. It needs the state of the other "
+        f"members. {waits}. If no member has that state, call skip_entry({index}) or run "
+        f"`raftyard skip {index}`: the group then continues with the state of this member, which "
+        "includes the command"
+    )
+
+
+def learner_skipping(index: int, obstacle: str) -> str:
+    """Return the problem of a learner that an operator has asked to skip a command."""
+    return (
+        f"this member is paused at index {index} until it has the leader's state, because a "
+        f"learner cannot skip a command for the group. {obstacle and f'{obstacle}. '}If the "
+        "command has stopped the voters too, skip it there"
+    )
+
+
+def awaits_repair(damage: str, kept: Collection[Path]) -> str:
+    """Return the problem of a member that has discarded its state and has no other yet."""
+    files = f" Its earlier files are kept in {', '.join(map(str, kept))}." if kept else ""
+    return (
+        f"this member has discarded its state, and waits for that of an intact member: "
+        f"{damage.rstrip('.')}.{files} If all members report this, stop them and copy their "
+        "directories. Then start one with force_new_cluster (--force-new-cluster), which rebuilds "
+        "the state from its own snapshot and log if they are complete. Otherwise restore a backup"
+    )
+
+
+def leader_is_paused(index: int) -> str:
+    """Return why a new member receives no state during a vote."""
+    return (
+        f"the leader is paused at index {index}, and sends its state when the group has decided "
+        "about that command. The leader's status names the remedy"
+    )
+
+
+def paused_on_request(index: int) -> str:
+    """Return the problem of a member with ``pause_at``."""
+    return (
+        f"this member is paused at index {index} on request. It answers serializable queries and "
+        f"backups with the state before that command. To continue, start it without pause_at. "
+        f"{how_to_skip(index)}"
+    )
+
+
+def skipping(index: int, obstacle: str) -> str:
+    """Return the problem of a member whose request to skip a command is not committed yet."""
+    return (
+        f"this member is paused at index {index} until the group has agreed to skip that command. "
+        f"{obstacle and f'The last attempt failed: {obstacle}. '}A majority must run: skip the "
+        "command on each member that it has stopped"
+    )
+
+
+def not_stopped_at(index: int, stopped_at: range) -> str:
+    """Return why a request to skip a command is refused."""
+    actual = f"at index {stopped_at[0]}" if stopped_at else "at no command"
+    if len(stopped_at) > 1:
+        actual = f"at one of several commands. {after_halt(stopped_at)}"
+    return f"the command at index {index} was not skipped: this member has stopped {actual}"
+
+
+def how_to_skip(index: int) -> str:
+    """Return the advice for an operator who cannot remove the cause."""
+    return (
+        f"To continue without the command, call skip_entry({index}) or run "
+        f"`raftyard skip {index}`, with --data-dir for a stopped member. Warning: {SKIP_WARNING}"
+    )
+
+
+def after_halt(indexes: range) -> str:
+    """Return the advice for a member that one of these commands has stopped."""
+    if len(indexes) > 1:
+        return "To find the index of the command, start the member once more without a change"
+    return (
+        "To read or back up the state before the command, start the member with "
+        f"pause_at={indexes[0]} (--pause-at). {how_to_skip(indexes[0])}"
+    )

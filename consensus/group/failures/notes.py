@@ -1,0 +1,166 @@
+"""What a data directory records about commands that its member could not apply.
+
+``failures.json`` is synced. It holds the member's votes and the verdicts, so that a replay of the
+log ends in the same state. ``applying.json`` is not synced. It names the commands at which the
+member has stopped, also if one of them has killed the process.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from pathlib import Path
+from typing import Any, Final
+
+import attrs
+
+from consensus.errors import ConfigError, StorageError
+from consensus.group.failures.votes import NO_EFFECT, Verdict
+from consensus.storage.durable import lock_file, replace_text, unlock_file, write_private
+
+FILE_NAME: Final = "failures.json"
+FORMAT: Final = 1
+APPLYING_FILE_NAME: Final = "applying.json"
+OLD_NOTES_MAX: Final = 100
+"""Notes that are kept although no replay reaches their commands, to recognize repeated votes."""
+
+SKIP_WARNING: Final = (
+    "the command may have been acknowledged. Its effect is lost, and members that have applied it "
+    "take the state of the others"
+)
+
+
+@attrs.define
+class Note:
+    """What this member knows about one command.
+
+    Args:
+        voted: the member may have said that it has never applied the command.
+        effect, result: of the failed attempt; the result is None if there was none.
+        skips: an operator has asked for the verdict with this ``Verdict.skips``.
+    """
+
+    voted: bool = False
+    effect: str = NO_EFFECT
+    result: dict[str, Any] | None = None
+    skips: int = 0
+    verdict: Verdict | None = None
+
+
+@attrs.define
+class Notes:
+    """The content of ``failures.json``.
+
+    Args:
+        by_index: the note about each command.
+        applied_max: if set, this member has never acknowledged a command after this index.
+    """
+
+    by_index: dict[int, Note] = attrs.Factory(dict)
+    applied_max: int | None = None
+
+    @classmethod
+    def read(cls, directory: Path | None) -> Notes:
+        """Return the notes of a directory; raise ``StorageError`` if they cannot be read."""
+        if directory is None:
+            return cls()
+        path = directory / FILE_NAME
+        try:
+            stored = json.loads(path.read_bytes())
+            if stored["format"] != FORMAT:
+                raise StorageError(f"{path} needs a later release of Raftyard")
+            notes = {int(index): _note(**fields) for index, fields in stored["by_index"].items()}
+            return cls(notes, stored["applied_max"])
+        except (FileNotFoundError, NotADirectoryError):
+            return cls()
+        except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
+            raise StorageError(
+                f"{path} cannot be read: {error!r}. Without it, this member could apply a command "
+                "that the group has skipped. Remove the file, start the member and rebuild it"
+            ) from None
+
+    def text(self) -> str:
+        return json.dumps({"format": FORMAT, **attrs.asdict(self)})
+
+    def request_skip(self, index: int, skips: int = 0) -> None:
+        """Note an operator's request; ``skips`` is that of the latest verdict, if it is known."""
+        note = self.by_index.setdefault(index, Note())
+        note.skips = max(skips, note.verdict.skips if note.verdict else 0) + 1
+
+    def forget_before(self, index: int) -> None:
+        """Remove most of the notes about commands before ``index``."""
+        for old in sorted(each for each in self.by_index if each < index)[:-OLD_NOTES_MAX]:
+            del self.by_index[old]
+
+
+def _note(verdict: dict[str, Any] | None, **fields: Any) -> Note:
+    return Note(verdict=None if verdict is None else Verdict(**verdict), **fields)
+
+
+def read_applying(directory: Path | None) -> range:
+    """Return the indexes of the commands at one of which the member has stopped."""
+    if directory is not None:
+        with contextlib.suppress(OSError, ValueError, TypeError):
+            first, last = json.loads((directory / APPLYING_FILE_NAME).read_bytes())
+            return range(first, last + 1)
+    return range(0)
+
+
+def write_applying(directory: Path | None, indexes: range) -> None:
+    """Record the result of ``read_applying``, if the disk allows it."""
+    if directory is not None:
+        with contextlib.suppress(OSError):
+            if indexes:
+                write_private(directory / APPLYING_FILE_NAME, json.dumps([indexes[0], indexes[-1]]))
+            else:
+                (directory / APPLYING_FILE_NAME).unlink()
+
+
+def stopped_at(directory: Path | str) -> int:
+    """Return the index of the command at which the member of a data directory has stopped.
+
+    Raises:
+        ConfigError: the directory does not record a single command.
+    """
+    indexes = read_applying(Path(directory))
+    if len(indexes) == 1:
+        return indexes[0]
+    found = f"one of the commands {indexes[0]} to {indexes[-1]}" if indexes else "no command"
+    raise ConfigError(
+        f"{directory} records that its member has stopped at {found}. Start the member once more: "
+        "if a command stops it again, it records that command"
+    )
+
+
+def skip_entry(directory: Path | str, index: int, *, force: bool = False) -> None:
+    """Let a stopped member skip the command at ``index`` when it starts again.
+
+    The member pauses before the command, and asks the group to skip it. Do this in the directory
+    of each member that the command stops. The command may have been acknowledged; its effect is
+    lost on all members.
+
+    Args:
+        directory: the member's data directory.
+        index: the index that the member's last message names.
+        force: also if the directory does not record that the member has stopped at this command.
+
+    Raises:
+        ConfigError: the member has stopped at another command, or at none.
+        StorageError: the member runs, or the directory cannot be used.
+    """
+    directory = Path(directory)
+    if not (directory / "lock").exists():
+        raise StorageError(f"{directory} is not the data directory of a member")
+    try:
+        advice = "stop that member, or send the request to its client port"
+        lock = lock_file(directory / "lock", subject=str(directory), advice=advice)
+        try:
+            if not force and (recorded := stopped_at(directory)) != index:
+                raise ConfigError(f"{directory} has stopped at index {recorded}, not at {index}")
+            notes = Notes.read(directory)
+            notes.request_skip(index)
+            replace_text(directory / FILE_NAME, notes.text())
+        finally:
+            unlock_file(lock)
+    except OSError as error:
+        raise StorageError(f"data directory {directory} cannot be used: {error}") from None

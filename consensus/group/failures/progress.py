@@ -1,0 +1,48 @@
+"""Finds the command that kills a member's process or never returns.
+
+Such a command stops the member again at each start. While the member applies the log of its last
+run, it therefore records which commands it is applying. It applies the last commands of that log
+one by one, and also those that it has recorded before.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+from consensus.group.failures.notes import read_applying, write_applying
+from consensus.runtime.logs import get_logger
+
+log = get_logger(__name__)
+
+LAST_COMMANDS: Final = 16
+
+
+class ReplayProgress:
+    """The record in ``directory``, whose log ended at ``log_index`` when the member started."""
+
+    def __init__(self, directory: Path | None, log_index: int) -> None:
+        self._directory = directory
+        recorded = read_applying(directory)
+        self.last_index = 0 if directory is None else max(log_index, recorded.stop - 1)
+        """Later commands are not recorded, unless they stop the member with an exception."""
+        self._singles = (recorded, range(self.last_index - LAST_COMMANDS + 1, self.last_index + 1))
+        if len(recorded) == 1:
+            log.warning(
+                "the last run has ended at a command. If the command stops this member again, "
+                f"stop the member and run `raftyard skip {recorded[0]} --data-dir {directory}`. "
+                "If the other members work, replace this member instead: a skip removes the "
+                "command's effect from them too"
+            )
+
+    def next_part(self, indexes: range, marked: Iterable[int]) -> range:
+        """Return the first of ``indexes`` that can be applied together; ``marked`` ones cannot."""
+        first = indexes[0]
+        starts = [max(first, each.start) for each in self._singles if each and first < each.stop]
+        single = min(indexes.stop, *starts, *(each for each in marked if each >= first), 2**63)
+        return range(first, max(single, first + 1))
+
+    def record(self, indexes: range) -> None:
+        """Record that the member is applying these commands, or none."""
+        write_applying(self._directory, indexes)

@@ -1,0 +1,145 @@
+"""The invariants of the resolver, without a running group."""
+
+import json
+from concurrent.futures import wait
+from types import SimpleNamespace
+
+import pytest
+
+from consensus import ReadFailed
+from consensus.group.failures.resolver import Pause, Resolver
+from consensus.group.failures.votes import Vote
+from consensus.machines.adapter import adapter_of
+from consensus.machines.exceptions import UncertainFailure
+from consensus.machines.results import failure_result
+from consensus.types import Entry
+from tests.consensus.group.failures.machines import Shelf
+
+COMMAND = Entry(1, 5, 0, b"")
+
+
+def advance(steps):
+    """Return the first pause of the steps, or their result."""
+    try:
+        while not isinstance(step := next(steps), Pause):
+            wait([step] if step else [])
+    except StopIteration as end:
+        return end.value
+    return step
+
+
+class Member:
+    """A resolver and a machine. The test delivers the votes, so there are no background tasks."""
+
+    def __init__(self, directory, *, log_index=0, applied_index=0):
+        members = [SimpleNamespace(id=name, learner=False) for name in "ab"]
+        status = SimpleNamespace(term=1, log_index=log_index, members=members)
+        engine = SimpleNamespace(data_directory=directory, node_id="a", status=lambda: status)
+        self.shelf, self.resolver = Shelf(), Resolver(engine, None, bool, int)
+        self.resolver._spawn = lambda key, work: None
+        self.resolver.load()
+        advance(self.resolver.open_steps(status, applied_index))
+
+    def effect_steps(self):
+        yield None
+        return "".join(self.shelf.items) or "empty"
+
+    def apply(self, entries):
+        yield None
+        self.shelf.items += ["first", "second"]
+        return [None]
+
+    def settle(self, failure=None):
+        options = {"is_stored": False, "adapter": adapter_of(self.shelf)}
+        return self.resolver.settle(COMMAND, failure, self.apply, self.effect_steps, **options)
+
+    def fail(self):
+        self.shelf.items.append("first")
+        return self.settle(UncertainFailure(MemoryError(), failure_result(MemoryError())))
+
+    def deliver(self, *voters, members="ab", outcome="failed", skips=0):
+        """Log one vote of each voter after the command, and return the last entry."""
+        for index, name in enumerate(voters, 6):
+            vote = Vote(COMMAND.index, name, outcome, "first", [*members], skips).encode()
+            self.resolver.read_ahead(vote, index)
+        return Entry(1, index, 0, vote)
+
+
+@pytest.fixture
+def start(tmp_path):
+    members = []
+
+    def start(**options):
+        members.append(Member(tmp_path, **options))
+        return members[-1]
+
+    yield start
+    for member in members:
+        member.resolver.close()
+
+
+def test_queries_are_refused_from_the_failure_until_the_verdict_is_on_disk(start, tmp_path):
+    member = start()
+    for step in member.fail():
+        with pytest.raises(ReadFailed, match="index 5"):
+            member.resolver.check_state()
+        if isinstance(step, Pause):
+            member.deliver("a", "b")
+        wait([step] if step else [])
+    member.resolver.check_state()
+    notes = json.loads((tmp_path / "failures.json").read_text())
+    assert notes["by_index"]["5"]["verdict"]["outcome"] == "failed"
+
+
+@pytest.mark.parametrize("has_continued", [False, True])
+def test_a_replay_has_the_state_of_the_failure_although_the_command_would_succeed(
+    start, has_continued
+):
+    member = start()
+    steps = member.fail()
+    assert isinstance(advance(steps), Pause)
+    if has_continued:
+        member.deliver("a", "b")
+        advance(steps)
+    restarted = start(log_index=7)
+    restarted.deliver("a", "b")
+    assert advance(restarted.settle())["failed"]["error"] == "MemoryError"
+    assert restarted.shelf.items == ["first"]
+
+
+def test_a_damaged_state_is_not_loaded(start, tmp_path):
+    advance(start().fail())
+    (path,) = tmp_path.glob("failed-5-*.state")
+    path.write_bytes(path.read_bytes().replace(b"first", b"wrong"))
+    restarted = start(log_index=7)
+    restarted.deliver("a", "b")
+    assert isinstance(advance(restarted.settle()), Pause)
+    assert "needs the state" in restarted.resolver.problem()
+
+
+def test_a_state_is_removed_when_no_replay_reaches_its_command(start, tmp_path):
+    advance(start().fail())
+    start(log_index=7, applied_index=4)
+    assert len([*tmp_path.glob("*.state")]) == 1
+    start(log_index=7, applied_index=5)
+    assert not [*tmp_path.glob("*.state")]
+
+
+def test_a_member_that_has_never_started_does_not_count_as_failed(start):
+    member = start()
+    advance(steps := member.fail())
+    member.deliver("a", "b", members="abd")
+    assert isinstance(advance(steps), Pause)
+    assert "d may have applied it" in member.resolver.problem()
+
+
+@pytest.mark.parametrize(
+    ("snapshot_index", "vote", "pauses"),
+    [(5, {}, False), (4, {}, True), (5, {"outcome": "skipped", "skips": 1}, True)],
+)
+def test_a_member_without_a_note_pauses_only_if_it_may_have_the_command(
+    start, snapshot_index, vote, pauses
+):
+    member = start(applied_index=snapshot_index)
+    deciding = member.deliver("a", members="a", **vote)
+    assert isinstance(advance(member.resolver.vote_steps(deciding)), Pause) == pauses

@@ -1,0 +1,277 @@
+"""An operator can read a member that a command has stopped, and skip the command."""
+
+import asyncio
+import json
+import subprocess
+import sys
+
+import pytest
+from click.testing import CliRunner
+
+from consensus import (
+    ConsensusError,
+    InvalidCommand,
+    Refused,
+    Replica,
+    StorageError,
+    SyncClient,
+    with_options,
+)
+from consensus.cli import main
+from consensus.group.failures import notes
+from consensus.group.failures.votes import Outcome, Vote
+from consensus.testing.machines import POISON, BreakableMachine
+from tests.consensus.group.failures.machines import WEAK, Shelf, Strict, Table
+from tests.consensus.hosting.hosts import addresses
+from tests.waiting import wait_until_sync
+
+slow = pytest.mark.slow
+
+
+def raftyard(*arguments):
+    return CliRunner().invoke(main, [*map(str, arguments)])
+
+
+def halt(group, names="abc"):
+    """Let a command halt these members; return its index."""
+    group.proxies["a"].add("before")
+    index = group.send("a", "add", "bad")
+    for name in names:
+        wait_until_sync(lambda name=name: group[name].status().halted, 60)
+    return index
+
+
+def halted_group(members):
+    group = members(Strict, names="a")
+    return group, halt(group, "a")
+
+
+@slow
+@pytest.mark.parametrize(("machine", "left"), [(Shelf, [0]), (Table, [])])
+def test_a_skip_ends_the_wait_for_a_member_which_then_takes_the_state(members, machine, left):
+    group = members(machine)
+    group.stop("c")
+    WEAK.update(a=1, b=1)
+    index = group.send("a", "add_many", 3)
+    group.wait_paused(index, "did not answer")
+    with pytest.raises(InvalidCommand, match=f"has stopped at index {index}"):
+        group["b"].skip_entry(index + 1)
+    group["b"].skip_entry(index)
+    group["a"].skip_entry(index)
+    group.proxies["a"].add("after")
+    group.start("c")
+    assert group.states() == [[*left, "after"]] * 3
+    group.stop(crash=True)
+    group.start()
+    assert group.states() == [[*left, "after"]] * 3
+
+
+@slow
+@pytest.mark.parametrize("machine", [Shelf, Table])
+@pytest.mark.parametrize("crash", [False, True])
+def test_a_member_that_has_applied_a_skipped_command_takes_the_state(members, machine, crash):
+    group = members(machine)
+    index = group["a"].status().applied_index + 1
+    group.stop("a")
+    group.start("a", pause_at=index)
+    group.proxies["b"].add("skipped")
+    group.wait_paused(index, "on request", "a")
+    group.proxies["c"].read()
+    group.stop("c", crash=crash)
+    group["a"].skip_entry(index)
+    group.proxies["a"].add("after")
+    group.start("c")
+    assert group.states() == [["after"]] * 3
+
+
+@slow
+def test_a_member_that_needs_a_snapshot_drops_its_request_to_skip(members):
+    group = members(Strict, snapshot_entries=10)
+    WEAK.update(a=0, b=0)  # these members apply the command
+    group["a"].transfer_leadership("a")
+    index = halt(group, "c")
+    directory = group["c"].directory
+    group.stop("c")
+    later = [str(number) for number in range(60)]
+    for item in later:
+        group.proxies["a"].add(item)
+    group["a"].save_snapshot()
+    notes.skip_entry(directory, index)
+    group.start("c")
+    assert group.states() == [["before", "bad", *later]] * 3
+
+
+@slow
+def test_a_learner_takes_the_state_instead_of_skipping(members):
+    group = members(Strict, names="a")
+    WEAK["a"] = 0  # this member applies the command
+    joined = group["a"].add_member("d", addresses("d")["d"], learner=True)
+    group.start("d", members=joined, join=True)
+    group["d"].wait_ready()
+    index = halt(group, "d")
+    group["d"].skip_entry(index)
+    assert group.states() == [["before", "bad"]] * 2
+
+
+@slow
+def test_members_keep_a_skipped_command_if_no_member_has_a_state_without_it(members):
+    group = members(Shelf)
+    group.stop("a")
+    group.start("a", pause_at=1)
+    group.proxies["b"].add("kept")
+    group.wait_paused(1, "on request", "a")
+    group.stop("a")
+    # The vote of a member that is lost before it sends its state.
+    vote = Vote(1, "a", Outcome.SKIPPED, skips=1).encode()
+    group["b"]._started().read(
+        lambda runner: asyncio.ensure_future(runner.node._proposals.propose_vote(vote))
+    )
+    group.wait_paused(2, "call skip_entry(2)")
+    group["b"].skip_entry(2)
+    group.proxies["c"].add("after")
+    group.start("a")
+    assert group.states() == [["kept", "after"]] * 3
+
+
+@slow
+def test_a_paused_member_does_not_ask_for_a_member_that_was_removed(members):
+    group = members(Shelf)
+    group.stop("c")
+    WEAK.update(a=0, b=0)
+    index = group.send("a", "add_many", 1)
+    group.wait_paused(index, "Start c")
+    group["a"].remove_member("c")
+    group.wait_paused(index, "c may have applied it and was removed. To read")
+    group["a"].skip_entry(index)
+    assert group.states() == [[]] * 2
+
+
+@slow
+def test_the_backup_of_a_halted_leader_has_the_commands_that_it_has_acknowledged(members, tmp_path):
+    group = members(Strict)
+    group["a"].transfer_leadership("a")
+    for number in range(20):
+        group.proxies["a"].add(str(number))
+    index = halt(group, "a")
+    group.stop("b", "c")
+    assert group["a"].backup(tmp_path / "backup", consistency="serializable").index == index - 1
+
+
+def test_a_halted_member_is_backed_up_read_and_resumed(members, tmp_path):
+    group, index = halted_group(members)
+    reason = group["a"].status().halted
+    assert f"at index {index}" in reason
+    assert f"raftyard skip {index}" in reason
+    assert f"pause_at={index}" in reason
+    info = group["a"].backup(tmp_path / "backup", consistency="serializable")
+    assert info.index == index - 1
+    assert "bad" not in raftyard("backup", "show", tmp_path / "backup").stdout
+    assert with_options(group.proxies["a"], consistency="serializable").read() == ["before"]
+    group["a"].skip_entry(index)
+    assert group.states() == [["before"]]
+
+
+def test_a_skipped_call_is_not_applied_by_its_repetition(members):
+    group = members(Strict, names="a")
+    strict = with_options(group.proxies["a"], idempotency_key="k")
+    with pytest.raises(ConsensusError):
+        strict.add("bad")
+    group["a"].skip_entry(1)
+    with pytest.raises(Refused, match="skipped"):
+        strict.add("bad")
+
+
+@slow
+def test_a_client_skips_a_command_on_the_halted_members(members):
+    group = members(Strict)
+    clients = addresses("abc")
+    for name in "abc":
+        group.stop(name)
+        group.start(name, client_address=clients[name])
+    WEAK["c"] = 0  # this member applies the command
+    group["c"].transfer_leadership("c")
+    index = halt(group, "ab")
+    with SyncClient([*clients.values()]) as client:
+        with pytest.raises(InvalidCommand, match=f"has stopped at index {index}"):
+            client.skip_entry(index + 1)
+        result = raftyard("skip", index, "--endpoints", ",".join(clients.values()))
+    assert (result.exit_code, "may have been acknowledged" in result.output) == (0, True)
+    group.proxies["a"].add("after")
+    assert group.states() == [["before", "after"]] * 3
+
+
+def test_the_command_checks_the_index_against_the_directory(members):
+    group, index = halted_group(members)
+    directory = group["a"].directory
+    group.stop()
+    assert f"index {index}" in raftyard("skip", "--data-dir", directory).output
+    result = raftyard("skip", index - 1, "--data-dir", directory)
+    assert (result.exit_code, f"has stopped at index {index}" in result.output) == (1, True)
+    assert raftyard("skip", index, "--data-dir", directory / "wal").exit_code == 1
+    assert raftyard("skip", index, "--data-dir", directory).exit_code == 0
+    assert raftyard("skip", index + 2, "--data-dir", directory, "--force").exit_code == 0
+    group.start()
+    for item in "xyz":  # one of them gets the index that was not in the log
+        group.proxies["a"].add(item)
+    assert group.states() == [["before", "x", "y", "z"]]
+    with pytest.raises(StorageError, match="in use"):
+        notes.skip_entry(directory, index)
+
+
+def test_a_command_of_a_plain_machine_is_skipped(tmp_path):
+    address = addresses("a")
+
+    def start():
+        replica = Replica("a", address, tmp_path)
+        return replica, replica.replicate(BreakableMachine())
+
+    replica, caller = start()
+    with replica:
+        caller.propose(b"before")
+        with pytest.raises(ConsensusError):
+            caller.propose(POISON)
+    notes.skip_entry(tmp_path, 2)
+    replica, caller = start()
+    with replica:
+        caller.propose(b"after")
+        assert caller.query(b"") == [b"before", b"after"]
+
+
+def test_unreadable_notes_are_not_ignored(members):
+    group, index = halted_group(members)
+    group["a"].skip_entry(index)
+    group.stop()
+    (group.directory / "a" / notes.FILE_NAME).write_text(json.dumps({"format": 1}))
+    with pytest.raises(StorageError, match="rebuild"):
+        group.start()
+
+
+PROGRAM = """
+import sys
+from consensus import Replica
+from tests.consensus.group.failures.machines import Shelf
+
+replica = Replica(sys.argv[1], directory=sys.argv[2])
+shelf = replica.replicate(Shelf())
+with replica:
+    if not shelf.read():
+        for number in range(40):
+            shelf.add(str(number))
+        shelf.end_process()
+    print(shelf.add("after"))
+"""
+
+
+@slow
+def test_a_command_that_kills_the_process_is_found_and_skipped(tmp_path):
+    def run():
+        command = [sys.executable, "-c", PROGRAM, address, tmp_path]
+        return subprocess.run(command, capture_output=True, text=True, timeout=100)
+
+    address = addresses("a")["a"]
+    assert run().returncode == 17
+    assert "Start the member once more" in raftyard("skip", "--data-dir", tmp_path).output
+    assert run().returncode == 17
+    assert "raftyard skip 41" in run().stderr
+    assert raftyard("skip", 41, "--data-dir", tmp_path).exit_code == 0
+    assert [run().stdout, run().stdout] == ["41\n", "42\n"]
