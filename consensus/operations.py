@@ -22,6 +22,7 @@ from consensus.backup.entries import LogFilter, LoggedCommand
 from consensus.backup.file import BackupInfo, BackupWriter
 from consensus.calls.callers import blocking
 from consensus.node.node import CHANGE_TIMEOUT_S
+from consensus.problems import Problem
 from consensus.runtime.addresses import check_address
 from consensus.runtime.threads import in_thread
 from consensus.types import (
@@ -65,7 +66,7 @@ class Health:
     @property
     def healthy(self) -> bool:
         """Whether the member is ready and has no problems other than warnings."""
-        return self.ready and all(each.startswith("warning: ") for each in self.problems)
+        return self.ready and all(Problem.of(each).is_warning for each in self.problems)
 
     def __bool__(self) -> bool:
         return self.healthy

@@ -20,10 +20,10 @@ from consensus.calls.proxies import Machine, proxy
 from consensus.client import SyncClient
 from consensus.engines.native import NativeEngine
 from consensus.errors import ConfigError, OutcomeUnknown, ProposalDropped, ReadFailed, Stopped
-from consensus.group.checks.differences import differing_part
 from consensus.hosting.replica import TIMEOUT_S, Replica
 from consensus.launcher.ports import ReservedPorts
 from consensus.node.node import Node
+from consensus.problems import Code, Problem
 from consensus.runtime.loopthread import LoopThread
 from consensus.statemachine import StateMachine
 from consensus.testing import disks
@@ -378,7 +378,10 @@ class ReplicaGroup:
             self._note(problem)
 
     def _note(self, problem: str) -> None:
-        self._problems.setdefault(differing_part(problem) or problem, problem)
+        problem = Problem.of(problem)
+        # Each comparison of the states names another index.
+        topic = problem.subjects[0] if problem.code is Code.STATE_DIFFERS else problem
+        self._problems.setdefault(topic, problem)
 
     def _move_calls(self) -> None:
         if self._dispatcher is not None:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
 from collections.abc import Mapping
 
 from consensus.group.checks.programs import Program, changed_commands
 from consensus.group.checks.reports import REPORTED_HASHES, ReportTable, StateHashes
+from consensus.problems import Code, Problem
 from consensus.types import NodeId
 
 
@@ -15,12 +15,12 @@ class StateDifferences:
     """The results of the latest comparison with each other member."""
 
     def __init__(self) -> None:
-        self._found: dict[NodeId, dict[str, str]] = {}
+        self._found: dict[NodeId, dict[str, Problem]] = {}
         self._found_at: dict[NodeId, int] = {}
         self.compared_index = 0
         """The highest index at which this member's state was compared with another."""
 
-    def update(self, table: ReportTable) -> dict[str, str]:
+    def update(self, table: ReportTable) -> dict[str, Problem]:
         """Return a problem for each part of the state that differs."""
         hashes = {name: dict(report["hashes"]) for name, report in table.others.items()}
         own = hashes[table.node_id] = dict(table.own["hashes"])
@@ -84,47 +84,45 @@ def hash_equally(one: Mapping[str, list[str]], other: Mapping[str, list[str]]) -
     return all(one[name] == other[name] for name in one.keys() & other.keys())
 
 
-def _describe(hashes: Mapping[NodeId, StateHashes], index: int, machine: str, part: str) -> str:
+def _describe(hashes: Mapping[NodeId, StateHashes], index: int, machine: str, part: str) -> Problem:
     by_hash = defaultdict(list)
     for member in sorted(hashes):
         if machine in hashes[member]:
             by_hash[hashes[member][machine].get(part)].append(member)
     fewest, *others = (", ".join(each) for each in sorted(by_hash.values(), key=len))
-    return (
+    return Problem(
+        Code.STATE_DIFFERS,
         f"the state differs between members at index {index}: {machine}{part and '.'}{part} on "
         f"{fewest} is not as on {' or '.join(others)}. A command is not deterministic, or the "
         "state was changed outside a command: find the call with checking=True and correct it. "
         "The majority is not always right, because each member has answered callers from its own "
         "state. A rebuild discards a member's state for good: first back up every member, and "
-        "decide which state to keep"
+        "decide which state to keep",
+        [f"{machine}.{part}"],
     )
 
 
-def differing_part(problem: str) -> str:
-    """Return the part of the state of which a problem says that it differs, or ""."""
-    found = re.match(r"the state differs between members at index \d+: (.+?) on ", problem)
-    return found[1] if found else ""
-
-
-def code_differences(table: ReportTable) -> dict[str, str]:
+def code_differences(table: ReportTable) -> dict[str, Problem]:
     """Return a problem for each command whose code is another on some member."""
     return {
-        f"{machine}.{method}": (
+        f"{machine}.{method}": Problem(
+            Code.CODE_DIFFERS,
             f"member {member} has other code for the command {machine}.{method}. If its effect has "
-            "changed, a call makes the states differ: give the new behaviour a new name"
+            "changed, a call makes the states differ: give the new behaviour a new name",
         )
         for member, report in table.others.items()
         for machine, method in changed_commands(table.own["program"], report["program"])
     }
 
 
-def environment_differences(table: ReportTable) -> dict[str, str]:
+def environment_differences(table: ReportTable) -> dict[str, Problem]:
     """Return a problem for each machine that has another library or setting on some member."""
     own = table.own["program"]
     return {
-        name: (
+        name: Problem(
+            Code.ENVIRONMENT_DIFFERS,
             f"{name} has {theirs} on member {member}, and {ours} on {table.node_id}. A command "
-            "that depends on the difference makes the states differ"
+            "that depends on the difference makes the states differ",
         )
         for member, report in table.others.items()
         for name, machine in report["program"].items()
@@ -133,13 +131,14 @@ def environment_differences(table: ReportTable) -> dict[str, str]:
     }
 
 
-def diverging_calls(table: ReportTable, calls: Mapping[int, str]) -> dict[str, str]:
+def diverging_calls(table: ReportTable, calls: Mapping[int, str]) -> dict[str, Problem]:
     """Return a problem for each of the ``calls``, by index, that made equal states differ."""
     own = {index: (before, after) for index, before, after in table.own["trace"]}
     return {
-        f"diverging {calls[index]}": (
+        f"diverging {calls[index]}": Problem(
+            Code.RULE_BROKEN,
             f"{calls[index]} at index {index} is not deterministic: it had another effect on "
-            f"member {member}. Does it depend on the order of a set, or on the environment?"
+            f"member {member}. Does it depend on the order of a set, or on the environment?",
         )
         for member, report in table.others.items()
         for index, before, after in report["trace"]

@@ -11,12 +11,13 @@ from consensus.codec import NeedsUpgrade, snapshot_error
 from consensus.errors import SnapshotFailed
 from consensus.group.checks import checking
 from consensus.group.checks.outside import OutsideVariables
-from consensus.group.checks.problems import WARNING, ReportProblem
+from consensus.group.checks.problems import ReportProblem
 from consensus.machines.calls import Call
 from consensus.machines.method_adapter import AdapterObserver, MethodAdapter
 from consensus.machines.results import ErrorResult, failure_result
 from consensus.machines.signatures import Method
 from consensus.machines.state import lost_slots, renamed_attributes
+from consensus.problems import Code, Problem
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import Hashes, StateSnapshot, Step, Steps, digest_steps
 
@@ -29,9 +30,10 @@ _CHECK_CALLS_MAX: Final = 4096
 _STATE_METHODS: Final = ("dump_state", "load_state", "snapshot", "restore")
 
 
-def unstorable_problem(machine: str, reason: str) -> str:
-    """Return the text of the problem ``UNSTORABLE``."""
-    return f"the state of {machine} cannot be stored, so the log is kept and grows: {reason}"
+def unstorable_problem(machine: str, reason: str) -> Problem:
+    """Return the problem of the topic ``UNSTORABLE``."""
+    text = f"the state of {machine} cannot be stored, so the log is kept and grows: {reason}"
+    return Problem(Code.STATE_UNSTORABLE, text)
 
 
 class _WatchedSnapshot(StateSnapshot):
@@ -156,25 +158,30 @@ class MachineObserver(AdapterObserver):
             if kind in (dict, list) and kind in types.get(name, kind).__mro__[1:]:
                 self._report(
                     f"type of {name}",
-                    f"{self._name}.{name} is a {kind.__name__} after a restore: load_state must "
-                    f"convert it to a {types[name].__name__}",
+                    Problem(
+                        Code.TYPE_NOT_RESTORED,
+                        f"{self._name}.{name} is a {kind.__name__} after a restore: load_state "
+                        f"must convert it to a {types[name].__name__}",
+                    ),
                 )
 
     def _check_missing_attributes(self, state: Any) -> None:
         lost = ", ".join(lost_slots(self._adapter.machine, state))
-        problem = (
+        problem = Problem(
+            Code.SLOTS_MISSING,
             f"the snapshot of {self._name} lacks {lost}, which now have their initial values. "
             "Unless these attributes are new, their data are lost: releases before 0.2.0 did not "
-            "store attributes in slots"
+            "store attributes in slots",
         )
         self._report("lost slots", problem if lost else "")
         self.unused, missing = renamed_attributes(self._adapter.machine, state)
         unused = ", ".join(name for name in self.unused if name not in self._adapter.table.dropped)
         new = ", ".join(missing)
-        problem = (
-            f"{WARNING}the snapshot of {self._name} has {unused}, which the class does not use, "
+        problem = Problem(
+            Code.ATTRIBUTES_RENAMED,
+            f"the snapshot of {self._name} has {unused}, which the class does not use, "
             f"and lacks {new}, which now have their initial values. If an attribute was renamed, "
-            "declare it in __renamed_fields__"
+            "declare it in __renamed_fields__",
         )
         self._report("renamed attributes", problem if unused and new else "")
 
@@ -185,8 +192,12 @@ class MachineObserver(AdapterObserver):
                 self.needs_log = True
                 self._report(
                     f"class attribute {variable.name}",
-                    f"{variable.label} has changed, but this class attribute is not stored, so the "
-                    "next snapshot loses the change. Create it in __init__ and use it through self",
+                    Problem(
+                        Code.ATTRIBUTE_NOT_STORED,
+                        f"{variable.label} has changed, but this class attribute is not stored, so "
+                        "the next snapshot loses the change. Create it in __init__ and use it "
+                        "through self",
+                    ),
                 )
             elif variable.place == "instance":
                 log.warning(

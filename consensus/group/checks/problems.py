@@ -3,48 +3,48 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Any
 
+from consensus.problems import Code, Problem
 from consensus.runtime.logs import get_logger
 
 log = get_logger(__name__)
-
-WARNING: Final = "warning: "
 
 ReportProblem = Callable[[str, str], None]
 """See ``Problems.report``."""
 
 
 class Problems:
-    """The current problem of each topic. Their texts must not quote the state or arguments."""
+    """The current problem of each topic."""
 
     def __init__(self) -> None:
         self.uncertain: tuple[str, ...] = ()
         """Problems whose topics begin like this are warnings, which the health check ignores."""
-        self._texts: dict[str, str] = {}
+        self._problems: dict[str, Problem] = {}
 
-    def texts(self) -> tuple[str, ...]:
+    def texts(self) -> tuple[Problem, ...]:
         return tuple(
-            WARNING + text.removeprefix(WARNING) if topic.startswith(self.uncertain) else text
-            for topic, text in self._texts.items()
+            problem.as_warning() if topic.startswith(self.uncertain) else problem
+            for topic, problem in self._problems.items()
         )
 
-    def report(self, topic: str, problem: str) -> None:
-        """Set the problem of a topic, and log it if it is new; "" means that it is solved."""
+    def report(self, topic: str, problem: str | None) -> None:
+        """Set the problem of a topic, and log it if it is new; None or "" means it is solved."""
         if not problem:
-            self._texts.pop(topic, None)
-        elif topic not in self._texts:
-            log.warning(problem.removeprefix(WARNING))
-        if problem:
-            self._texts[topic] = problem
+            self._problems.pop(topic, None)
+            return
+        problem = Problem.of(problem)
+        if topic not in self._problems:
+            log.warning(problem.text, code=problem.code.value)
+        self._problems[topic] = problem
 
-    def warn(self, kind: str, warnings: Mapping[Any, str]) -> None:
-        """Set all problems of one kind to warnings, by their topics."""
-        self.replace(kind, {str(topic): WARNING + text for topic, text in warnings.items()})
+    def warn(self, kind: str, changes: Mapping[Any, str]) -> None:
+        """Set all problems of one kind to warnings about a changed program, by their topics."""
+        self.replace(kind, {k: Problem(Code.PROGRAM_CHANGED, text) for k, text in changes.items()})
 
-    def replace(self, kind: str, problems: Mapping[str, str]) -> None:
+    def replace(self, kind: str, problems: Mapping[Any, str]) -> None:
         """Set all problems of one kind, by their topics."""
         current = {f"{kind}: {topic}": problem for topic, problem in problems.items()}
-        solved = {topic: "" for topic in self._texts if topic.startswith(f"{kind}: ")}
+        solved = {topic: "" for topic in self._problems if topic.startswith(f"{kind}: ")}
         for topic, problem in {**solved, **current}.items():
             self.report(topic, problem)
