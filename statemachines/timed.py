@@ -16,9 +16,9 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from consensus import Entry, Node, command, context, query
+from consensus.group.time.timers import propose_due_commands
 from consensus.machines.calls import Call
 from consensus.machines.signatures import Method
-from consensus.node.timers import propose_due_commands
 from statemachines.rows import RowsMachine
 
 TICK_INTERVAL_S: Final = 0.5

@@ -18,9 +18,9 @@ from consensus.backup.history import StoredHistory, paced, read_history
 from consensus.backup.times import LogTimes
 from consensus.backup.untagged import loads_untagged
 from consensus.errors import ConfigError, InvalidCommand
-from consensus.group import headers
-from consensus.group.activation import split_header
-from consensus.group.schedule import TIME
+from consensus.group.calls import headers
+from consensus.group.time.schedule import TIME
+from consensus.group.versions.activation import split_header
 from consensus.machines.calls import decode_call
 from consensus.machines.machine_record import MachineRecord
 from consensus.machines.running import EPOCH

@@ -13,10 +13,10 @@ from operator import itemgetter
 
 from consensus.backup.history import StoredHistory, paced
 from consensus.errors import InvalidCommand, StorageError
-from consensus.group import headers
-from consensus.group.activation import split_header
+from consensus.group.calls import headers
 from consensus.group.durable import read_checkpoint
-from consensus.group.schedule import TIME
+from consensus.group.time.schedule import TIME
+from consensus.group.versions.activation import split_header
 from consensus.machines.calls import decode_call
 from consensus.machines.frames import read_sections
 from consensus.machines.router import prefix_of

@@ -27,7 +27,7 @@ from consensus.errors import (
     ProposalDropped,
     ReadFailed,
 )
-from consensus.group import headers
+from consensus.group.calls import headers
 from consensus.machines.machine_set import prefix_of
 from consensus.node.node import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.runtime.portal import Job, Portal

@@ -8,9 +8,9 @@ from collections.abc import Callable, Collection, Sequence
 from time import perf_counter
 from typing import Any, Final
 
-from consensus.calls.consumers import prepare_command
 from consensus.calls.polls import Poll, PollResult, Polls
 from consensus.errors import Halted, ProposalDropped, ReadFailed, Stopped, Unsupported
+from consensus.group.events.requests import prepare_command
 from consensus.machines.large import LARGE_BYTES
 from consensus.machines.machine_set import MachineSet
 from consensus.node.node import Node

@@ -19,10 +19,10 @@ from typing import Any, Final, Literal, NamedTuple
 
 import attrs
 
-from consensus.calls import consumers
 from consensus.calls.retries import ATTEMPT_S_MAX
 from consensus.calls.wakeups import SIGNALLED, Line, Signals, rule_of
 from consensus.errors import EventsCompacted, Halted, Stopped
+from consensus.group.events import requests as consumers
 from consensus.machines.machine_set import prefix_of
 from consensus.machines.results import EncodedResult
 from consensus.machines.table_watches import WatchedQuery

@@ -7,13 +7,13 @@ from typing import Any
 
 import click
 
-from consensus.calls.consumers import explaining_release
 from consensus.calls.dispatcher import Target
 from consensus.calls.options import CallOptions
 from consensus.calls.polls import Poll
 from consensus.cli.common import fail, print_table, timeout_s, with_client
 from consensus.errors import Refused
-from consensus.group.consumers import encode_command, logged_position
+from consensus.group.events.consumers import encode_command, logged_position
+from consensus.group.events.requests import explaining_release
 from consensus.machines.results import raise_error
 from consensus.remote.client import SyncClient
 from consensus.types import Consistency

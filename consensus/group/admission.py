@@ -16,12 +16,12 @@ from typing import Any, Final
 
 from consensus.engine import Engine
 from consensus.errors import ConsensusError, InvalidCommand, ProposalDropped, ReadFailed
-from consensus.group import headers
-from consensus.group.activation import Activation
+from consensus.group.calls import headers
 from consensus.group.checks.exchange import Exchange
 from consensus.group.checks.programs import Program, missing_capabilities, missing_part
 from consensus.group.checks.reports import MemberReport
-from consensus.group.consumers import CONSUMERS
+from consensus.group.events.consumers import CONSUMERS
+from consensus.group.versions.activation import Activation
 from consensus.machines.calls import Call, decode_call
 from consensus.machines.durable import DurableAdapter, durable_adapters
 from consensus.machines.large import LARGE_BYTES, outside_loop

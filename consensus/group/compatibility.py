@@ -23,8 +23,8 @@ import attrs
 from consensus.codec import read_steps
 from consensus.codec.levels import TAG
 from consensus.errors import IncompatibleProgram, InvalidCommand, StorageError
-from consensus.group import headers
-from consensus.group.activation import split_header
+from consensus.group.calls import headers
+from consensus.group.calls.records import CallRecords
 from consensus.group.checks.findings import Change, Findings, Severity, or_drop
 from consensus.group.checks.programs import (
     MachineDescription,
@@ -35,11 +35,11 @@ from consensus.group.checks.programs import (
 from consensus.group.checks.shapes import replacement, stored_names_of
 from consensus.group.checks.stored_keys import ChangedKeys
 from consensus.group.checks.stored_values import Inspector, changed_type
-from consensus.group.consumers import CONSUMERS
-from consensus.group.events import EventHistory
-from consensus.group.records import CallRecords
-from consensus.group.schedule import TIME, Schedule
+from consensus.group.events.consumers import CONSUMERS
+from consensus.group.events.history import EventHistory
 from consensus.group.snapshots import CALLS, EVENTS, VERSIONS, read_lines
+from consensus.group.time.schedule import TIME, Schedule
+from consensus.group.versions.activation import split_header
 from consensus.machines.calls import Call, decode_call
 from consensus.machines.frames import read_sections
 from consensus.machines.method_adapter import MethodAdapter

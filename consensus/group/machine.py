@@ -18,16 +18,16 @@ from typing import Any, Final
 
 from consensus.codec import SCALARS, ValueCodec
 from consensus.errors import InvalidCommand
-from consensus.group import headers
-from consensus.group.activation import RELEASE, Activation, has_header, supported
+from consensus.group.calls import headers
+from consensus.group.calls.records import CallRecords
 from consensus.group.checks.monitor import Monitor
-from consensus.group.consumers import CONSUMERS
-from consensus.group.events import EventHistory
+from consensus.group.events.consumers import CONSUMERS
+from consensus.group.events.history import EventHistory
 from consensus.group.failures.resolver import Resolver
 from consensus.group.failures.votes import NO_EFFECT, UNKNOWN_EFFECT
-from consensus.group.records import CallRecords
-from consensus.group.schedule import TIME, Schedule
 from consensus.group.snapshots import CALLS, EVENTS, VERSIONS, LinesSnapshot, read_lines
+from consensus.group.time.schedule import TIME, Schedule
+from consensus.group.versions.activation import RELEASE, Activation, has_header, supported
 from consensus.machines.adapter import Adapter, ReplaceState
 from consensus.machines.calls import decode_call
 from consensus.machines.durable import DurableAdapter

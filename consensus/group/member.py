@@ -23,15 +23,15 @@ from consensus.errors import (
     StorageError,
     Unsupported,
 )
-from consensus.group.activation import Activation
 from consensus.group.admission import Admission
 from consensus.group.checks.monitor import Monitor
-from consensus.group.checks.timers import TimerComparison
 from consensus.group.durable import MACHINES_DIRECTORY, DurableGroupMachine, machine_directory
-from consensus.group.events import Event, position_after
+from consensus.group.events.history import Event, position_after
 from consensus.group.failures.resolver import Resolver
 from consensus.group.machine import GroupMachine, PlainGroupMachine
 from consensus.group.names import logged_name
+from consensus.group.time.comparison import TimerComparison
+from consensus.group.versions.activation import Activation
 from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.durable import DurableAdapter
 from consensus.machines.large import LargeChecks, idle_timeout

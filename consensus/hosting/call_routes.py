@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from consensus.calls.links import NodeLink
 from consensus.errors import CommandFailed, InvalidCommand, Refused
-from consensus.group import headers
+from consensus.group.calls import headers
 from consensus.hosting.routing import Request, Route
 from consensus.machines.large import is_large, outside_loop
 from consensus.machines.results import ErrorResult, raise_error

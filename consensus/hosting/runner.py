@@ -21,14 +21,14 @@ from consensus.group.checks.findings import Findings
 from consensus.group.compatibility import PENDING_TIMERS
 from consensus.group.durable import MACHINES_DIRECTORY
 from consensus.group.failures import messages
-from consensus.group.pending_calls import PendingCallWatch
+from consensus.group.time.pending_calls import PendingCallWatch
+from consensus.group.time.timers import propose_due_commands
 from consensus.hosting.compatibility import check_backup, check_start
 from consensus.hosting.leader import POLL_S, LeaderService
 from consensus.hosting.stuck_leader import leave_leadership_when_stuck
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_machine import MethodMachine
 from consensus.node.node import Node
-from consensus.node.timers import propose_due_commands
 from consensus.runtime.clock import Clock
 from consensus.runtime.logs import get_logger
 from consensus.runtime.steps import wait_step

@@ -24,13 +24,13 @@ from consensus.errors import (
 from consensus.group.checks import reports
 from consensus.group.failures.resolver import QUESTION, Resolver
 from consensus.group.member import GroupMember
+from consensus.group.time import timekeeper
+from consensus.group.time.timers import TimerRunner
 from consensus.machines.state_hash import state_hash_steps
-from consensus.node import timekeeper
 from consensus.node.applier import Applier
 from consensus.node.leadership import LeaderRetry
 from consensus.node.proposals import ProposalQueue
 from consensus.node.reads import LinearizableReads
-from consensus.node.timers import TimerRunner
 from consensus.runtime import failpoints, forksafety
 from consensus.runtime.clock import Clock, SteadyClock, SystemClock
 from consensus.runtime.deadlines import Deadlines

@@ -13,7 +13,7 @@ last longer because of that. Members therefore use a ``SteadyClock``:
 - It starts with the wall clock. A wall clock before ``UNSET_BEFORE_MS`` was never set, so the first
   plausible time is taken at once.
 
-In a group with a ``MethodMachine`` or a ``Replica``, ``consensus.node.timekeeper`` sets the clock
+In a group with a ``MethodMachine`` or a ``Replica``, the ``Timekeeper`` sets the clock
 to the leader's before it stamps a command, and the wall clocks of a majority replace the member's.
 
 Shifting the wall clock

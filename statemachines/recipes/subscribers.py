@@ -12,16 +12,16 @@ from collections import deque
 from collections.abc import AsyncIterator, Iterator
 from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar, overload
 
-from consensus.calls.consumers import NEEDS_UPGRADE, explaining_release
 from consensus.calls.dispatcher import PendingCommand, Target
-from consensus.calls.event_kinds import kind_names
 from consensus.calls.polls import Poll
 from consensus.calls.proxies import channel_of
 from consensus.calls.streams import SKIP
 from consensus.calls.subscriptions import check_kind, select_event
 from consensus.codec import InvalidValue
 from consensus.errors import ConsensusError, EventsCompacted, FeatureUnavailable, Refused
-from consensus.group.consumers import TEXT_CHARACTERS_MAX, encode_command, logged_position
+from consensus.group.events.consumers import TEXT_CHARACTERS_MAX, encode_command, logged_position
+from consensus.group.events.kinds import kind_names
+from consensus.group.events.requests import NEEDS_UPGRADE, explaining_release
 from consensus.machines.method_machine import MethodMachine
 from consensus.machines.results import raise_error
 from consensus.runtime.logs import get_logger

@@ -12,7 +12,7 @@ from random import Random
 import pytest
 
 from consensus import ConsensusError, MethodMachine, command, context, query, with_options
-from consensus.node.timekeeper import Timekeeper
+from consensus.group.time.timekeeper import Timekeeper
 from consensus.testing import HostClocks
 from consensus.testing.lifecycle import Setup, Step, Subject, Violation, check_lifecycle
 from consensus.testing.lifecycle.registry import OPERATIONS, Choices

@@ -7,7 +7,7 @@ import itertools
 import pytest
 
 from consensus import Replica, SnapshotFailed, context
-from consensus.group.activation import Activation
+from consensus.group.versions.activation import Activation
 from consensus.machines import method_adapter
 from consensus.machines.exceptions import Origin
 from consensus.testing.lifecycle import History, Lifecycle, Result, Setup, Step

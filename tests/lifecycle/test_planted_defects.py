@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from consensus import ConfigError, Health, MethodMachine, Node, Replica, Stream, command, query
 from consensus.errors import Halted
-from consensus.group import headers
+from consensus.group.calls import headers
 from consensus.storage.files import RealFile
 from consensus.testing import disks
 from consensus.testing.lifecycle import History, Lifecycle, Setup, Step, Subject, check_lifecycle

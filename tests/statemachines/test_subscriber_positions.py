@@ -7,16 +7,16 @@ import pytest
 from click.testing import CliRunner
 
 from consensus import InvalidValue, Refused, SyncClient, proxy
-from consensus.calls.event_kinds import EventJudge, kind_names
 from consensus.calls.streams import SKIP
 from consensus.calls.subscriptions import select_event
 from consensus.cli.app import main
 from consensus.errors import OutcomeUnknown
-from consensus.group import headers
-from consensus.group.consumers import PREFIX, encode_command
-from consensus.group.events import EventHistory
+from consensus.group.calls import headers
+from consensus.group.calls.records import CallRecords
+from consensus.group.events.consumers import PREFIX, encode_command
+from consensus.group.events.history import EventHistory
+from consensus.group.events.kinds import EventJudge, kind_names
 from consensus.group.names import logged_name
-from consensus.group.records import CallRecords
 from consensus.machines.adapter import adapter_of
 from consensus.machines.results import load_result, raise_error
 from consensus.machines.router import Router

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import pytest
 
 from consensus import EventsCompacted, MethodMachine, ReadFailed, command, context, proxy
-from consensus.group import events as history
+from consensus.group.events import history
 from statemachines import SqliteMachine, subscribe, subscriptions, unsubscribe
 from tests.waiting import wait_until_sync
 

@@ -5,8 +5,8 @@ import zlib
 
 import pytest
 
-from consensus.group import headers
-from consensus.group.records import CallRecords
+from consensus.group.calls import headers
+from consensus.group.calls.records import CallRecords
 from consensus.statemachine import run_steps
 
 WITHOUT_TYPES = b"""\

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from consensus import Entry, SyncClient, proxy
-from consensus.group.consumers import PREFIX
-from consensus.group.events import EventHistory
+from consensus.group.events.consumers import PREFIX
+from consensus.group.events.history import EventHistory
 from consensus.launcher.ports import free_addresses
 from consensus.machines.adapter import adapter_of
 from consensus.methods import encode_call

@@ -14,7 +14,7 @@ import pytest
 
 from consensus import MethodMachine, Node, command, context
 from consensus.engines.local import LocalEngine
-from consensus.group import consumers
+from consensus.group.events import consumers
 from consensus.statemachine import run_steps
 from consensus.testing.clock import ManualClock
 from consensus.types import Entry

@@ -25,7 +25,7 @@ from chaos.cluster.targets.base import (
 )
 from consensus.client import Client
 from consensus.errors import ConfigError, ConsensusError
-from consensus.group.activation import ACTIVATION_WAITS
+from consensus.group.versions.activation import ACTIVATION_WAITS
 from consensus.hosting.application import SERVE_STATE_VARIABLE
 from consensus.hosting.loading import load_machine
 from consensus.remote.wire import BadRequest

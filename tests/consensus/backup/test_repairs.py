@@ -17,7 +17,7 @@ from consensus import (
 from consensus.backup.entries import time_of
 from consensus.backup.history import StoredHistory, StoredState
 from consensus.backup.replay import index_at
-from consensus.group.schedule import encode_command
+from consensus.group.time.schedule import encode_command
 from consensus.machines.adapter import adapter_of
 from consensus.runtime.releases import RELEASE_0_3, RELEASE_0_4
 from consensus.types import Entry, Position

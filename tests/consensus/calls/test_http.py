@@ -10,7 +10,7 @@ import httpx
 import pytest
 
 from consensus import InvalidCommand, MethodMachine, ReadFailed, Replica, SyncClient, query
-from consensus.group import headers as call_headers
+from consensus.group.calls import headers as call_headers
 from consensus.hosting import routing
 from consensus.launcher.ports import free_addresses
 from consensus.remote import wire

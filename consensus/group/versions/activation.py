@@ -26,8 +26,8 @@ from typing import Final
 from consensus import __version__
 from consensus.engine import Engine
 from consensus.errors import ConsensusError, StorageError
+from consensus.group.calls.headers import MAGIC
 from consensus.group.checks.reports import ReportTable
-from consensus.group.headers import MAGIC
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import (
     NEWEST_RELEASE,

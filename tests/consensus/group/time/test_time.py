@@ -7,8 +7,8 @@ from datetime import timedelta
 import pytest
 
 from consensus import MethodMachine, Replica, command, context, query
-from consensus.node import clock_file
-from consensus.node.readings import Reading, majority_range, passed_clock_ms, running_clock_ms
+from consensus.group.time import clock_file
+from consensus.group.time.readings import Reading, majority_range, passed_clock_ms, running_clock_ms
 from statemachines import Locks
 from tests.consensus.group.failures.conftest import Members
 from tests.consensus.group.failures.machines import WEAK, Shelf, Strict

@@ -9,7 +9,7 @@ import pytest
 
 from consensus import MethodMachine, Node, Replay, Replica, command, context, query, read_log
 from consensus.engines.local import LocalEngine
-from consensus.group.schedule import Schedule
+from consensus.group.time.schedule import Schedule
 from consensus.launcher.ports import free_addresses
 from consensus.machines import local_times
 from consensus.machines.adapter import adapter_of

@@ -20,7 +20,7 @@ import attrs
 
 from consensus.codec import SCALARS, ValueCodec, dumps_scalar
 from consensus.errors import InvalidCommand
-from consensus.group import headers
+from consensus.group.calls import headers
 from consensus.group.names import former_name
 from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
 from consensus.machines.calls import decode_call

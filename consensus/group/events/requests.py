@@ -7,17 +7,17 @@ import contextlib
 from collections.abc import Iterator
 from typing import Any, Final
 
-from consensus.calls.event_kinds import EventJudge
 from consensus.errors import EventsCompacted, FeatureUnavailable, InvalidCommand
-from consensus.group import headers
-from consensus.group.consumers import (
+from consensus.group.calls import headers
+from consensus.group.events.consumers import (
     COMMANDS_OF_0_4,
     CONSUMERS,
     PREFIX,
     decode_command,
     encode_command,
 )
-from consensus.group.events import describe_missed
+from consensus.group.events.history import describe_missed
+from consensus.group.events.kinds import EventJudge
 from consensus.group.names import current_name
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.node.node import Node

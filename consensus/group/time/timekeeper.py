@@ -29,17 +29,17 @@ from consensus.engine import Engine
 from consensus.errors import ConsensusError, ProposalDropped, ReadFailed, Stopped, Unsupported
 from consensus.group.checks import reports
 from consensus.group.member import NEWEST_FORMATS_RELEASE, GroupMember
-from consensus.group.schedule import encode_command
-from consensus.node.applier import Applier
-from consensus.node.clock_file import SavedClock, boot_id, load_clock, save_clock
-from consensus.node.proposals import ProposalQueue
-from consensus.node.readings import (
+from consensus.group.time.clock_file import SavedClock, boot_id, load_clock, save_clock
+from consensus.group.time.readings import (
     Reading,
     Readings,
     majority_range,
     passed_clock_ms,
     running_clock_ms,
 )
+from consensus.group.time.schedule import encode_command
+from consensus.node.applier import Applier
+from consensus.node.proposals import ProposalQueue
 from consensus.runtime.clock import UNSET_BEFORE_MS, SteadyClock
 from consensus.runtime.logs import get_logger
 from consensus.types import EngineStatus, NodeId

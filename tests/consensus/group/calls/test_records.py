@@ -20,8 +20,9 @@ from consensus import (
 )
 from consensus.engines.local import LocalEngine, LocalLog
 from consensus.errors import EventsCompacted, Stopped
-from consensus.group import events, records
-from consensus.group.headers import MAGIC, keyed, numbered, repeated
+from consensus.group.calls import records
+from consensus.group.calls.headers import MAGIC, keyed, numbered, repeated
+from consensus.group.events import history as events
 from consensus.machines.results import decode_result
 from consensus.statemachine import run_steps
 

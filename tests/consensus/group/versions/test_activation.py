@@ -5,7 +5,7 @@ from structlog.testing import capture_logs
 
 from consensus import MethodMachine, Replay, StorageError, Table, command, context, query, read_log
 from consensus.errors import Halted
-from consensus.group import activation
+from consensus.group.versions import activation
 from consensus.testing import ReplicaGroup
 from consensus.testing.machines import RecordingMachine
 from tests.waiting import wait_until_sync

@@ -19,8 +19,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from consensus.group import names
-from consensus.group.checks.timers import FrozenTimers
 from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
+from consensus.group.time.comparison import FrozenTimers
 from consensus.machines.calls import decode_call, encode_call
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router, prefix_of

@@ -14,7 +14,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.errors import EventsCompacted
-from consensus.group.consumers import CONSUMERS_MAX, PRESENT, ConsumerState, decode_command
+from consensus.group.events.consumers import CONSUMERS_MAX, PRESENT, ConsumerState, decode_command
 from consensus.group.names import current_name
 from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
 from consensus.machines.results import refusal_result

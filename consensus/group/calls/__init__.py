@@ -1,0 +1,1 @@
+"""Calls that are applied once, however often their caller repeats them."""

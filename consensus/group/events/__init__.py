@@ -1,0 +1,1 @@
+"""The events that commands emit, and their named consumers."""

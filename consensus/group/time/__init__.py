@@ -1,0 +1,1 @@
+"""The time of a group: its clock, its dates and its timers."""

@@ -1,0 +1,1 @@
+"""The active release of Raftyard, and the active version of each machine."""
