@@ -13,17 +13,15 @@ import contextlib
 import time
 from collections.abc import AsyncGenerator, Collection, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
-from consensus import errors
-from consensus.backup.entries import LogFilter, LoggedCommand
-from consensus.backup.file import BackupInfo, BackupWriter
+from consensus import backup, errors
 from consensus.calls.callers import blocking
-from consensus.node.node import CHANGE_TIMEOUT_S
 from consensus.runtime.addresses import check_address
 from consensus.runtime.threads import in_thread
+from consensus.runtime.timeouts import CHANGE_TIMEOUT_S
 from consensus.types import (
     AddMember,
     Consistency,
@@ -33,6 +31,10 @@ from consensus.types import (
     RemoveMember,
     UpdateMember,
 )
+
+if TYPE_CHECKING:
+    from consensus.backup.entries import LogFilter, LoggedCommand
+    from consensus.backup.file import BackupInfo
 
 TIMEOUT_S: Final = 30.0
 RETRY_S: Final = 0.05
@@ -316,7 +318,7 @@ class BlockingOperations:
 async def save_backup(path: Path | str, blocks: AsyncGenerator[bytes, None]) -> BackupInfo:
     """Write the content of a backup to a file, without blocking the event loop."""
     async with contextlib.aclosing(blocks):
-        writer = await in_thread(BackupWriter, path)
+        writer = await in_thread(backup.BackupWriter, path)
         try:
             async for block in blocks:
                 await in_thread(writer.write, block)

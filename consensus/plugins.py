@@ -3,20 +3,25 @@
 ``statemachines.sqlite`` is an example: it imports only ``consensus``, its errors and this module.
 """
 
-from consensus.backup.file import BackupInfo, BackupWriter, encode_backup, open_backup
-from consensus.calls.proxies import channel_of
-from consensus.group.snapshots import machine_states
-from consensus.machines.call_sizes import command_bytes_max, in_utf8
-from consensus.machines.calls import encode_call
-from consensus.machines.durable import DurableMethodMachine, RolledBack
-from consensus.machines.exceptions import hidden_failure
-from consensus.machines.frames import FileSnapshot
-from consensus.machines.running import timer_savepoint
-from consensus.machines.versions import logged_migration
-from consensus.runtime.stats import Durations, EngineStats, PeerTraffic
-from consensus.runtime.threads import Flag, start_thread, unpatched
-from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX, Hashes, Step, Steps, run_steps
-from consensus.storage.durable import sync_data, sync_directory, sync_file
+from typing import TYPE_CHECKING
+
+from consensus.runtime.exports import export_lazily
+
+if TYPE_CHECKING:
+    from consensus.backup.file import BackupInfo, BackupWriter, encode_backup, open_backup
+    from consensus.calls.proxies import channel_of
+    from consensus.group.snapshots import machine_states
+    from consensus.machines.call_sizes import command_bytes_max, in_utf8
+    from consensus.machines.calls import encode_call
+    from consensus.machines.durable import DurableMethodMachine, RolledBack
+    from consensus.machines.exceptions import hidden_failure
+    from consensus.machines.frames import FileSnapshot
+    from consensus.machines.running import timer_savepoint
+    from consensus.machines.versions import logged_migration
+    from consensus.runtime.stats import Durations, EngineStats, PeerTraffic
+    from consensus.runtime.threads import Flag, start_thread, unpatched
+    from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX, Hashes, Step, Steps, run_steps
+    from consensus.storage.durable import sync_data, sync_directory, sync_file
 
 __all__ = [
     "SNAPSHOT_CHUNK_BYTES_MAX",
@@ -49,3 +54,29 @@ __all__ = [
     "timer_savepoint",
     "unpatched",
 ]
+
+export_lazily(
+    __name__,
+    {
+        "consensus.backup.file": ("BackupInfo", "BackupWriter", "encode_backup", "open_backup"),
+        "consensus.calls.proxies": ("channel_of",),
+        "consensus.group.snapshots": ("machine_states",),
+        "consensus.machines.call_sizes": ("command_bytes_max", "in_utf8"),
+        "consensus.machines.calls": ("encode_call",),
+        "consensus.machines.durable": ("DurableMethodMachine", "RolledBack"),
+        "consensus.machines.exceptions": ("hidden_failure",),
+        "consensus.machines.frames": ("FileSnapshot",),
+        "consensus.machines.running": ("timer_savepoint",),
+        "consensus.machines.versions": ("logged_migration",),
+        "consensus.runtime.stats": ("Durations", "EngineStats", "PeerTraffic"),
+        "consensus.runtime.threads": ("Flag", "start_thread", "unpatched"),
+        "consensus.statemachine": (
+            "SNAPSHOT_CHUNK_BYTES_MAX",
+            "Hashes",
+            "Step",
+            "Steps",
+            "run_steps",
+        ),
+        "consensus.storage.durable": ("sync_data", "sync_directory", "sync_file"),
+    },
+)

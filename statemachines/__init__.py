@@ -15,35 +15,35 @@ services. ``hold``, ``consume`` and ``singleton`` wait for locks and items, and 
 from typing import TYPE_CHECKING
 
 from consensus.runtime.exports import export_lazily
-from statemachines.counter import Counter
-from statemachines.election import Elections
-from statemachines.lock import Locks
-from statemachines.map import Map
-from statemachines.queue import Queue
-from statemachines.recipes.consumer import Job, consume
-from statemachines.recipes.leases import Lease, LeaseLost
-from statemachines.recipes.locks import hold
-from statemachines.recipes.singletons import singleton
-from statemachines.recipes.subscribers import (
-    Delivery,
-    move_subscription,
-    move_subscription_async,
-    subscribe,
-    subscriptions,
-    subscriptions_async,
-    unsubscribe,
-    unsubscribe_async,
-)
-from statemachines.register import Register
-from statemachines.registry import ServiceRegistry
-from statemachines.scheduler import Scheduler
-from statemachines.semaphore import Semaphores
-from statemachines.session_client import Session, SessionEnded
-from statemachines.sessions import SessionMachine
-from statemachines.timed import TimedMachine, tick_while_leading
 
 if TYPE_CHECKING:
+    from statemachines.counter import Counter
+    from statemachines.election import Elections
+    from statemachines.lock import Locks
+    from statemachines.map import Map
+    from statemachines.queue import Queue
+    from statemachines.recipes.consumer import Job, consume
+    from statemachines.recipes.leases import Lease, LeaseLost
+    from statemachines.recipes.locks import hold
+    from statemachines.recipes.singletons import singleton
+    from statemachines.recipes.subscribers import (
+        Delivery,
+        move_subscription,
+        move_subscription_async,
+        subscribe,
+        subscriptions,
+        subscriptions_async,
+        unsubscribe,
+        unsubscribe_async,
+    )
+    from statemachines.register import Register
+    from statemachines.registry import ServiceRegistry
+    from statemachines.scheduler import Scheduler
+    from statemachines.semaphore import Semaphores
+    from statemachines.session_client import Session, SessionEnded
+    from statemachines.sessions import SessionMachine
     from statemachines.sqlite import Database, SqliteMachine
+    from statemachines.timed import TimedMachine, tick_while_leading
 
 RAFTYARD_STABLE_COMMANDS = True
 """Commands of this package keep their meaning in all releases, so members do not compare their
@@ -82,4 +82,35 @@ __all__ = [
     "unsubscribe_async",
 ]
 
-export_lazily(__name__, ".sqlite")  # some builds of Python lack sqlite3
+export_lazily(
+    __name__,
+    {
+        "statemachines.counter": ("Counter",),
+        "statemachines.election": ("Elections",),
+        "statemachines.lock": ("Locks",),
+        "statemachines.map": ("Map",),
+        "statemachines.queue": ("Queue",),
+        "statemachines.recipes.consumer": ("Job", "consume"),
+        "statemachines.recipes.leases": ("Lease", "LeaseLost"),
+        "statemachines.recipes.locks": ("hold",),
+        "statemachines.recipes.singletons": ("singleton",),
+        "statemachines.recipes.subscribers": (
+            "Delivery",
+            "move_subscription",
+            "move_subscription_async",
+            "subscribe",
+            "subscriptions",
+            "subscriptions_async",
+            "unsubscribe",
+            "unsubscribe_async",
+        ),
+        "statemachines.register": ("Register",),
+        "statemachines.registry": ("ServiceRegistry",),
+        "statemachines.scheduler": ("Scheduler",),
+        "statemachines.semaphore": ("Semaphores",),
+        "statemachines.session_client": ("Session", "SessionEnded"),
+        "statemachines.sessions": ("SessionMachine",),
+        "statemachines.sqlite": ("Database", "SqliteMachine"),
+        "statemachines.timed": ("TimedMachine", "tick_while_leading"),
+    },
+)

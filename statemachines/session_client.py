@@ -16,7 +16,7 @@ from consensus import (
     Refused,
 )
 from consensus.machines.results import raise_failure
-from consensus.node.node import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
+from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.types import Caller
 from statemachines.sessions import (
     ANSWERS_MAX,

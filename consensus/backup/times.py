@@ -17,9 +17,8 @@ from consensus.group import headers
 from consensus.group.activation import split_header
 from consensus.group.durable import read_checkpoint
 from consensus.group.schedule import TIME
-from consensus.machines.calls import decode_call
+from consensus.machines.calls import decode_call, prefix_of
 from consensus.machines.frames import read_sections
-from consensus.machines.router import prefix_of
 from consensus.types import Entry, Position
 
 

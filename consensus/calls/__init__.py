@@ -8,4 +8,6 @@ The path of a command:
 4. A ``Link`` takes the batch to a node: ``NodeLink`` in this process, or a
    ``consensus.remote.connection.ClientConnection`` to a member, whose server has a ``NodeLink``.
 5. ``MachineChannel.decode`` returns the result or raises the command's exception.
+
+Clients load these modules too, so only the package ``member`` imports the node and the adapters.
 """

@@ -6,17 +6,31 @@ import asyncio
 import functools
 import inspect
 from collections.abc import Callable, Coroutine
-from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, overload
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Concatenate,
+    Generic,
+    ParamSpec,
+    Protocol,
+    TypeGuard,
+    TypeVar,
+    overload,
+)
 
 import attrs
 
+from consensus.calls import member
 from consensus.calls.dispatcher import Dispatcher
-from consensus.calls.links import CallerLink, NodeLink, Route
+from consensus.calls.links import CallerLink, Route
 from consensus.errors import ConsensusError
-from consensus.node.node import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S, Node
 from consensus.runtime.loopthread import LoopThread
 from consensus.runtime.portal import Portal
+from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.types import Applied, Caller, Consistency
+
+if TYPE_CHECKING:
+    from consensus.node.node import Node
 
 P = ParamSpec("P")
 Result = TypeVar("Result")
@@ -36,8 +50,9 @@ def dispatcher_getter(caller: AnyCaller) -> Callable[[], Dispatcher]:
     """Return a function that returns the dispatcher of ``caller`` in the current process."""
     if hasattr(caller, "_get_dispatcher"):
         get: Callable[[], Dispatcher] = caller._get_dispatcher
-    elif isinstance(caller, Node):  # all its proxies share batches and one record in the group
-        get = vars(caller).setdefault("_dispatcher", LoopDispatcher(lambda: NodeLink(caller))).get
+    elif _is_node(caller):  # all its proxies share batches and one record in the group
+        created = LoopDispatcher(lambda: member.NodeLink(caller))
+        get = vars(caller).setdefault("_dispatcher", created).get
     elif hasattr(caller, "propose"):
         get = LoopDispatcher(lambda: CallerLink(caller)).get
     else:
@@ -45,6 +60,11 @@ def dispatcher_getter(caller: AnyCaller) -> Callable[[], Dispatcher]:
     if asyncio._get_running_loop() and inspect.iscoroutinefunction(getattr(caller, "propose", 0)):
         get()  # binds it to this loop, so that other threads can call
     return get
+
+
+def _is_node(caller: object) -> TypeGuard[Node]:
+    """Return whether ``caller`` is a ``Node``, without loading that class in a client."""
+    return hasattr(type(caller), "read_index") and hasattr(type(caller), "propose_batch")
 
 
 class LoopDispatcher:
@@ -154,7 +174,7 @@ class BlockingCaller:
 
     def __init__(self, caller: Caller, name: str) -> None:
         self._caller = caller
-        link = NodeLink(caller) if isinstance(caller, Node) else CallerLink(caller)
+        link = member.NodeLink(caller) if _is_node(caller) else CallerLink(caller)
         self._dispatcher = Dispatcher(link, LoopThread(name))
 
     propose = blocking(Dispatcher.propose, "_caller")

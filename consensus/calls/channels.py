@@ -12,9 +12,8 @@ from typing import Any, Final
 import attrs
 
 from consensus.calls.dispatcher import Dispatcher, PendingCommand, Target
+from consensus.calls.links import Poll
 from consensus.calls.options import CallOptions
-from consensus.calls.polls import Poll
-from consensus.calls.queries import PendingQuery
 from consensus.calls.streams import Stream
 from consensus.codec import SCALARS
 from consensus.errors import InvalidCommand, Unsupported
@@ -132,7 +131,7 @@ class MachineChannel(Channel):
             is_local = options.consistency is Consistency.SERIALIZABLE
             if is_local and (answer := queries.answer_here(request, options.timeout_s)):
                 return self.decode(answer[0], options)
-            return self.decode(PendingQuery(queries, request, options).run(), options)
+            return self.decode(queries.pending(request, options).run(), options)
         kind = self.target, options.timeout_s, options.idempotency_key
         dispatcher.portal.wait(command := PendingCommand(dispatcher, kind, request, checked))
         return self.decode(command.outcome().result, options)
@@ -149,7 +148,7 @@ class MachineChannel(Channel):
                 result = await dispatcher.portal.run_async(reading, writes=False)
             else:
                 request = queries.addressed(self.target, request)
-                result = await PendingQuery(queries, request, options).run_async()
+                result = await queries.pending(request, options).run_async()
             return self.decode(result, options)
         kind = self.target, options.timeout_s, options.idempotency_key
         await dispatcher.portal.wait_async(

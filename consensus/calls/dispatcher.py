@@ -15,10 +15,8 @@ from functools import partial
 from operator import attrgetter
 from typing import Any, Final, NamedTuple, cast
 
-from consensus.calls.links import Link, NodeLink, Outcome, Route
+from consensus.calls.links import Link, Outcome, Poll, Route
 from consensus.calls.options import CallOptions
-from consensus.calls.polls import Poll
-from consensus.calls.queries import MemberQueries
 from consensus.calls.retries import Retry
 from consensus.errors import (
     FeatureUnavailable,
@@ -28,9 +26,9 @@ from consensus.errors import (
     ReadFailed,
 )
 from consensus.group import headers
-from consensus.machines.machine_set import prefix_of
-from consensus.node.node import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
+from consensus.machines.calls import prefix_of
 from consensus.runtime.portal import Job, Portal
+from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.types import Applied, Consistency
 
 BATCH_COMMANDS_MAX: Final = 1000
@@ -103,9 +101,7 @@ class Dispatcher:
         self.route = route
         self.portal = portal
         self._only_link = route if isinstance(route, Link) else None
-        self.queries = None
-        if isinstance(route, NodeLink):
-            self.queries = MemberQueries(route, portal, partial(self.read, Target()))
+        self.queries = route.member_queries(portal, partial(self.read, Target()))
         self._caller = headers.new_caller()
         self._sequence = 0
         self._first_sequences: dict[_CommandBatch, int] = {}

@@ -16,7 +16,7 @@ from consensus.calls.retries import Retry
 from consensus.machines.calls import decode_call
 from consensus.machines.method_machine import MethodMachine
 from consensus.machines.signatures import Method
-from consensus.node.node import PROPOSE_TIMEOUT_S
+from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
 from consensus.types import Caller, Consistency
 
 

@@ -14,7 +14,7 @@ from consensus.calls.options import CallOptions
 from consensus.calls.streams import Stream
 from consensus.machines.method_machine import MethodMachine
 from consensus.machines.signatures import Method
-from consensus.node.node import PROPOSE_TIMEOUT_S
+from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
 from consensus.types import Consistency
 
 Machine = TypeVar("Machine", bound=MethodMachine)

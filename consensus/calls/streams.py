@@ -9,8 +9,8 @@ from collections.abc import Callable
 from typing import Any, Final, Generic, Self, TypeVar
 
 from consensus.calls.dispatcher import Dispatcher, Target
+from consensus.calls.links import Poll
 from consensus.calls.options import CallOptions
-from consensus.calls.polls import Poll
 from consensus.errors import Stopped
 from consensus.types import Consistency
 

@@ -10,12 +10,12 @@ import attrs
 
 from consensus.calls.callers import AnyCaller, dispatcher_getter
 from consensus.calls.dispatcher import Target
-from consensus.calls.polls import Poll
+from consensus.calls.links import Poll
 from consensus.calls.proxies import channel_of
 from consensus.calls.streams import SKIP, Stream
 from consensus.codec import InvalidValue, ValueCodec
 from consensus.machines.method_machine import MethodMachine
-from consensus.node.node import READ_TIMEOUT_S
+from consensus.runtime.timeouts import READ_TIMEOUT_S
 
 T = TypeVar("T")
 

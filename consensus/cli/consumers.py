@@ -9,8 +9,8 @@ import click
 
 from consensus.calls.consumers import explaining_release
 from consensus.calls.dispatcher import Target
+from consensus.calls.links import Poll
 from consensus.calls.options import CallOptions
-from consensus.calls.polls import Poll
 from consensus.cli.common import fail, print_table, timeout_s, with_client
 from consensus.errors import Refused
 from consensus.group.consumers import encode_command, logged_position

@@ -9,12 +9,13 @@ from __future__ import annotations
 import contextlib
 import gc
 import json
-import os
 import types
 from array import array
 from collections.abc import Callable, Iterator
 from itertools import accumulate, islice
 from typing import Any, Final
+
+from consensus.runtime.forksafety import call_in_children
 
 LARGE_OBJECTS: Final = 20_000
 """Copying or encoding so many objects takes up to 50 ms."""
@@ -51,7 +52,7 @@ def _resume_garbage_collection() -> None:
         gc.enable()
 
 
-os.register_at_fork(after_in_child=_resume_garbage_collection)
+call_in_children(_resume_garbage_collection)
 
 
 def is_large(value: Any, limit: int = LARGE_OBJECTS) -> bool:

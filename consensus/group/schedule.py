@@ -21,9 +21,9 @@ from typing import Any, Final
 from consensus.group import names
 from consensus.group.checks.timers import FrozenTimers
 from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
-from consensus.machines.calls import decode_call, encode_call
+from consensus.machines.calls import decode_call, encode_call, prefix_of
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.router import Router, prefix_of
+from consensus.machines.router import Router
 from consensus.machines.timers import Timer, Timers
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import RELEASE_0_4

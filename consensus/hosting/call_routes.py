@@ -7,7 +7,7 @@ from functools import partial
 from time import perf_counter
 from typing import Any, Final
 
-from consensus.calls.links import NodeLink
+from consensus.calls.member.link import NodeLink
 from consensus.errors import CommandFailed, InvalidCommand, Refused
 from consensus.group import headers
 from consensus.hosting.routing import Request, Route

@@ -18,7 +18,8 @@ from consensus.hosting.provider import create_provider
 from consensus.hosting.runner import Runner
 from consensus.hosting.threaded import RunnerThread, ThreadedMember
 from consensus.machines.adapter import adapter_of
-from consensus.machines.machine_set import MachineSet, prefix_of
+from consensus.machines.calls import prefix_of
+from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_machine import MethodMachine
 from consensus.node.node import Node
 from consensus.operations import TIMEOUT_S as TIMEOUT_S

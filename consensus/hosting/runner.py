@@ -12,7 +12,7 @@ from typing import Final, Protocol
 
 import attrs
 
-from consensus.calls.links import NodeLink
+from consensus.calls.member.link import NodeLink
 from consensus.engine import Engine
 from consensus.engines.native import NativeEngine
 from consensus.errors import ConfigError, ConsensusError, Halted, ReadFailed, Stopped, StorageError

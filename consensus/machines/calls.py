@@ -96,6 +96,11 @@ class Call:
         return arguments
 
 
+def prefix_of(name: str) -> bytes:
+    """Return the bytes with which requests for the machine ``name`` begin."""
+    return f"{name} ".encode()
+
+
 def encode_call(method: str, arguments: Mapping[str, Any], *, checked: bool = False) -> bytes:
     """Return a call as JSON. Equal calls have equal bytes in every process.
 

@@ -10,8 +10,8 @@ import attrs
 
 from consensus.errors import ConfigError
 from consensus.machines.adapter import adapter_of
+from consensus.machines.calls import prefix_of
 from consensus.machines.router import Router
-from consensus.machines.router import prefix_of as prefix_of
 from consensus.statemachine import (
     MachineIdentity,
     NodeContext,

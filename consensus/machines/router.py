@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from consensus.errors import InvalidCommand, StorageError
 from consensus.machines.adapter import Adapter, ReplaceState
-from consensus.machines.calls import decode_call, encode_call
+from consensus.machines.calls import decode_call, encode_call, prefix_of
 from consensus.machines.frames import FORMAT, FramedSnapshot, read_sections
 from consensus.machines.machine_record import MachineRecord
 from consensus.machines.results import refusal_result
@@ -38,11 +38,6 @@ _PLAIN_METHOD_AT_END: Final = re.compile(rb',"method":"\w+"\}\Z')
 """The end of a call whose method names no machine. A large call is not parsed to find that out."""
 
 SectionReader = Callable[[Iterable[bytes]], Steps[None]]
-
-
-def prefix_of(name: str) -> bytes:
-    """Return the bytes with which requests for the machine ``name`` begin."""
-    return f"{name} ".encode()
 
 
 def missing_machine(name: str) -> str:

@@ -11,11 +11,11 @@ from consensus.calls.callers import BlockingCaller, LoopDispatcher, blocking
 from consensus.calls.dispatcher import Dispatcher
 from consensus.errors import ConfigError
 from consensus.machines.results import raise_failure
-from consensus.node.node import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.operations import TIMEOUT_S, BlockingOperations
 from consensus.remote.endpoints import ClientConfig, Endpoints, endpoint_url
 from consensus.remote.operations import RemoteOperations
 from consensus.runtime.loopthread import LoopThread, ProcessLoopThread
+from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.runtime.tls import TlsFiles, client_context
 from consensus.types import Applied, Consistency
 

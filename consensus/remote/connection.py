@@ -8,8 +8,7 @@ import time
 from collections.abc import Collection, Sequence
 from typing import Any, Final, NamedTuple
 
-from consensus.calls.links import Link, Outcome
-from consensus.calls.polls import Poll, PollResult
+from consensus.calls.links import Link, Outcome, Poll, PollResult
 from consensus.errors import (
     ConsensusError,
     NotLeader,

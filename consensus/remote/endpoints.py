@@ -22,8 +22,8 @@ from consensus.errors import (
 from consensus.remote.connection import ClientConnection
 from consensus.remote.frames import DEAD_HOST_S
 from consensus.remote.http import CONNECT_TIMEOUT_S, HttpLink, new_pool, reason_of
+from consensus.runtime.connections import open_socket
 from consensus.runtime.resolver import resolve
-from consensus.transport.dialling import open_socket
 
 if TYPE_CHECKING:
     import httpx

@@ -6,12 +6,11 @@ import ssl
 import time
 from typing import TYPE_CHECKING, Any, Final
 
-from consensus.calls.links import CallerLink
-from consensus.calls.polls import Poll, PollResult
+from consensus.calls.links import CallerLink, Poll, PollResult
 from consensus.errors import NotLeader, OutcomeUnknown, ReadFailed
-from consensus.node.node import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.remote import wire
 from consensus.runtime.extras import needs_extra
+from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.types import Applied, Consistency
 
 if TYPE_CHECKING:

@@ -12,11 +12,8 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from consensus import errors
-from consensus.backup.entries import LogFilter, LoggedCommand
-from consensus.backup.file import BackupInfo
+from consensus import backup, errors
 from consensus.calls.retries import Retry
-from consensus.node.node import CHANGE_TIMEOUT_S
 from consensus.operations import Health, Operations, save_backup
 from consensus.remote.http import CONNECT_TIMEOUT_S, reason_of
 from consensus.remote.wire import (
@@ -27,10 +24,14 @@ from consensus.remote.wire import (
     encode_changes,
 )
 from consensus.runtime.extras import needs_extra
+from consensus.runtime.timeouts import CHANGE_TIMEOUT_S
 from consensus.types import Consistency, Member, MemberChange
 
 if TYPE_CHECKING:
     import httpx
+
+    from consensus.backup.entries import LogFilter, LoggedCommand
+    from consensus.backup.file import BackupInfo
 
 T = TypeVar("T")
 Answer = dict[str, Any]
@@ -113,9 +114,9 @@ class RemoteOperations(Operations):
     async def read_log(
         self, where: LogFilter | None = None, timeout_s: float | None = None
     ) -> list[LoggedCommand]:
-        body = (where or LogFilter()).to_json()
+        body = (where or backup.LogFilter()).to_json()
         answer = await self._post_to_any("/log", body, timeout_s, ready=False)
-        return [*map(LoggedCommand.from_json, answer["entries"])]
+        return [*map(backup.LoggedCommand.from_json, answer["entries"])]
 
     async def activate_versions(self, timeout_s: float | None = None) -> dict[str, int]:
         return dict((await self._post_to_any("/activate", {}, timeout_s))["versions"])

@@ -9,8 +9,8 @@ from itertools import accumulate, pairwise
 from typing import Any, Final
 
 from consensus.calls.dispatcher import BATCH_COMMANDS_MAX
-from consensus.calls.links import NodeLink
-from consensus.calls.polls import Poll
+from consensus.calls.links import Poll
+from consensus.calls.member.link import NodeLink
 from consensus.calls.retries import ATTEMPT_S_MAX
 from consensus.engine import COMMAND_BYTES_MAX
 from consensus.errors import ConsensusError, QueueFull, ReadFailed, Stopped

@@ -11,8 +11,8 @@ from typing import Any, Final, cast
 from consensus.errors import QueueFull
 from consensus.remote.frames import DEAD_HOST_S
 from consensus.runtime import request_limits
+from consensus.runtime.connections import reset, set_tcp_timeout
 from consensus.runtime.request_limits import request_memory
-from consensus.transport.liveness import reset, set_tcp_timeout
 
 UNREAD_BYTES_MAX: Final = 64 << 20
 """Unread answers in one event loop above which large answers to queries are refused."""

@@ -36,7 +36,7 @@ from consensus.machines.results import (
     message_of,
     with_traceback,
 )
-from consensus.node.node import PROPOSE_TIMEOUT_S
+from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
 from consensus.types import (
     AddMember,
     Consistency,

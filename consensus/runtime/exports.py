@@ -5,30 +5,31 @@ file, a program that needs one module would load all of them.
 """
 
 import sys
+from collections.abc import Mapping, Sequence
 from importlib import import_module
 from importlib.util import find_spec
 from types import ModuleType
 
 
-def export_lazily(package_name: str, *sources: str) -> None:
-    """Make the names in a package's ``__all__``, and its submodules, available as attributes.
+def export_lazily(package_name: str, exports: Mapping[str, Sequence[str]]) -> None:
+    """Make the exports of a package or module, and its submodules, available as attributes.
 
     Args:
-        package_name: the package's ``__name__``.
-        sources: relative names of the modules that define the exports. They are imported in this
-            order until one has the requested name, so dependencies come first.
+        package_name: its ``__name__``.
+        exports: the exported names by the module that has them. Using a name loads only that
+            module.
     """
     package = sys.modules[package_name]
+    sources = {name: source for source, names in exports.items() for name in names}
+    has_submodules = hasattr(package, "__path__")
 
     def get_attribute(name: str) -> object:
-        is_module = name.isidentifier() and name[0] != "_" and find_spec(f".{name}", package_name)
-        if name in package.__all__ and (not is_module or f".{name}" in sources):
-            for source in sources:
-                names = vars(import_module(source, package_name))
-                if name in names:
-                    setattr(package, name, names[name])
-                    return names[name]
-        elif is_module:
+        if name in sources:
+            found = getattr(import_module(sources[name]), name)
+            setattr(package, name, found)
+            return found
+        is_public = name.isidentifier() and not name.startswith("_")
+        if has_submodules and is_public and find_spec(f".{name}", package_name):
             return import_module(f".{name}", package_name)
         raise AttributeError(f"module {package_name!r} has no attribute {name!r}")
 
@@ -36,7 +37,7 @@ def export_lazily(package_name: str, *sources: str) -> None:
         return sorted({*vars(package), *package.__all__})
 
     vars(package).update(__getattr__=get_attribute, __dir__=list_attributes)
-    if any(f".{name}" in sources for name in package.__all__):
+    if any(f"{package_name}.{name}" in exports for name in sources):
         package.__class__ = _ExportsFirst
 
 

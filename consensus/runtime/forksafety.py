@@ -21,7 +21,11 @@ import os
 import select
 import selectors
 import weakref
+from collections.abc import Callable
 from typing import Any, Final, Protocol
+
+_CAN_FORK: Final = hasattr(os, "register_at_fork")
+"""False on Windows, where only clients run."""
 
 _descriptors: Final[dict[int, tuple[int, int]]] = {}
 """Device and inode of each descriptor, to recognize numbers that belong to another file now."""
@@ -44,7 +48,7 @@ _objects: Final[weakref.WeakSet[Forkable]] = weakref.WeakSet()
 
 def close_in_children(descriptor: int) -> int:
     """Close a descriptor in forked children; return it. Call ``forget`` before closing it."""
-    if descriptor >= 0:
+    if _CAN_FORK and descriptor >= 0:
         found = os.fstat(descriptor)
         _descriptors[descriptor] = found.st_dev, found.st_ino
     return descriptor
@@ -76,6 +80,12 @@ def detach_children(loop: asyncio.AbstractEventLoop) -> None:
 def notify_in_children(member: Forkable) -> None:
     """Call ``member.forked`` in forked children, as long as the object exists."""
     _objects.add(member)
+
+
+def call_in_children(function: Callable[[], object]) -> None:
+    """Call a function in each forked child."""
+    if _CAN_FORK:
+        os.register_at_fork(after_in_child=function)
 
 
 def _after_fork_in_child() -> None:
@@ -110,4 +120,4 @@ def _epoll_of(loop: Any) -> int:
     return int(selector.fileno()) if isinstance(selector, selectors.EpollSelector) else -1
 
 
-os.register_at_fork(after_in_child=_after_fork_in_child)
+call_in_children(_after_fork_in_child)

@@ -14,7 +14,6 @@ import asyncio
 import contextlib
 import ipaddress
 import math
-import os
 import socket
 import time
 from collections.abc import Callable
@@ -22,6 +21,7 @@ from typing import Final
 
 import attrs
 
+from consensus.runtime.forksafety import call_in_children
 from consensus.runtime.threads import unpatched
 
 LOOKUP_TIMEOUT_S: Final = 20.0
@@ -85,7 +85,7 @@ class _Name:
 
 
 _names: Final[dict[tuple[str, LookUp], _Name]] = {}
-os.register_at_fork(after_in_child=_names.clear)
+call_in_children(_names.clear)
 
 
 def look_up(host: str) -> list[str]:

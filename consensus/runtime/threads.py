@@ -11,12 +11,13 @@ import asyncio
 import contextlib
 import contextvars
 import importlib
-import os
 import sys
 import threading
 from _queue import Empty, SimpleQueue  # gevent replaces the class in ``queue``
 from collections.abc import Callable, Iterator
 from typing import Any, Final, Protocol, TypeVar
+
+from consensus.runtime.forksafety import call_in_children
 
 T = TypeVar("T")
 
@@ -24,7 +25,7 @@ _GREENLET_WAIT_S: Final = 3600.0
 """gevent takes a wait without a timer for a deadlock: it does not know of other threads."""
 
 _idle_threads: Final[list[SimpleQueue[Callable[[], object]]]] = []
-os.register_at_fork(after_in_child=_idle_threads.clear)
+call_in_children(_idle_threads.clear)
 
 
 def under_gevent() -> bool:

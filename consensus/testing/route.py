@@ -7,8 +7,7 @@ from collections.abc import Callable, Collection, Coroutine, Sequence
 from typing import Any, TypeVar, cast
 
 from consensus.calls.dispatcher import Dispatcher
-from consensus.calls.links import Link, Outcome, Route
-from consensus.calls.polls import Poll, PollResult
+from consensus.calls.links import Link, Outcome, Poll, PollResult, Route
 from consensus.errors import (
     ConsensusError,
     NotLeader,

@@ -7,22 +7,16 @@ import os
 import socket
 import ssl
 import time
-from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Final
 
 from consensus.runtime.addresses import split_address
+from consensus.runtime.connections import ATTEMPT_DELAY_S, first_success, open_socket
 from consensus.runtime.resolver import resolve
 from consensus.transport.codec import BadFrame
 
 DIAL_TIMEOUT_S: Final = 1.0
 UNIX_PREFIX: Final = "unix://"
-
-ATTEMPT_DELAY_S: Final = 0.25
-"""Time until the next address is tried beside one that has not answered (RFC 8305)."""
-
-ATTEMPTS_PER_ADDRESS: Final = 12
-"""Enough for the whole timeout of a peer with TLS, so that the end of a partition is seen soon."""
 
 UNREACHABLE_S: Final = 2.0
 """A peer is logged as unreachable after this time: members of a group do not start at once."""
@@ -32,8 +26,6 @@ REPEAT_S: Final = 600.0
 
 REMEMBERED_MAX: Final = 64
 """Logged conditions that are remembered."""
-
-T = TypeVar("T")
 
 
 class LogThrottle:
@@ -87,88 +79,6 @@ async def _open_streams(
         return await asyncio.open_connection(
             sock=connected, ssl=tls, server_hostname=host if tls else None
         )
-
-
-async def open_socket(addresses: Sequence[str], port: int, timeout_s: float) -> socket.socket:
-    """Return a socket that is connected to the first of some IP addresses that answers.
-
-    A silent address is tried again before TCP's first retransmission, which comes after a second.
-    """
-    failed: dict[str, OSError] = {}
-
-    async def attempt(ip: str) -> socket.socket:
-        if ip not in failed:
-            try:
-                return await _connect_socket(ip, port)
-            except OSError as error:
-                failed[ip] = error
-        raise failed[ip]
-
-    attempts = [partial(attempt, ip) for ip in addresses] * ATTEMPTS_PER_ADDRESS
-    try:
-        async with asyncio.timeout(timeout_s + ATTEMPT_DELAY_S * (len(addresses) - 1)):
-            return await first_success(attempts, ATTEMPT_DELAY_S, socket.socket.close)
-    except TimeoutError:
-        raise TimeoutError(f"it did not answer in {timeout_s:g} s") from None
-
-
-async def _connect_socket(ip: str, port: int) -> socket.socket:
-    family = socket.AF_INET6 if ":" in ip else socket.AF_INET
-    connection = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
-    try:
-        connection.setblocking(False)
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        await asyncio.get_running_loop().sock_connect(connection, (ip, port))
-    except BaseException:
-        connection.close()
-        raise
-    return connection
-
-
-async def first_success(
-    attempts: Sequence[Callable[[], Coroutine[Any, Any, T]]],
-    delay_s: float,
-    discard: Callable[[T], None],
-) -> T:
-    """Return the first result. Each attempt starts after a failure, or ``delay_s`` after the last.
-
-    Args:
-        discard: closes the results of other attempts that succeeded.
-    """
-    if len(attempts) == 1:
-        return await attempts[0]()
-    waiting = list(attempts)
-    running: list[asyncio.Task[T]] = []
-    errors: list[BaseException] = []
-
-    def discard_result(task: asyncio.Task[T]) -> None:
-        if not task.cancelled() and task.exception() is None:
-            discard(task.result())
-
-    try:
-        while waiting or running:
-            if waiting:
-                running.append(asyncio.create_task(waiting.pop(0)()))
-            timeout_s = delay_s if waiting else None
-            await asyncio.wait(running, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
-            for task in [task for task in running if task.done()]:
-                running.remove(task)
-                if (error := task.exception()) is None:
-                    return task.result()
-                errors.append(error)
-    except asyncio.CancelledError:
-        for task in running:
-            task.cancel()
-        await asyncio.wait(running)
-        raise
-    finally:
-        for task in running:
-            if task.cancel():
-                task.add_done_callback(discard_result)
-            else:
-                discard_result(task)
-    # "localhost" often has an address that nobody listens on.
-    raise min(errors, key=lambda error: isinstance(error, ConnectionRefusedError))
 
 
 def unreachable_reason(error: Exception) -> str:

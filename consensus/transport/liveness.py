@@ -15,10 +15,6 @@ So a receipt says where the incomplete frame ends, and the sender compares that 
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import math
-import socket
-import struct
 from typing import Final
 
 from consensus.transport.codec import BadFrame
@@ -67,31 +63,3 @@ class Receipts:
             return str(error)
         except (OSError, asyncio.IncompleteReadError):
             return ""
-
-
-def set_tcp_timeout(transport: asyncio.BaseTransport, timeout_s: float) -> None:
-    """Let the system close a connection, also an idle one, whose other host does not answer."""
-    probe_s = math.ceil(timeout_s / 4)
-    _set_option(transport, socket.SOL_SOCKET, "SO_KEEPALIVE", 1)
-    for name, value in (
-        ("TCP_KEEPIDLE", probe_s),
-        ("TCP_KEEPINTVL", probe_s),
-        ("TCP_KEEPCNT", 3),
-        ("TCP_USER_TIMEOUT", int(timeout_s * 1000)),
-    ):
-        _set_option(transport, socket.IPPROTO_TCP, name, value)
-
-
-def reset(transport: asyncio.WriteTransport) -> None:
-    """Close a connection and discard its unsent data, which could arrive minutes later."""
-    if not transport.is_closing():
-        _set_option(transport, socket.SOL_SOCKET, "SO_LINGER", struct.pack("ii", 1, 0))
-        transport.abort()
-
-
-def _set_option(
-    transport: asyncio.BaseTransport, level: int, name: str, value: int | bytes
-) -> None:
-    # Unix sockets, closed sockets and some systems lack the options.
-    with contextlib.suppress(AttributeError, OSError, ValueError):
-        transport.get_extra_info("socket").setsockopt(level, getattr(socket, name), value)

@@ -12,18 +12,17 @@ from typing import Final, NamedTuple
 
 from consensus import __version__
 from consensus.runtime import forksafety
+from consensus.runtime.connections import ATTEMPT_DELAY_S, first_success, reset, set_tcp_timeout
 from consensus.runtime.logs import get_logger
 from consensus.runtime.stats import PeerTraffic
 from consensus.transport import liveness
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import WIRE_VERSION, BadFrame, pack
 from consensus.transport.dialling import (
-    ATTEMPT_DELAY_S,
     DIAL_TIMEOUT_S,
     UNREACHABLE_S,
     LogThrottle,
     connect,
-    first_success,
     unreachable_reason,
 )
 from consensus.transport.frames import SocketWriter
@@ -170,7 +169,7 @@ class PeerConnection:
             raise
         if config.shared_port is None:
             timeout_s = liveness.CLOSE_AFTER_SILENCES * self._silence_s
-            liveness.set_tcp_timeout(writer.transport, timeout_s)
+            set_tcp_timeout(writer.transport, timeout_s)
         return Dialled(reader, writer)
 
     async def _run(self) -> None:
@@ -197,7 +196,7 @@ class PeerConnection:
                 if self._lost:
                     log.info("lost a peer", peer=self._peer, address=self.address)
                 if replacement is not None:
-                    liveness.reset(connection.writer.transport)
+                    reset(connection.writer.transport)
             finally:
                 self.writer = None
                 self.queue.clear()

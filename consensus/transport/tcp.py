@@ -21,6 +21,7 @@ from functools import partial
 from typing import Protocol
 
 from consensus.runtime import forksafety
+from consensus.runtime.connections import set_tcp_timeout
 from consensus.runtime.descriptors import Acceptor
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import OLDEST_RELEASE
@@ -39,7 +40,7 @@ from consensus.transport.handshake import (
     answer_hello,
 )
 from consensus.transport.listening import listen_for_peers
-from consensus.transport.liveness import CLOSE_AFTER_SILENCES, set_tcp_timeout, silence_s
+from consensus.transport.liveness import CLOSE_AFTER_SILENCES, silence_s
 from consensus.transport.peer import PeerConnection
 from consensus.transport.streams import (
     SnapshotSink,

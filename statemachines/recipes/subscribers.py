@@ -15,7 +15,7 @@ from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar, overload
 from consensus.calls.consumers import NEEDS_UPGRADE, explaining_release
 from consensus.calls.dispatcher import PendingCommand, Target
 from consensus.calls.event_kinds import kind_names
-from consensus.calls.polls import Poll
+from consensus.calls.links import Poll
 from consensus.calls.proxies import channel_of
 from consensus.calls.streams import SKIP
 from consensus.calls.subscriptions import check_kind, select_event

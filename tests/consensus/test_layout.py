@@ -10,7 +10,7 @@ import pytest
 import consensus
 
 ROOT = Path(consensus.__file__).parent
-NAMES = ("client", "handle", "localgroup", "methods", "plugins", "proxies", "sync")
+NAMES = ("client", "handle", "localgroup", "methods", "proxies", "sync")
 PATHS = [
     *(ROOT / f"{name}.py" for name in NAMES),
     *sorted(path for package in ("replica", "serve") for path in (ROOT / package).glob("*.py")),

@@ -6,7 +6,7 @@ import contextlib
 import pytest
 
 from consensus import Client, Refused, Replica, Stopped, command, proxy
-from consensus.calls import wakeups
+from consensus.calls.member import wakeups
 from consensus.launcher.ports import free_addresses
 from statemachines import Elections, Locks, Queue, Semaphores, consume, hold
 from tests.statemachines.driver import START_MS, Driver, refused
@@ -155,7 +155,7 @@ async def member(tmp_path):
 
 
 async def wait_for_watches(count):
-    await wait_until(lambda: len(wakeups._listeners) == count, PATIENCE_S)
+    await wait_until(lambda: len(wakeups.listeners) == count, PATIENCE_S)
 
 
 @pytest.mark.parametrize("machine", [Locks, Semaphores])

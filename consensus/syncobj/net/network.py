@@ -18,6 +18,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.runtime import forksafety
+from consensus.runtime.connections import open_socket
 from consensus.runtime.descriptors import Acceptor
 from consensus.runtime.resolver import resolve
 from consensus.runtime.sockets import listen
@@ -27,7 +28,6 @@ from consensus.syncobj.errors import InvalidSetting
 from consensus.syncobj.net.channel import MessageChannel
 from consensus.syncobj.net.credentials import Credentials, is_loopback
 from consensus.syncobj.node import TCPNode
-from consensus.transport.dialling import open_socket
 from consensus.transport.tls import tls_error_reason
 
 GREETING: Final = b"RYSYNC1"

@@ -9,8 +9,8 @@ from functools import partial
 
 from cryptography import x509
 
+from consensus.runtime.connections import first_success
 from consensus.runtime.resolver import resolve
-from consensus.transport.dialling import first_success
 
 
 def alternative_names(certificate: x509.Certificate) -> list[str]:

@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from consensus import MethodMachine, Refused, Replica, command, query, with_options
-from consensus.calls import queries
+from consensus.calls.member import queries
 from consensus.errors import ReadFailed, Stopped
 from consensus.launcher.ports import free_addresses
 from consensus.machines.query_threads import TOGETHER_MIN, QueryThreads

@@ -17,7 +17,7 @@ from consensus import (
     query,
     with_options,
 )
-from consensus.calls import polls
+from consensus.calls.member import polls
 from consensus.codec import InvalidValue
 from consensus.engines.local import LocalEngine
 from consensus.launcher.ports import free_addresses

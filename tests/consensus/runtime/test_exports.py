@@ -11,7 +11,9 @@ import sys
 import pytest
 
 
-@pytest.mark.parametrize("name", ["consensus", "kvstore.client"])
+@pytest.mark.parametrize(
+    "name", ["consensus", "consensus.plugins", "statemachines", "kvstore.client"]
+)
 def test_exports_are_the_declared_objects(name: str) -> None:
     package = importlib.import_module(name)
     (block,) = (n for n in ast.parse(inspect.getsource(package)).body if isinstance(n, ast.If))

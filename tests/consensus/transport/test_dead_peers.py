@@ -10,8 +10,8 @@ import pytest
 from structlog.testing import capture_logs
 
 from consensus.errors import ConfigError
-from consensus.runtime import resolver
-from consensus.transport import dialling, frames, liveness
+from consensus.runtime import connections, resolver
+from consensus.transport import frames, liveness
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import pack
 from consensus.transport.dialling import connect
@@ -97,7 +97,7 @@ async def test_dead_address_does_not_hide_the_next(names):
 
 async def test_silent_address_is_tried_during_the_whole_timeout(monkeypatch):
     """The partition ends just before the timeout of a peer with TLS."""
-    answered = round(TLS_DIAL_TIMEOUT_S / dialling.ATTEMPT_DELAY_S)
+    answered = round(TLS_DIAL_TIMEOUT_S / connections.ATTEMPT_DELAY_S)
     attempts = itertools.count(1)
 
     async def connect_socket(*_):
@@ -105,9 +105,9 @@ async def test_silent_address_is_tried_during_the_whole_timeout(monkeypatch):
             await asyncio.Event().wait()
         return "connected"
 
-    monkeypatch.setattr(dialling, "ATTEMPT_DELAY_S", 0.001)
-    monkeypatch.setattr(dialling, "_connect_socket", connect_socket)
-    assert await dialling.open_socket(["127.0.0.1"], 1, 30) == "connected"
+    monkeypatch.setattr(connections, "ATTEMPT_DELAY_S", 0.001)
+    monkeypatch.setattr(connections, "_connect_socket", connect_socket)
+    assert await connections.open_socket(["127.0.0.1"], 1, 30) == "connected"
 
 
 @pytest.mark.parametrize(

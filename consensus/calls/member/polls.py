@@ -15,15 +15,17 @@ import math
 import time
 from collections import defaultdict
 from functools import partial
-from typing import Any, Final, Literal, NamedTuple
+from typing import Any, Final
 
 import attrs
 
 from consensus.calls import consumers
+from consensus.calls.links import Poll, PollResult
+from consensus.calls.member.wakeups import Line, Signals, rule_of
 from consensus.calls.retries import ATTEMPT_S_MAX
-from consensus.calls.wakeups import SIGNALLED, Line, Signals, rule_of
+from consensus.calls.wakeups import SIGNALLED
 from consensus.errors import EventsCompacted, Halted, Stopped
-from consensus.machines.machine_set import prefix_of
+from consensus.machines.calls import prefix_of
 from consensus.machines.results import EncodedResult
 from consensus.machines.table_watches import WatchedQuery
 from consensus.node.node import Node
@@ -36,30 +38,6 @@ ANSWER_S: Final = 0.0002
 CHEAP_S: Final = 0.002
 """Queries up to this time are of cost class 0. Each further class takes four times as long."""
 COSTS_MAX: Final = 10_000
-
-
-class Poll(NamedTuple):
-    """A subscriber's request.
-
-    Args:
-        kind: what it subscribes to.
-        machine: the machine's name in its set, or "".
-        cursor: from the previous answer; a JSON value.
-        waits: False for the first poll, which is answered at once.
-        linearizable: the first answer includes all commands acknowledged before.
-        request: the watched query.
-    """
-
-    kind: Literal["query", "events", "status", "consumer"]
-    machine: str = ""
-    cursor: Any = None
-    waits: bool = False
-    linearizable: bool = False
-    request: bytes = b""
-
-
-PollResult = tuple[list[Any], Any]
-"""Items and the next cursor, as JSON values."""
 
 
 @attrs.define

@@ -12,9 +12,8 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from functools import partial
 from time import monotonic
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from consensus.calls.links import REBUILDING, NodeLink
 from consensus.calls.options import CallOptions
 from consensus.calls.retries import Retry
 from consensus.errors import ConsensusError, Halted, ReadFailed, Stopped
@@ -26,6 +25,10 @@ from consensus.node.node import Node
 from consensus.runtime.portal import Portal, TaskJob
 from consensus.types import Consistency
 
+if TYPE_CHECKING:
+    from consensus.calls.member.link import NodeLink
+
+REBUILDING: Final = "this member is being rebuilt"
 BATCH_QUERIES_MAX: Final = 1000
 PATIENCE_S: Final = 2 * CHECK_S
 """The queries of a batch get their own tasks if none of them is answered for this time."""
@@ -77,6 +80,10 @@ class MemberQueries:
         """Return a request with the name of its ``Target``."""
         name, prefix, is_default = target
         return request if is_default and name not in self._link.machines() else prefix + request
+
+    def pending(self, request: bytes, options: CallOptions) -> PendingQuery:
+        """Return a query that joins a batch when it is run."""
+        return PendingQuery(self, request, options)
 
     def answer_here(self, request: bytes, timeout_s: float) -> Answer:
         """Return the answer to a serializable query from the calling thread, or nothing."""

@@ -1,0 +1,17 @@
+"""The member's side of calls. A client loads none of its modules.
+
+- ``link`` passes commands and queries to the node.
+- ``queries`` batches the queries of other threads.
+- ``polls`` and ``wakeups`` answer watches, events and status changes.
+"""
+
+from typing import TYPE_CHECKING
+
+from consensus.runtime.exports import export_lazily
+
+if TYPE_CHECKING:
+    from consensus.calls.member.link import NodeLink
+
+__all__ = ["NodeLink"]
+
+export_lazily(__name__, {"consensus.calls.member.link": ("NodeLink",)})

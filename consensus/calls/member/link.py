@@ -1,0 +1,113 @@
+"""The link to a node of this process."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from time import perf_counter
+from typing import Any
+
+from consensus.calls.consumers import prepare_command
+from consensus.calls.links import Link, Outcome, Poll, PollResult
+from consensus.calls.member.polls import Polls
+from consensus.calls.member.queries import REBUILDING, MemberQueries, Read
+from consensus.errors import Halted, ProposalDropped, ReadFailed, Stopped
+from consensus.machines.large import LARGE_BYTES
+from consensus.machines.machine_set import MachineSet
+from consensus.node.node import Node
+from consensus.runtime.portal import Portal
+from consensus.runtime.stats import CallStats
+from consensus.types import Consistency
+
+
+def _prepare(node: Node, commands: list[bytes]) -> tuple[list[bytes], dict[int, Exception]]:
+    """Return the commands as they are logged, and the errors of the others by their places."""
+    accepted, refused = [], {}
+    for place, command in enumerate(commands):
+        try:
+            accepted.append(prepare_command(node, command))
+        except Exception as error:
+            refused[place] = error
+    return accepted, refused
+
+
+class NodeLink(Link):
+    """The link to a node of this process. A host that replaces its node assigns ``node``."""
+
+    def __init__(self, node: Node) -> None:
+        self.node = node
+        self.restarting = False
+        """Whether the node is being replaced, so that calls wait for the next one."""
+        self.will_restart: Callable[[], bool] = lambda: False
+        """Whether the host replaces a node that asks for that. It may not have noticed it yet."""
+        self.stats = CallStats()
+        self._polls = Polls()
+
+    def member_queries(self, portal: Portal, read: Read) -> MemberQueries:
+        return MemberQueries(self, portal, read)
+
+    def machines(self) -> Collection[str]:
+        machine = self.node.machine
+        return machine.machines if isinstance(machine, MachineSet) else ()
+
+    async def deduplication_clock_ms(self, timeout_s: float) -> int | None:
+        return self.node.clock_ms() if self.node.group.deduplicates else None
+
+    async def propose_batch(
+        self, commands: list[bytes], timeout_s: float, *, checked: bool, deduplicated: bool
+    ) -> Sequence[Outcome]:
+        if self.restarting or (self.node.is_halted() and self._is_replaced(self.node)):
+            raise ProposalDropped(REBUILDING)
+        began_s = perf_counter()
+        try:
+            if checked:
+                if self.node.group.large_checks.waiting:  # earlier commands go first
+                    await self.node.group.large_checks.run(0, int)
+                return await self.node.propose_batch(commands, timeout_s)
+            return await self._check_and_propose(commands, timeout_s)
+        finally:
+            self.stats.commands.observe(perf_counter() - began_s, len(commands))
+
+    async def _check_and_propose(self, commands: list[bytes], timeout_s: float) -> list[Outcome]:
+        checks = self.node.group.large_checks
+        if (size := sum(map(len, commands))) > LARGE_BYTES or checks.waiting:
+            accepted, refused = await checks.run(size, _prepare, self.node, commands)
+        else:
+            accepted, refused = _prepare(self.node, commands)
+        outcomes: list[Outcome] = [*await self.node.propose_batch(accepted, timeout_s)]
+        for place, refusal in refused.items():
+            outcomes.insert(place, refusal)
+        return outcomes
+
+    async def query(
+        self,
+        request: Any,
+        consistency: Consistency,
+        timeout_s: float,
+        group_timeout_s: float | None = None,
+    ) -> Any:
+        node, began_s = self.node, perf_counter()
+        try:
+            if not self.restarting:
+                return await node.query(
+                    request, consistency, timeout_s, group_timeout_s=group_timeout_s
+                )
+        except (Halted, Stopped):
+            if not self._is_replaced(node):
+                raise
+        finally:
+            self.stats.queries.observe(perf_counter() - began_s)
+        raise ReadFailed(REBUILDING)
+
+    async def poll(self, poll: Poll, timeout_s: float) -> PollResult:
+        node = self.node
+        try:
+            if not self.restarting:
+                return await self._polls.answer(node, poll, timeout_s)
+        except (Halted, Stopped):
+            if not self._is_replaced(node):
+                raise
+        raise ReadFailed(REBUILDING)
+
+    def _is_replaced(self, node: Node) -> bool:
+        asked = node.wants_restart and self.will_restart()
+        return asked or self.restarting or node is not self.node

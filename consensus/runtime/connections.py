@@ -1,0 +1,130 @@
+"""Opens TCP connections and sets their options, for members and clients."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import socket
+import struct
+from collections.abc import Callable, Coroutine, Sequence
+from functools import partial
+from typing import Any, Final, TypeVar
+
+T = TypeVar("T")
+
+ATTEMPT_DELAY_S: Final = 0.25
+"""Time until the next address is tried beside one that has not answered (RFC 8305)."""
+
+ATTEMPTS_PER_ADDRESS: Final = 12
+"""Enough for the whole timeout of a peer with TLS, so that the end of a partition is seen soon."""
+
+
+async def open_socket(addresses: Sequence[str], port: int, timeout_s: float) -> socket.socket:
+    """Return a socket that is connected to the first of some IP addresses that answers.
+
+    A silent address is tried again before TCP's first retransmission, which comes after a second.
+    """
+    failed: dict[str, OSError] = {}
+
+    async def attempt(ip: str) -> socket.socket:
+        if ip not in failed:
+            try:
+                return await _connect_socket(ip, port)
+            except OSError as error:
+                failed[ip] = error
+        raise failed[ip]
+
+    attempts = [partial(attempt, ip) for ip in addresses] * ATTEMPTS_PER_ADDRESS
+    try:
+        async with asyncio.timeout(timeout_s + ATTEMPT_DELAY_S * (len(addresses) - 1)):
+            return await first_success(attempts, ATTEMPT_DELAY_S, socket.socket.close)
+    except TimeoutError:
+        raise TimeoutError(f"it did not answer in {timeout_s:g} s") from None
+
+
+async def _connect_socket(ip: str, port: int) -> socket.socket:
+    family = socket.AF_INET6 if ":" in ip else socket.AF_INET
+    connection = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
+    try:
+        connection.setblocking(False)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        await asyncio.get_running_loop().sock_connect(connection, (ip, port))
+    except BaseException:
+        connection.close()
+        raise
+    return connection
+
+
+async def first_success(
+    attempts: Sequence[Callable[[], Coroutine[Any, Any, T]]],
+    delay_s: float,
+    discard: Callable[[T], None],
+) -> T:
+    """Return the first result. Each attempt starts after a failure, or ``delay_s`` after the last.
+
+    Args:
+        discard: closes the results of other attempts that succeeded.
+    """
+    if len(attempts) == 1:
+        return await attempts[0]()
+    waiting = list(attempts)
+    running: list[asyncio.Task[T]] = []
+    errors: list[BaseException] = []
+
+    def discard_result(task: asyncio.Task[T]) -> None:
+        if not task.cancelled() and task.exception() is None:
+            discard(task.result())
+
+    try:
+        while waiting or running:
+            if waiting:
+                running.append(asyncio.create_task(waiting.pop(0)()))
+            timeout_s = delay_s if waiting else None
+            await asyncio.wait(running, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
+            for task in [task for task in running if task.done()]:
+                running.remove(task)
+                if (error := task.exception()) is None:
+                    return task.result()
+                errors.append(error)
+    except asyncio.CancelledError:
+        for task in running:
+            task.cancel()
+        await asyncio.wait(running)
+        raise
+    finally:
+        for task in running:
+            if task.cancel():
+                task.add_done_callback(discard_result)
+            else:
+                discard_result(task)
+    # "localhost" often has an address that nobody listens on.
+    raise min(errors, key=lambda error: isinstance(error, ConnectionRefusedError))
+
+
+def set_tcp_timeout(transport: asyncio.BaseTransport, timeout_s: float) -> None:
+    """Let the system close a connection, also an idle one, whose other host does not answer."""
+    probe_s = math.ceil(timeout_s / 4)
+    _set_option(transport, socket.SOL_SOCKET, "SO_KEEPALIVE", 1)
+    for name, value in (
+        ("TCP_KEEPIDLE", probe_s),
+        ("TCP_KEEPINTVL", probe_s),
+        ("TCP_KEEPCNT", 3),
+        ("TCP_USER_TIMEOUT", int(timeout_s * 1000)),
+    ):
+        _set_option(transport, socket.IPPROTO_TCP, name, value)
+
+
+def reset(transport: asyncio.WriteTransport) -> None:
+    """Close a connection and discard its unsent data, which could arrive minutes later."""
+    if not transport.is_closing():
+        _set_option(transport, socket.SOL_SOCKET, "SO_LINGER", struct.pack("ii", 1, 0))
+        transport.abort()
+
+
+def _set_option(
+    transport: asyncio.BaseTransport, level: int, name: str, value: int | bytes
+) -> None:
+    # Unix sockets, closed sockets and some systems lack the options.
+    with contextlib.suppress(AttributeError, OSError, ValueError):
+        transport.get_extra_info("socket").setsockopt(level, getattr(socket, name), value)
