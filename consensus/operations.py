@@ -19,6 +19,7 @@ import attrs
 
 from consensus import backup, errors
 from consensus.calls.callers import blocking
+from consensus.problems import Problem
 from consensus.runtime.addresses import check_address
 from consensus.runtime.threads import in_thread
 from consensus.runtime.timeouts import CHANGE_TIMEOUT_S
@@ -67,7 +68,7 @@ class Health:
     @property
     def healthy(self) -> bool:
         """Whether the member is ready and has no problems other than warnings."""
-        return self.ready and all(each.startswith("warning: ") for each in self.problems)
+        return self.ready and all(Problem.of(each).is_warning for each in self.problems)
 
     def __bool__(self) -> bool:
         return self.healthy
