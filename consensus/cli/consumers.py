@@ -8,8 +8,8 @@ from typing import Any
 import click
 
 from consensus.calls.dispatcher import Target
+from consensus.calls.links import Poll
 from consensus.calls.options import CallOptions
-from consensus.calls.polls import Poll
 from consensus.cli.common import fail, print_table, timeout_s, with_client
 from consensus.errors import Refused
 from consensus.group.events.consumers import encode_command, logged_position

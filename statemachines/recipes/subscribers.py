@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Iterator
 from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar, overload
 
 from consensus.calls.dispatcher import PendingCommand, Target
-from consensus.calls.polls import Poll
+from consensus.calls.links import Poll
 from consensus.calls.proxies import channel_of
 from consensus.calls.streams import SKIP
 from consensus.calls.subscriptions import check_kind, select_event
