@@ -61,7 +61,9 @@ if TYPE_CHECKING:
     from consensus.methods import MethodMachine, Refused, command, migration, query
     from consensus.node.node import Node
     from consensus.operations import Health
+    from consensus.problems import Problem
     from consensus.replica import Replica
+    from consensus.report import GroupReport
     from consensus.settings import MemberSettings
     from consensus.statemachine import BytesSnapshot, StateMachine, StateSnapshot
     from consensus.types import (
@@ -113,6 +115,7 @@ __all__ = [
     "EventsCompacted",
     "Fault",
     "FeatureUnavailable",
+    "GroupReport",
     "GroupStatus",
     "GroupUnhealthy",
     "Halted",
@@ -141,6 +144,7 @@ __all__ = [
     "NotLearner",
     "OutcomeUnknown",
     "Position",
+    "Problem",
     "PromoteMember",
     "Proposal",
     "ProposalDropped",
@@ -233,7 +237,9 @@ export_lazily(
         "consensus.methods": ("MethodMachine", "Refused", "command", "migration", "query"),
         "consensus.node.node": ("Node",),
         "consensus.operations": ("Health",),
+        "consensus.problems": ("Problem",),
         "consensus.replica": ("Replica",),
+        "consensus.report": ("GroupReport",),
         "consensus.settings": ("MemberSettings",),
         "consensus.statemachine": ("BytesSnapshot", "StateMachine", "StateSnapshot"),
         "consensus.types": (

@@ -36,9 +36,12 @@ from consensus.types import (
 if TYPE_CHECKING:
     from consensus.backup.entries import LogFilter, LoggedCommand
     from consensus.backup.file import BackupInfo
+    from consensus.report import GroupReport, PendingTimer
 
 TIMEOUT_S: Final = 30.0
 RETRY_S: Final = 0.05
+LISTED_TIMERS_MAX: Final = 5000
+"""A member finds so many timers without delaying its heartbeats."""
 
 _ADVICE: Final[dict[type[errors.ChangeRefused], str]] = {
     errors.MemberExists: "name= must be new",
@@ -95,6 +98,32 @@ class Operations(abc.ABC):
 
     @abc.abstractmethod
     async def rebuild(self, *, timeout_s: float | None = None) -> None: ...
+
+    @abc.abstractmethod
+    async def report(self, timeout_s: float | None = None) -> GroupReport:
+        """Return the members, problems, consumers and timers of the group. It needs no majority.
+
+        Args:
+            timeout_s: how long to wait for the leader or an endpoint; by default a few seconds.
+
+        Raises:
+            ReadFailed: no endpoint of a client answers.
+        """
+
+    @abc.abstractmethod
+    async def list_timers(
+        self, offset: int = 0, limit: int = 100, timeout_s: float | None = None
+    ) -> tuple[PendingTimer, ...]:
+        """Return pending timers in the order of their next runs, as one member knows them.
+
+        Args:
+            offset, limit: how many to omit, and how many to return; together at most 5,000.
+            timeout_s: how long a client may take, in seconds.
+
+        Raises:
+            ConfigError: ``offset`` or ``limit`` is out of range.
+            Unsupported: the members at a client's endpoints run release 0.3.0.
+        """
 
     @abc.abstractmethod
     async def backup(
@@ -300,6 +329,8 @@ class Operations(abc.ABC):
 class BlockingOperations:
     """The operations that concern the whole group, as blocking methods."""
 
+    report = blocking(Operations.report)
+    list_timers = blocking(Operations.list_timers)
     backup = blocking(Operations.backup)
     read_log = blocking(Operations.read_log)
     activate_versions = blocking(Operations.activate_versions)
@@ -314,6 +345,15 @@ class BlockingOperations:
     update_member = blocking(Operations.update_member)
     remove_member = blocking(Operations.remove_member)
     replace_member = blocking(Operations.replace_member)
+
+
+def check_page(offset: int, limit: int) -> None:
+    """Raise ``ConfigError`` unless ``list_timers`` accepts these arguments."""
+    is_valid = type(offset) is int and type(limit) is int and offset >= 0 and limit >= 0
+    if not is_valid or offset + limit > LISTED_TIMERS_MAX:
+        raise errors.ConfigError(
+            f"offset and limit must be integers from 0 whose sum is at most {LISTED_TIMERS_MAX}"
+        )
 
 
 async def save_backup(path: Path | str, blocks: AsyncGenerator[bytes, None]) -> BackupInfo:

@@ -10,6 +10,8 @@ import enum
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, Self
 
+__all__ = ["Code", "Problem", "Severity"]
+
 _WARNING_PREFIX: Final = "warning: "
 
 

@@ -15,7 +15,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.backup.entries import LogFilter
-from consensus.errors import QueueFull, Stopped
+from consensus.errors import ConfigError, QueueFull, Stopped
 from consensus.hosting import metrics
 from consensus.hosting.call_routes import CallRoutes
 from consensus.hosting.operations import LocalOperations
@@ -30,6 +30,7 @@ from consensus.remote.wire import (
     decode_timeout_s,
     encode_result,
 )
+from consensus.report import to_json
 from consensus.statemachine import releasing
 from consensus.types import Consistency, NodeStatus
 
@@ -83,16 +84,21 @@ class MonitoringApplication(HttpRouter):
             ("GET", "/livez"): self._live,
             ("GET", "/readyz"): partial(self._health, "ready"),
             ("GET", "/health"): partial(self._health, "healthy"),
+            ("GET", "/health/strict"): partial(self._health, "healthy", strict=True),
             ("GET", "/metrics"): self._metrics,
         }
 
     async def _live(self, _: None) -> Response:
         return json_response(_status(self._runner.is_live), {"live": self._runner.is_live})
 
-    async def _health(self, verdict: str, _: None) -> Response:
-        """Return the member's health; the field ``verdict`` decides the status."""
+    async def _health(self, verdict: str, _: None, *, strict: bool = False) -> Response:
+        """Return the member's health; the field ``verdict`` decides the status.
+
+        With ``strict``, a member with a warning is not healthy.
+        """
         health = await self._operations.health()
-        fields = {"live": health.live, "ready": health.ready, "healthy": health.healthy}
+        is_healthy = health.healthy and not (strict and health.problems)
+        fields = {"live": health.live, "ready": health.ready, "healthy": is_healthy}
         problems = {"problems": health.problems} if self._shows_problems else {}
         return json_response(_status(fields[verdict]), {**fields, **problems})
 
@@ -117,6 +123,8 @@ class ClientApplication(MonitoringApplication):
             **CallRoutes(runner.link).routes,
             ("POST", "/members"): self._change_members,
             ("GET", "/status"): self._status,
+            ("GET", "/report"): self._report,
+            ("POST", "/timers"): self._list_timers,
             ("GET", "/hash"): self._hash,
             ("POST", "/backup"): self._backup,
             ("POST", "/log"): self._read_log,
@@ -139,6 +147,17 @@ class ClientApplication(MonitoringApplication):
             "clock_deviation_s": node.clock_deviation_s(),
             "group_id": node.group.machine.time.group_id,
         }
+
+    async def _report(self, _: None) -> dict[str, Any]:
+        return (await self._operations.report()).to_json()
+
+    async def _list_timers(self, request: Request) -> dict[str, Any]:
+        page = request.get("offset", 0), request.get("limit", 100)
+        try:
+            timers = await self._operations.list_timers(*page, _timeout_s(request))
+        except ConfigError as error:
+            raise BadRequest(str(error)) from None
+        return {"outcome": ANSWERED, "timers": to_json(timers)}
 
     async def _hash(self, _: None) -> dict[str, Any]:
         index, digest = await self._runner.node.compute_state_hash()

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Final
 
 from consensus import errors
+from consensus.hosting.reporter import REQUEST, Reporter
 from consensus.node.node import CHANGE_TIMEOUT_S, Node
 from consensus.runtime.logs import get_logger
 
@@ -26,12 +27,15 @@ CATCH_UP_S: Final = 0.2
 class LeaderService:
     """Answers the requests of this module while the node leads."""
 
-    def __init__(self, node: Callable[[], Node]) -> None:
+    def __init__(self, node: Callable[[], Node], reporter: Reporter) -> None:
         self._node = node
+        self._reporter = reporter
         self._transfer: asyncio.Task[None] | None = None
 
     async def answer(self, request: bytes) -> bytes:
         """Return why a request is refused; empty if it is accepted."""
+        if request.startswith(REQUEST):
+            return self._reporter.answer(request)
         if not request.startswith(PREFIX):
             raise errors.ReadFailed("the leader does not know this request")
         match json.loads(request.removeprefix(PREFIX)):

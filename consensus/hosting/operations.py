@@ -25,7 +25,8 @@ from consensus.errors import (
 from consensus.group.failures import messages, notes
 from consensus.hosting import leader
 from consensus.hosting.runner import Runner
-from consensus.operations import TIMEOUT_S, Health, Operations, save_backup
+from consensus.operations import TIMEOUT_S, Health, Operations, check_page, save_backup
+from consensus.report import GroupReport, PendingTimer
 from consensus.runtime.extras import needs_extra
 from consensus.runtime.threads import in_thread
 from consensus.statemachine import releasing
@@ -72,12 +73,26 @@ class LocalOperations(Operations):
             if status.engine.leader is not None and not status.paused_index:
                 # A read waits for the running ReadIndex and for its own.
                 timeout_s += runner.node.engine.scaled_timeout_s(READ_S) - READ_S
+        ends_s = time.monotonic() + timeout_s
         try:
             await runner.wait_ready(timeout_s)
         except ConsensusError as error:
             problems = dict.fromkeys((str(error), *runner.status().problems))
             return Health(runner.is_live, False, tuple(problems))
-        return Health(True, True, runner.status().problems)
+        if warnings := [*runner.reporter.report().group_warnings()]:  # they may have just ended
+            report = await self.report(max(leader.POLL_S, ends_s - time.monotonic()))
+            warnings = [*report.group_warnings()]
+        return Health(True, True, (*runner.status().problems, *warnings))
+
+    async def report(self, timeout_s: float | None = None) -> GroupReport:
+        await self._runner.reporter.refresh(timeout_s)
+        return self._runner.reporter.report()
+
+    async def list_timers(
+        self, offset: int = 0, limit: int = 100, timeout_s: float | None = None
+    ) -> tuple[PendingTimer, ...]:
+        check_page(offset, limit)
+        return self._runner.reporter.timers(offset, limit)
 
     async def metrics(self) -> str:
         """Return this member's metrics in the text format of Prometheus."""

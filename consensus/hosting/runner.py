@@ -25,6 +25,7 @@ from consensus.group.time.pending_calls import PendingCallWatch
 from consensus.group.time.timers import propose_due_commands
 from consensus.hosting.compatibility import check_backup, check_start
 from consensus.hosting.leader import POLL_S, LeaderService
+from consensus.hosting.reporter import Reporter
 from consensus.hosting.stuck_leader import leave_leadership_when_stuck
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_machine import MethodMachine
@@ -123,10 +124,11 @@ class Runner:
         self._provider = provider
         self._skip_calls = skip_calls
         self._pause_at = pause_at
+        self.reporter = Reporter(self, asks_leader=node is None)
         self._new_node: Callable[..., Node] = partial(
             Node,
             machine,
-            answer=LeaderService(lambda: self.node).answer,
+            answer=LeaderService(lambda: self.node, self.reporter).answer,
             answer_waits=False,  # a leader whose query does not end can still be replaced
             skip_calls=skip_calls,
             checking=checking,
@@ -306,6 +308,7 @@ class Runner:
             if not node.is_halted():
                 await self._provider.started(node, self._node_tasks)
                 self._node_tasks.start("timers", partial(propose_due_commands, node))
+                self._node_tasks.start("report", self.reporter.run)
                 if node.group.deduplicates:
                     watch = PendingCallWatch(node.group.machine, node.group.monitor)
                     self._node_tasks.start("pending calls", watch.run)

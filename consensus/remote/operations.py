@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from consensus import backup, errors
 from consensus.calls.retries import Retry
-from consensus.operations import Health, Operations, save_backup
+from consensus.operations import Health, Operations, check_page, save_backup
+from consensus.remote import reports
 from consensus.remote.http import CONNECT_TIMEOUT_S, reason_of
 from consensus.remote.wire import (
     TIMEOUT_S_MAX,
@@ -23,6 +24,7 @@ from consensus.remote.wire import (
     decode_result,
     encode_changes,
 )
+from consensus.report import GroupReport, PendingTimer, from_json
 from consensus.runtime.extras import needs_extra
 from consensus.runtime.timeouts import CHANGE_TIMEOUT_S
 from consensus.types import Consistency, Member, MemberChange
@@ -65,6 +67,31 @@ class RemoteOperations(Operations):
         """Return the health of each endpoint. One that does not answer is not live."""
         found = await self._ask_all("/health", "live", timeout_s)
         return {endpoint: _health_of(answer) for endpoint, answer in found.items()}
+
+    async def report(self, timeout_s: float | None = None) -> GroupReport:
+        answers, statuses = await asyncio.gather(
+            self._ask_all("/report", "reporter", timeout_s or CHECK_TIMEOUT_S),
+            self.status(timeout_s or CHECK_TIMEOUT_S),
+        )
+        return reports.combine(answers, statuses)
+
+    async def list_timers(
+        self, offset: int = 0, limit: int = 100, timeout_s: float | None = None
+    ) -> tuple[PendingTimer, ...]:
+        check_page(offset, limit)
+        body, unsupported = {"offset": offset, "limit": limit}, set()
+
+        async def ask(endpoint: str, left_s: float) -> Answer:
+            try:
+                return await self._post(endpoint, "/timers", body, left_s)
+            except errors.Unsupported as error:
+                if endpoint in unsupported:  # all other endpoints have had their turn
+                    raise
+                unsupported.add(endpoint)
+                raise errors.ReadFailed(str(error)) from None
+
+        answer = await self._on_any_member(ask, timeout_s, ready=False)
+        return from_json(tuple[PendingTimer, ...], answer["timers"])
 
     async def save_snapshot(self, member: str | None = None, timeout_s: float | None = None) -> int:
         """Let a member write a snapshot; return its index. See ``Replica.save_snapshot``.

@@ -63,6 +63,8 @@ class PeerTraffic:
     """How often that connection has ended."""
     round_trips: Durations = attrs.field(factory=lambda: Durations(ROUND_TRIP_BOUNDS_S), eq=False)
     """The times from a ping to the peer's answer."""
+    received_s: float | None = attrs.field(default=None, eq=False)
+    """The ``time.monotonic()`` at which bytes have arrived last; None if none have."""
 
 
 @attrs.frozen(slots=True)

@@ -67,7 +67,8 @@ class FrameReader(asyncio.Protocol):
         if self.ended.done():
             return
         self.traffic.received_bytes += len(data)
-        if self._receipts is not None and (now_s := time.monotonic()) >= self._next_receipt_s:
+        self.traffic.received_s = now_s = time.monotonic()
+        if self._receipts is not None and now_s >= self._next_receipt_s:
             self._next_receipt_s = now_s + RECEIPT_INTERVAL_S
             if not self._receipts.is_closing() and not self._receipts.get_write_buffer_size():
                 self._receipts.write(self._receipt())

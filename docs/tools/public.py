@@ -18,6 +18,7 @@ from statemachines.sqlite import dbapi
 MODULES = (
     *("consensus", "consensus.context", "consensus.errors", "consensus.client", "consensus.sync"),
     *("consensus.handle", "consensus.localgroup", "consensus.plugins"),
+    *("consensus.problems", "consensus.report"),
     *("consensus.testing", "consensus.testing.lifecycle"),
     *("statemachines", "statemachines.sqlite", "statemachines.sqlite.dbapi"),
     *("statemachines.sqlite.django", "statemachines.sqlite.sqlalchemy"),
@@ -68,7 +69,7 @@ TOPICS = {
     ),
     "operations": Topic(
         "Backups, inspection and health",
-        "consensus.backup consensus.operations",
+        "consensus.backup consensus.operations consensus.problems consensus.report",
     ),
     "errors": Topic(
         "Errors", "consensus.errors", "ConsensusError Refused ProposalDropped OutcomeUnknown"

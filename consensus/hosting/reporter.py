@@ -1,0 +1,232 @@
+"""Builds the report of a group on one member.
+
+Once a second, each member sends its details to the leader, which answers with its view of all
+members. So every member has a recent report, also for metrics and after the leader is lost. Nothing
+of this is logged or stored. A leader of release 0.3.0 refuses the request; a member then reports
+what its own connections show.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import math
+from time import monotonic
+from typing import TYPE_CHECKING, Final
+
+import attrs
+
+from consensus import __version__
+from consensus.errors import ConsensusError
+from consensus.problems import Problem
+from consensus.report import (
+    CommandCounts,
+    ConsumerReport,
+    GroupReport,
+    Histogram,
+    MemberDetails,
+    MemberReport,
+    PendingTimer,
+    SlowCall,
+    from_json,
+    to_json,
+)
+from consensus.runtime.releases import release_name
+from consensus.runtime.stats import Durations
+from consensus.types import EngineStatus, Member, NodeId
+
+if TYPE_CHECKING:
+    from consensus.hosting.runner import Runner
+
+REQUEST: Final = b"report "
+INTERVAL_S: Final = 1.0
+ASK_TIMEOUT_S: Final = 1.0
+SILENCE_S: Final = 3.0
+"""A member that has sent nothing for this time is unreachable, and a view this old is not used."""
+NEXT_TIMERS: Final = 10
+
+
+class Reporter:
+    """Knows the latest details of all members. It is used in the event loop of ``runner``.
+
+    ``asks_leader`` is false for a node that its host has created, whose own handler would receive
+    the requests.
+    """
+
+    def __init__(self, runner: Runner, *, asks_leader: bool) -> None:
+        self._runner = runner
+        self._asks_leader = asks_leader
+        self._started_s = monotonic()
+        self._heard: dict[NodeId, tuple[float, MemberDetails]] = {}
+        """The details of each other member, after the time at which it has taken them."""
+        self._leaders_view: tuple[float, tuple[MemberReport, ...]] = -math.inf, ()
+        self._stalled: dict[tuple[str, str, int], float] = {}
+        """Since when a consumer, named with its machine and its position, has had a lag."""
+
+    async def run(self) -> None:
+        """Exchange details with the leader and observe the consumers, until cancelled."""
+        self._started_s = monotonic()
+        while True:
+            await asyncio.sleep(INTERVAL_S)
+            await self.refresh()
+            self._consumers()
+
+    async def refresh(self, timeout_s: float | None = None) -> None:
+        """Ask for the leader's view, and keep the former one if no answer comes."""
+        if not self._asks_leader:
+            return
+        engine = self._runner.node.engine
+        with contextlib.suppress(ConsensusError, ValueError):
+            request = REQUEST + json.dumps([engine.node_id, to_json(self._details())]).encode()
+            timeout_s = timeout_s or engine.scaled_timeout_s(ASK_TIMEOUT_S)
+            answer = json.loads(await engine.ask_leader(request, timeout_s))
+            now_s, members = monotonic(), from_json(tuple[MemberReport, ...], answer)
+            self._leaders_view = now_s, members
+            self._heard |= {
+                each.name: (now_s - each.details.age_s, each.details)
+                for each in members
+                if each.details
+            }
+
+    def answer(self, request: bytes) -> bytes:
+        """Take a member's details, and return this leader's view."""
+        name, fields = json.loads(request.removeprefix(REQUEST))
+        status, details = self._runner.status().engine, from_json(MemberDetails, fields)
+        # A member that is behind does not know how much the group has committed.
+        self._heard[name] = monotonic(), attrs.evolve(details, commit_index=status.commit_index)
+        return json.dumps(to_json(self._own_view(status))).encode()
+
+    def report(self) -> GroupReport:
+        """Return the report with what this member knows now. It asks nobody."""
+        node, status = self._runner.node, self._runner.status().engine
+        (received_s, members), machine = self._leaders_view, node.group.machine
+        is_current = monotonic() - received_s < node.engine.scaled_timeout_s(SILENCE_S)
+        leads = status.leader == status.node_id
+        has_view = any(each.name == status.leader and each.role == "leader" for each in members)
+        if leads or not (is_current and has_view):
+            members = self._own_view(status)
+        else:
+            members = tuple(
+                attrs.evolve(each, details=self._details_of(each.name)) for each in members
+            )
+        return GroupReport(
+            status.node_id,
+            status.leader,
+            status.term,
+            members,
+            from_leader=leads or (is_current and has_view),
+            time_ms=node.date_ms(),
+            active_release=release_name(machine.time.release) if machine.time.has_timers else "",
+            consumers=self._consumers(),
+            timers_pending={k: len(each.pending) for k, each in machine.schedule.timers.items()},
+            next_timers=self.timers(0, NEXT_TIMERS),
+        )
+
+    def timers(self, offset: int, limit: int) -> tuple[PendingTimer, ...]:
+        """Return a part of the pending timers. The work grows with ``offset + limit`` only."""
+        machine = self._runner.node.group.machine
+        offset_ms, machines = machine.time.offset_ms, machine.schedule.timers
+        first = sorted(
+            (clock_ms + offset_ms, name, timers.pending[number])
+            for name, timers in machines.items()
+            for clock_ms, number in timers.earliest(offset_ms, offset + limit)
+        )
+        return tuple(
+            PendingTimer(name, timer.method, timer.key, due_ms, timer.every_ms / 1000)
+            for due_ms, name, timer in first[offset : offset + limit]
+        )
+
+    def _own_view(self, status: EngineStatus) -> tuple[MemberReport, ...]:
+        members = sorted(status.members, key=lambda each: each.id)
+        return tuple(self._member(each, status) for each in members)
+
+    def _member(self, member: Member, status: EngineStatus) -> MemberReport:
+        name, engine, details = member.id, self._runner.node.engine, self._details_of(member.id)
+        is_own, leads = name == status.node_id, status.leader == status.node_id
+        silence_s, now_s = engine.scaled_timeout_s(SILENCE_S), monotonic()
+        traffic = engine.stats().peers.get(name)
+        contacts_s = [details.age_s] if details else []
+        if traffic and traffic.received_s is not None:
+            contacts_s.append(now_s - traffic.received_s)
+        contact_s = min(contacts_s, default=None)
+        reachable: bool | None = None
+        if contact_s is not None and (traffic or leads or is_own):
+            reachable = contact_s < silence_s and (traffic is None or traffic.connected)
+        elif (traffic or (leads and self._asks_leader)) and now_s - self._started_s > silence_s:
+            reachable = False
+        role = "learner" if member.learner else "leader" if name == status.leader else "follower"
+        available, lag = bool(reachable), None
+        if details and details.age_s < silence_s:
+            lag = max(0, details.commit_index - details.applied_index)
+            available &= details.has_state and not (details.halted or details.paused_index)
+            role = details.role if is_own and not member.learner else role
+        elif leads and name in (matches := engine.match_indexes() or {}):
+            lag = max(0, matches.get(status.node_id, 0) - matches[name])
+        elif details:
+            lag = max(0, status.commit_index - details.applied_index)
+        release = __version__ if is_own else (engine.peer_releases() or {}).get(name, "")
+        return MemberReport(
+            name, member.address, role, release, reachable, available, contact_s, lag, details
+        )
+
+    def _details_of(self, name: NodeId) -> MemberDetails | None:
+        if name == self._runner.node.engine.node_id:
+            return self._details()
+        if name not in self._heard:
+            return None
+        taken_s, details = self._heard[name]
+        return attrs.evolve(details, age_s=monotonic() - taken_s)
+
+    def _details(self) -> MemberDetails:
+        runner, node = self._runner, self._runner.node
+        status, query = runner.status(), node.queries.long_query()
+        return MemberDetails(
+            status.engine.role.value,
+            status.engine.term,
+            status.engine.commit_index,
+            status.applied_index,
+            uptime_s=monotonic() - self._started_s,
+            halted=status.halted,
+            paused_index=status.paused_index,
+            versions=dict(status.versions),
+            problems=tuple(map(Problem.of, status.problems)),
+            has_state=node.engine.has_state and not runner.is_catching_up,
+            leader_priority=status.engine.details.get("leader_priority", 0),
+            running_query=query.name if query else "",
+            running_query_s=query.seconds if query else 0.0,
+            slow_calls=tuple(
+                SlowCall(*method, count)
+                for method, count in sorted(node.group.slow_calls().items())
+            ),
+            commands=tuple(
+                CommandCounts(*command, calls, failures, failures, seconds)
+                for command, (calls, failures, seconds) in sorted(
+                    node.group.command_stats().items()
+                )
+            ),
+            call_seconds=_histogram(runner.link.stats.commands),
+            query_seconds=_histogram(runner.link.stats.queries),
+            log_sync_seconds=_histogram(node.engine.stats().log_syncs),
+        )
+
+    def _consumers(self) -> tuple[ConsumerReport, ...]:
+        """Return the consumers, and note the positions at which they have a lag."""
+        node, now_s = self._runner.node, monotonic()
+        history, found, stalled = node.group.machine.events, [], {}
+        for machine in node.group.versions():
+            for name, state in sorted(history.consumers(machine).items()):
+                place = machine, name, state.position
+                if lag := history.count_after(machine, state.position):
+                    stalled[place] = self._stalled.get(place, now_s)
+                owner = state.owner if state.expires_ms > node.clock_ms() else None
+                stalled_s = now_s - stalled.get(place, now_s)
+                found.append(ConsumerReport(*place, lag, state.missed, owner, stalled_s))
+        self._stalled = stalled
+        return tuple(found)
+
+
+def _histogram(durations: Durations | None) -> Histogram:
+    if durations is None:
+        return Histogram()
+    return Histogram(durations.bounds_s, tuple(durations.counts), durations.sum_s)

@@ -1,0 +1,90 @@
+"""Combines the answers of a client's endpoints into one report of their group."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import attrs
+
+from consensus.errors import ReadFailed
+from consensus.problems import Problem
+from consensus.report import GroupReport, MemberDetails, MemberReport, from_json
+
+Answers = Mapping[str, Mapping[str, Any]]
+"""The answer of each endpoint, or ``{"error": reason}``."""
+
+
+def combine(answers: Answers, statuses: Answers) -> GroupReport:
+    """Return the best informed report, with what the other reporters say about themselves.
+
+    Args:
+        answers: of ``GET /report``.
+        statuses: of ``GET /status``, for the members that lack the other route.
+    """
+    reports = [
+        _report_of_status(statuses[endpoint])
+        if "error" in answer
+        else from_json(GroupReport, answer)
+        for endpoint, answer in answers.items()
+        if "error" not in answer or "error" not in statuses[endpoint]
+    ]
+    if not reports:
+        reasons = "; ".join(each["error"] for each in statuses.values())
+        raise ReadFailed(f"no member answers: {reasons}")
+    best = max(reports, key=_knowledge)
+    own = {
+        each.name: each
+        for report in reports
+        for each in report.members
+        if each.name == report.reporter
+    }
+    members = [
+        _completed(each, own[each.name]) if each.name in own else each for each in best.members
+    ]
+    return attrs.evolve(best, members=tuple(members))
+
+
+def _knowledge(report: GroupReport) -> tuple[Any, ...]:
+    own = report.details.get(report.reporter)
+    has_leader, applied_index = report.leader is not None, own.applied_index if own else 0
+    return has_leader, report.from_leader, bool(report.active_release), report.term, applied_index
+
+
+def _completed(seen: MemberReport, own: MemberReport) -> MemberReport:
+    """Return a member as its group sees it, and as it sees itself where the group knows less."""
+    reachable = own.reachable if seen.reachable is None else seen.reachable
+    return attrs.evolve(
+        seen,
+        release=seen.release or own.release,
+        reachable=reachable,
+        available=bool(reachable) and own.available,
+        lag=own.lag if seen.lag is None else seen.lag,
+        details=own.details,
+    )
+
+
+def _report_of_status(status: Mapping[str, Any]) -> GroupReport:
+    """Return the little that ``GET /status`` tells, for a member of release 0.3.0 or earlier."""
+    problems = [Problem.of(text).to_json() for text in status.get("problems", ())]
+    details = from_json(MemberDetails, {**status, "problems": problems})
+    members = []
+    for fields in sorted(status["members"], key=lambda each: each["id"]):
+        name, role = fields["id"], "leader" if fields["id"] == status["leader"] else "follower"
+        member = MemberReport(name, fields["address"], "learner" if fields["learner"] else role)
+        if name == status["name"]:
+            member = attrs.evolve(
+                member,
+                reachable=True,
+                available=not (details.halted or details.paused_index),
+                lag=max(0, details.commit_index - details.applied_index),
+                details=details,
+            )
+        members.append(member)
+    return GroupReport(
+        status["name"],
+        status["leader"],
+        status["term"],
+        tuple(members),
+        time_ms=status.get("time_ms", 0),
+    )

@@ -1,0 +1,131 @@
+"""The report of a running group, from each member and through clients."""
+
+from __future__ import annotations
+
+import json
+
+import httpx
+import pytest
+
+from consensus import ConfigError, GroupReport, MethodMachine, ReadFailed, command, context
+from consensus.hosting import reporter
+from consensus.problems import Code
+from consensus.report import from_json
+from consensus.testing import ReplicaGroup
+from statemachines import subscribe
+from tests.waiting import wait_until_sync
+
+
+class Shop(MethodMachine):
+    def __init__(self):
+        self.is_broken = True
+
+    @command
+    def sell(self, number: int) -> None:
+        context.emit(number)
+
+    @command
+    def plan(self, first: int, count: int) -> None:
+        for number in range(first, first + count):
+            context.schedule(self.sell, after=1000 + number, key=number, number=number)
+
+
+@pytest.fixture(autouse=True)
+def _short_interval(monkeypatch):
+    monkeypatch.setattr(reporter, "INTERVAL_S", 0.1)
+
+
+@pytest.fixture
+def group():
+    with ReplicaGroup(Shop, ports=True) as running:
+        yield running
+
+
+def codes(report):
+    return [each.code for each in report.problems]
+
+
+def wait_for(read, condition):
+    """Return the first report that fulfils a condition."""
+    seen = []
+
+    def is_fulfilled():
+        seen[:] = [read()]
+        return condition(seen[0])
+
+    wait_until_sync(is_fulfilled, 30, "the report shows it")
+    return seen[0]
+
+
+def test_each_member_reports_the_group_and_its_failures(group):
+    group.proxy(Shop).sell(1)
+    leader = group.leader()
+    dead, other = sorted({*group.names} - {leader})
+    for name in group.names:
+        report = wait_for(
+            group.client(name).report,
+            lambda it: [each.lag for each in it.members] == [0] * 3 and len(it.details) == 3,
+        )
+        assert (report.reporter, report.leader, report.from_leader) == (name, leader, True)
+        assert (report.tolerated_failures, report.problems) == (1, {})
+        assert {each.name for each in report.members if each.role == "leader"} == {leader}
+        assert all(each.release and each.last_contact_s < 30 for each in report.members)
+    assert from_json(GroupReport, json.loads(json.dumps(report.to_json()))) == report
+
+    group.stop(dead, crash=True)
+    group.proxy(Shop).sell(2)
+    report = wait_for(group.replicas[other].report, lambda it: it.problems)
+    assert codes(report) == [Code.MEMBER_UNREACHABLE, Code.REDUNDANCY_LOST]
+    (lost,) = (each for each in report.members if not each.reachable)
+    assert (lost.name, report.tolerated_failures) == (dead, 0)
+    wait_for(group.replicas[other].report, lambda it: max(each.lag for each in it.members) >= 1)
+    health = group.replicas[other].health(30)
+    assert health.healthy and health.problems == tuple(report.problems)
+    assert group.replicas[other].status().problems == ()
+    with httpx.Client(base_url=f"http://{group.client_address(other)}", trust_env=False) as http:
+        wait_until_sync(lambda: http.get("/health").status_code == 200, 30)
+        assert http.get("/health/strict").status_code == 503
+        group.start(dead)
+        wait_until_sync(lambda: http.get("/health/strict").status_code == 200, 30)
+
+    group.stop(dead, leader, crash=True)
+    report = wait_for(group.client().report, lambda it: len(it.problems) == 3)
+    assert codes(report) == [Code.NO_LEADER, Code.MEMBER_UNREACHABLE, Code.MEMBER_UNREACHABLE]
+    assert (report.reporter, report.from_leader, report.tolerated_failures) == (other, False, 0)
+    group.stop(other, crash=True)
+    with pytest.raises(ReadFailed, match="no member answers"):
+        group.client().report()
+
+
+def test_timers_are_counted_and_listed_in_pages():
+    with ReplicaGroup(Shop, size=1, ports=True) as group:
+        group.proxy(Shop).plan(0, 30)
+        report = group.client().report()
+        assert (report.timers_pending, len(report.next_timers)) == ({"Shop": 30}, 10)
+        page = group.client().list_timers(25, 10)
+        assert page == group.replicas["a"].list_timers(25, 10)
+        assert [(each.command, each.key) for each in page] == [
+            ("sell", str(number)) for number in range(25, 30)
+        ]
+        assert page[0].due_ms - report.time_ms == pytest.approx(1_025_000, abs=1000)
+        for wrong in (-1, 1), (0, 5001), ("1", 1):
+            with pytest.raises(ConfigError, match="at most 5000"):
+                group.client().list_timers(*wrong)
+        url = f"http://{group.client_address('a')}/timers"
+        assert httpx.post(url, json={"limit": "all"}, trust_env=False).status_code == 400
+
+
+def test_a_consumer_that_handles_no_events_is_a_warning(monkeypatch):
+    monkeypatch.setattr("consensus.report.STUCK_CONSUMER_S", 0.05)
+    with ReplicaGroup(Shop, size=1) as group:
+        shop, report = group.proxy(Shop), group.replicas["a"].report
+        assert list(subscribe(shop, name="billing", idle_s=0.01)) == []
+        assert [(each.name, each.lag) for each in report().consumers] == [("billing", 0)]
+        for number in range(3):
+            shop.sell(number)
+        assert [*wait_for(report, lambda it: it.problems).problems] == [
+            "warning: the consumer 'billing' of Shop does not run; its lag is 3"
+        ]
+        while report().consumers[0].lag:
+            list(subscribe(shop, name="billing", idle_s=0.1))
+        assert not report().problems
