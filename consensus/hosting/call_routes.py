@@ -1,4 +1,4 @@
-"""The routes ``/propose`` and ``/query`` of the client port; docs/HTTP.md describes them."""
+"""The routes ``/propose``, ``/query`` and ``/methods`` of the client port (docs/HTTP.md)."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from typing import Any, Final
 from consensus.calls.links import NodeLink
 from consensus.errors import CommandFailed, InvalidCommand, Refused
 from consensus.group import headers
+from consensus.hosting.conversion import CallConversion, describe_methods
 from consensus.hosting.routing import Request, Route
 from consensus.machines.large import is_large, outside_loop
 from consensus.machines.results import ErrorResult, raise_error
@@ -27,10 +28,12 @@ class CallRoutes:
         self.routes: dict[tuple[str, str], Route] = {
             ("POST", "/propose"): self._propose,
             ("POST", "/query"): self._query,
+            ("POST", "/methods"): self._methods,
         }
 
     async def _propose(self, request: Request) -> dict[str, Any]:
-        command, timeout_s = await _call_of(request), wire.decode_timeout_s(request)
+        conversion = CallConversion(self._link.node, request)
+        command, timeout_s = await _call_of(request, conversion), wire.decode_timeout_s(request)
         if (key := self._key_of(request)) is not None:
             command = headers.keyed(key, command)
         node, began_s = self._link.node, perf_counter()
@@ -46,11 +49,12 @@ class CallRoutes:
         return {
             "outcome": wire.APPLIED,
             **position,
-            "result": await _encode(applied.result, request),
+            "result": await _encode(applied.result, request, conversion),
         }
 
     async def _query(self, request: Request) -> dict[str, Any]:
-        query, consistency = await _call_of(request), wire.decode_consistency(request)
+        conversion = CallConversion(self._link.node, request)
+        query, consistency = await _call_of(request, conversion), wire.decode_consistency(request)
         result = await self._link.query(query, consistency, wire.decode_timeout_s(request))
         if (
             type(result) is ErrorResult
@@ -58,7 +62,10 @@ class CallRoutes:
             and not _is_python_client(request)
         ):
             raise InvalidCommand(result["refused"])
-        return {"outcome": wire.ANSWERED, "result": await _encode(result, request)}
+        return {"outcome": wire.ANSWERED, "result": await _encode(result, request, conversion)}
+
+    async def _methods(self, _: Request) -> dict[str, Any]:
+        return {"outcome": wire.ANSWERED, "methods": describe_methods(self._link.node.machine)}
 
     def _key_of(self, request: Request) -> str | None:
         """Return the idempotency key in the body, or else that in the header."""
@@ -77,10 +84,10 @@ class CallRoutes:
         return key
 
 
-async def _call_of(request: Request) -> bytes:
+async def _call_of(request: Request, conversion: CallConversion) -> bytes:
     command = await request.convert(wire.decode_command, request)
     request.pop("args", None)  # the garbage collector need not scan them while the call waits
-    return command
+    return await request.convert(conversion.call, command)
 
 
 def _is_python_client(request: Request) -> bool:
@@ -88,6 +95,6 @@ def _is_python_client(request: Request) -> bool:
     return "command" in request and request.headers.get("user-agent", "").startswith("python-httpx")
 
 
-async def _encode(result: Any, request: Request) -> Any:
-    encode = partial(wire.encode_result, allow_nan=_is_python_client(request))
+async def _encode(result: Any, request: Request, conversion: CallConversion) -> Any:
+    encode = partial(conversion.result, allow_nan=_is_python_client(request))
     return await outside_loop(is_large(result), encode, result)

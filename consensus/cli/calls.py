@@ -1,0 +1,101 @@
+"""``raftyard call`` and ``raftyard query``."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from typing import Any, Final
+
+import click
+
+from consensus.cli.common import fail, timeout_s, with_client
+from consensus.errors import ConfigError
+from consensus.machines.results import raise_failure
+from consensus.remote import wire
+from consensus.remote.client import SyncClient
+from consensus.remote.json_calls import parse_arguments, post_call
+
+_ARGUMENTS: Final = click.argument("arguments", nargs=-1, metavar="[NAME=VALUE]...")
+_CONVERT: Final = click.option(
+    "--convert", is_flag=True, help="Convert JSON objects to their annotations too."
+)
+
+
+@click.command()
+@click.argument("method")
+@_ARGUMENTS
+@click.option("--raw", is_flag=True, help="METHOD is the complete command, as text.")
+@_CONVERT
+@with_client
+def call(client: SyncClient, **options: Any) -> None:
+    """Run a command of the served machine and print its result as JSON.
+
+    A VALUE is JSON, or otherwise text. It is converted to the annotation of its parameter, such as
+    UUID, Decimal or date. Malformed JSON that begins with { or [ is refused.
+
+    Exits with 3 if the command may have been applied or not.
+    """
+    try:
+        result = _result(client, "/propose", _request(**options))
+    except wire.BadRequest as error:
+        fail(f"refused: {error}")
+    raise_failure(result)
+    _print(result)
+
+
+@click.command()
+@click.argument("method")
+@_ARGUMENTS
+@click.option("--raw", is_flag=True, help="METHOD is the complete query, as text.")
+@_CONVERT
+@click.option("--serializable", is_flag=True, help="Answer from one member, which may be behind.")
+@with_client
+def query(client: SyncClient, serializable: bool, **options: Any) -> None:
+    """Run a query of the served machine and print its result as JSON."""
+    consistency = "serializable" if serializable else "linearizable"
+    _print(_result(client, "/query", {**_request(**options), "consistency": consistency}))
+
+
+def _request(method: str, arguments: tuple[str, ...], raw: bool, convert: bool) -> dict[str, Any]:
+    if raw:
+        if arguments:
+            raise ConfigError("--raw takes one text, and no arguments")
+        return wire.encode_command(os.fsencode(method))
+    typed = {}
+    for argument in arguments:
+        name, equals, text = argument.partition("=")
+        if not equals or not name:
+            raise ConfigError(f"argument {argument!r} is not name=value")
+        typed[name] = text
+    return {
+        "method": method,
+        **parse_arguments(typed),
+        "convert": True,
+        "keep_objects": not convert,
+    }
+
+
+def _result(client: SyncClient, path: str, request: dict[str, Any]) -> Any:
+    posting = post_call(client._operations, path, request, timeout_s())
+    try:
+        return wire.decode_result(
+            client._get_dispatcher().portal.run(posting, writes=path == "/propose")["result"]
+        )
+    except wire.UnsupportedResult as error:
+        return {"text": error.text}
+
+
+def _print(result: Any) -> None:
+    """Print a result as JSON, or exit with an error if it is a refusal."""
+    if isinstance(result, bytes):
+        sys.stdout.buffer.write(result + b"\n")
+        return
+    if isinstance(result, dict) and result.keys() - {"$exception"} == {"refused"}:
+        fail(f"refused: {result['refused']}")
+    text = json.dumps(result, ensure_ascii=False, default=repr)
+    try:
+        text.encode(sys.stdout.encoding)
+    except UnicodeEncodeError:  # a lone surrogate, or a terminal without UTF-8
+        text = json.dumps(result, default=repr)
+    click.echo(text)

@@ -1,0 +1,311 @@
+"""Converts JSON arguments to the types with which a method's parameters are annotated.
+
+The member that receives a call from HTTP or the command line converts it once. The call is then
+logged like that of a Python caller, so no member converts when it applies the log.
+"""
+
+from __future__ import annotations
+
+import base64
+import enum
+import inspect
+import ipaddress
+import types
+import typing
+from collections import abc, deque
+from collections.abc import Callable, Mapping
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from pathlib import Path, PurePosixPath
+from typing import Any, Final
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+import attrs
+
+from consensus.codec import models, records
+from consensus.errors import InvalidCommand
+from consensus.machines.signatures import Method
+
+FLOAT_DIGITS_MAX: Final = 15
+"""A number with more digits may have been rounded when its JSON was parsed."""
+
+_JSON_TYPES: Final = (type(None), bool, int, str)
+_LISTS: Final[dict[Any, Callable[[list[Any]], Any]]] = {
+    **dict.fromkeys((list, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable), list),
+    **dict.fromkeys((set, abc.Set, abc.MutableSet), set),
+    frozenset: frozenset,
+    deque: deque,
+    tuple: tuple,
+}
+
+
+def _decimal(value: str | float) -> Decimal:
+    number = Decimal(str(value))
+    if type(value) is float and len(number.as_tuple().digits) > FLOAT_DIGITS_MAX:
+        raise ValueError("pass so many digits as text")
+    if not number.is_finite():
+        raise ValueError("it is not finite")
+    return number
+
+
+def _datetime(text: str) -> datetime:
+    """Read ISO 8601, with a time zone in brackets as in RFC 9557."""
+    local, _, zone = text.removesuffix("]").partition("[")
+    value = datetime.fromisoformat(local)
+    if not zone:
+        return value
+    return (
+        value.astimezone(ZoneInfo(zone)) if value.tzinfo else value.replace(tzinfo=ZoneInfo(zone))
+    )
+
+
+def _bytes(value: str | dict[str, str]) -> bytes:
+    if isinstance(value, str):
+        return value.encode()
+    return base64.b64decode(value["base64"], validate=True)
+
+
+_FROM_TEXT: Final = (
+    *(UUID, Path, PurePosixPath, ZoneInfo),
+    *(ipaddress.IPv4Address, ipaddress.IPv4Network, ipaddress.IPv6Address, ipaddress.IPv6Network),
+)
+_SCALARS: Final[dict[Any, tuple[tuple[type, ...], Callable[[Any], Any]]]] = {
+    **{kind: ((kind,), lambda value: value) for kind in _JSON_TYPES},
+    **{kind: ((str,), kind) for kind in _FROM_TEXT},
+    float: ((float, int), lambda value: value),
+    Decimal: ((str, int, float), _decimal),
+    date: ((str,), date.fromisoformat),
+    time: ((str,), time.fromisoformat),
+    datetime: ((str,), _datetime),
+    timedelta: ((int, float), lambda seconds: timedelta(seconds=seconds)),
+    bytes: ((str, dict), _bytes),
+}
+"""The JSON types from which each type is made, and the function that makes it."""
+
+
+class _Mismatch(ValueError):
+    """A value does not fit its annotation. The message names the place."""
+
+
+@attrs.frozen
+class Converter:
+    """Converts the arguments of calls.
+
+    Args:
+        keeps_objects: pass each JSON object as a ``dict``, whatever its annotation is.
+    """
+
+    keeps_objects: bool = False
+
+    def arguments(
+        self, method: Method, arguments: Mapping[str, Any], spellings: Mapping[str, str]
+    ) -> dict[str, Any]:
+        """Return the converted arguments of a call, by the names that the caller has used.
+
+        Args:
+            method: the method that is called.
+            arguments: JSON values.
+            spellings: how a person has typed arguments that look like numbers. ``0.10`` keeps its
+                digits as a ``Decimal``, and ``7`` can be a ``str``.
+
+        Raises:
+            InvalidCommand: an argument cannot be converted.
+        """
+        hints, former = hints_of(method.function), method.mark.former_arguments
+        try:
+            return {
+                name: self._argument(
+                    value, hints.get(former.get(name, name), Any), name, spellings.get(name)
+                )
+                for name, value in arguments.items()
+            }
+        except _Mismatch as error:
+            raise InvalidCommand(f"{method.name}: {error}") from None
+
+    def _argument(self, value: Any, annotation: Any, name: str, spelling: str | None) -> Any:
+        try:
+            converted = self._convert(value, annotation, name)
+        except _Mismatch:
+            if spelling is None:
+                raise
+        else:
+            if spelling is None or type(converted) is not Decimal:
+                return converted
+        return self._convert(spelling, annotation, name)
+
+    def _convert(self, value: Any, annotation: Any, place: str) -> Any:
+        if self.keeps_objects and type(value) is dict:
+            return value
+        try:
+            return self._build(value, _resolved(annotation), place)
+        except (_Mismatch, MemoryError):
+            raise
+        except Exception as error:  # constructors and validators raise anything
+            reason = (
+                " ".join(str(error).split()) if isinstance(error, ValueError | TypeError) else ""
+            )
+            detail = f": {reason:.300}" if reason else ""
+            raise _Mismatch(f"{place!r} must be {type_text(annotation)}{detail}") from None
+
+    def _build(self, value: Any, annotation: Any, place: str) -> Any:
+        kind, parts = typing.get_origin(annotation) or annotation, typing.get_args(annotation)
+        if kind in (typing.Union, types.UnionType):
+            return self._one_of(value, parts, place)
+        if (choices := choices_of(annotation)) is not None:
+            return _choice(value, choices, kind)
+        if kind in _SCALARS:
+            accepted, convert = _SCALARS[kind]
+            return convert(_expect(value, *accepted))
+        if kind in _LISTS:
+            return _LISTS[kind](self._items(value, kind, parts, place))
+        if kind in (dict, abc.Mapping, abc.MutableMapping):
+            keys, values = parts or (Any, Any)
+            return {
+                self._key(key, keys, place): self._convert(each, values, f"{place}.{key}")
+                for key, each in _expect(value, dict).items()
+            }
+        if (
+            not isinstance(kind, type)
+            or kind in (Any, object)
+            or kind.__module__ == "collections.abc"
+        ):
+            return value  # such an annotation names no class to create
+        if models.is_model(kind):
+            return annotation.model_validate(value)
+        if records.is_value_class(kind) or models.is_struct(kind) or typing.is_typeddict(kind):
+            return self._record(value, kind, place)
+        if getattr(kind, "_is_protocol", False) or isinstance(value, kind):
+            return value
+        if issubclass(kind, str | int | float | dict | list) or models.is_wrapper(kind):
+            return kind(value)
+        raise TypeError("JSON cannot be converted to this class; call the method from Python")
+
+    def _key(self, key: str, annotation: Any, place: str) -> Any:
+        """Convert the key of a JSON object, which is text even if it stands for an integer."""
+        if annotation in (str, Any):
+            return key
+        value = int(key) if key.removeprefix("-").isdecimal() else key
+        return self._argument(value, annotation, f"a key of {place}", key)
+
+    def _one_of(self, value: Any, annotations: tuple[Any, ...], place: str) -> Any:
+        """Keep a value whose own type is allowed; otherwise take the first type that fits."""
+        if type(value) in annotations:
+            return value
+        errors = []
+        for annotation in annotations:
+            try:
+                return self._convert(value, annotation, place)
+            except _Mismatch as error:
+                errors.append(error)
+        if len(annotations) == 2 and type(None) in annotations:
+            raise errors[1 - annotations.index(type(None))]
+        raise ValueError
+
+    def _items(self, value: Any, kind: Any, parts: tuple[Any, ...], place: str) -> list[Any]:
+        items = _expect(value, list)
+        if kind is not tuple or not parts or parts[-1] is ...:
+            parts = (parts[0] if parts else Any,) * len(items)
+        if len(parts) != len(items):
+            raise ValueError(f"it has {len(items)} items")
+        return [
+            self._convert(item, part, f"{place}[{number}]")
+            for number, (item, part) in enumerate(zip(items, parts, strict=True))
+        ]
+
+    def _record(self, value: Any, kind: Any, place: str) -> Any:
+        """Call the constructor, so that defaults and validators apply."""
+        if issubclass(kind, tuple) and type(value) is list:
+            value = dict(zip(kind._fields[: len(value)], value, strict=True))
+        hints = hints_of(kind)
+        fields = {
+            name: self._convert(each, hints.get(name, Any), f"{place}.{name}")
+            for name, each in _expect(value, dict).items()
+        }
+        return kind(**fields)
+
+
+def hints_of(annotated: Any) -> dict[str, Any]:
+    """Return the annotations of a function or class; none if they cannot be resolved."""
+    try:
+        return typing.get_type_hints(annotated)
+    except (NameError, TypeError):
+        return {}
+
+
+def choices_of(annotation: Any) -> dict[Any, Any] | None:
+    """Return the values of an enumeration or ``Literal`` by their JSON values, or None."""
+    if isinstance(annotation, enum.EnumMeta):
+        values: Any = annotation.__members__.values()
+    elif typing.get_origin(annotation) is typing.Literal:
+        values = typing.get_args(annotation)
+    else:
+        return None
+    return {_json_of_choice(each): each for each in values}
+
+
+def type_text(annotation: Any) -> str:
+    """Return an annotation as a program would write it, without the names of modules."""
+    kind, parts = typing.get_origin(annotation), typing.get_args(annotation)
+    if kind in (typing.Union, types.UnionType):
+        return " | ".join(map(type_text, parts))
+    if parts:
+        return f"{type_text(kind)}[{', '.join(map(type_text, parts))}]"
+    if annotation is type(None):
+        return "None"
+    return getattr(annotation, "__name__", "..." if annotation is ... else repr(annotation))
+
+
+def describe_method(method: Method) -> dict[str, Any]:
+    """Return what a form needs to know about a method, as JSON."""
+    hints = hints_of(method.function)
+    parameters = []
+    for name, parameter in method.signature.parameters.items():
+        if name in method.by_name:
+            choices = choices_of(_resolved(hints.get(name)))
+            is_required = name in method.required
+            parameters.append(
+                {
+                    "name": name,
+                    "type": type_text(hints.get(name, Any)),
+                    "required": is_required,
+                    "default": None if is_required else repr(parameter.default),
+                    "choices": choices and list(choices),
+                }
+            )
+    doc = (inspect.getdoc(method.function) or "").partition("\n\n")[0]
+    return {"kind": method.mark.kind, "doc": doc, "parameters": parameters}
+
+
+def _resolved(annotation: Any) -> Any:
+    """Return the type for which a ``NewType`` or a ``type`` statement stands."""
+    while not isinstance(annotation, type):
+        meant = getattr(annotation, "__supertype__", None) or getattr(annotation, "__value__", None)
+        if meant is None:
+            break
+        annotation = meant
+    return annotation
+
+
+def _json_of_choice(choice: Any) -> Any:
+    if not isinstance(choice, enum.Enum):
+        return choice if type(choice) in _JSON_TYPES else repr(choice)
+    return choice.value if type(choice.value) in (*_JSON_TYPES, float) else choice.name
+
+
+def _choice(value: Any, choices: dict[Any, Any], kind: Any) -> Any:
+    """Return the choice with this value or, in an enumeration, with this name."""
+    for known, choice in choices.items():
+        if type(known) is type(value) and known == value:
+            return choice
+    if type(value) is str and value in getattr(kind, "__members__", ()):
+        return kind[value]
+    if type(value) is int and isinstance(kind, type) and issubclass(kind, enum.Flag):
+        return kind(value)
+    raise ValueError(f"one of {', '.join(map(repr, choices))}")
+
+
+def _expect(value: Any, *kinds: type) -> Any:
+    if type(value) not in kinds:
+        raise TypeError(f"it is {'null' if value is None else type(value).__name__}")
+    return value

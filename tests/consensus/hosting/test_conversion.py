@@ -1,0 +1,215 @@
+"""Arguments from HTTP and the command line follow their annotations."""
+
+import enum
+import json
+from dataclasses import dataclass, field
+from datetime import date, datetime, timedelta
+from decimal import Decimal
+from typing import Any, Literal, NamedTuple, NewType, TypedDict
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+import httpx
+import pydantic
+import pytest
+from click.testing import CliRunner
+
+import statemachines
+from consensus import MethodMachine, Replica, command, query
+from consensus.cli.app import main
+from consensus.machines.arguments import Converter
+from tests.consensus.hosting.hosts import TIMING, addresses
+
+ID = UUID(int=7)
+Sku = NewType("Sku", UUID)
+
+
+class Size(enum.Enum):
+    SMALL = "s"
+    LARGE = "l"
+
+
+@dataclass
+class Line:
+    price: Decimal
+    sizes: set[Size] = field(default_factory=set)
+
+    def __post_init__(self):
+        if self.price < 0:
+            raise ValueError("a price is not negative")
+
+
+class Point(NamedTuple):
+    x: int
+    day: date
+
+
+class Window(TypedDict):
+    length: timedelta
+
+
+class Person(pydantic.BaseModel):
+    born: date
+
+
+class Opaque:
+    pass
+
+
+class Orders(MethodMachine):
+    def __init__(self):
+        self.last = None
+
+    @command(renamed_arguments={"key": "order"})
+    def put(
+        self,
+        order: Sku | None = None,
+        price: Decimal = Decimal(0),
+        name: str = "",
+        at: datetime | None = None,
+        size: Size = Size.SMALL,
+        mode: Literal["fast", 1] = 1,
+        lines: list[Line] = (),
+        point: Point | None = None,
+        pair: tuple[int, UUID] | None = None,
+        by_number: dict[int, date] | None = None,
+        window: Window | None = None,
+        person: Person | None = None,
+        either: UUID | str = "",
+        data: bytes = b"",
+        opaque: Opaque | None = None,
+        free: Any = None,
+    ):
+        """Keep the arguments.
+
+        This paragraph is not shown.
+        """
+        self.last = {key: value for key, value in locals().items() if key != "self"}
+
+    @query
+    def get(self, name: str):
+        return self.last[name]
+
+
+@pytest.fixture(scope="module")
+def served(tmp_path_factory):
+    peer, port = addresses("ab").values()
+    replica = Replica("a", {"a": peer}, tmp_path_factory.mktemp("a"), client_address=port, **TIMING)
+    orders = replica.replicate(Orders(), name="orders")
+    replica.replicate(statemachines.Counter(), name="visits")
+    with replica, httpx.Client(base_url=f"http://{port}", trust_env=False) as http:
+        orders.put()
+        yield orders, http, port
+
+
+def post(http, path, method, convert=True, **arguments):
+    body = {"method": f"orders.{method}", "args": arguments, "convert": convert}
+    return http.post(path, json=body).json()
+
+
+def run(port, *arguments):
+    return CliRunner().invoke(main, [*arguments, "--endpoints", port])
+
+
+BERLIN = datetime(2027, 3, 1, 9, tzinfo=ZoneInfo("Europe/Berlin"))
+
+
+@pytest.mark.parametrize(
+    ("name", "given", "expected"),
+    [
+        ("order", str(ID), ID),
+        ("order", None, None),
+        ("price", "19.90", Decimal("19.90")),
+        ("at", "2027-03-01T09:00:00[Europe/Berlin]", BERLIN),
+        ("size", "l", Size.LARGE),
+        ("mode", "fast", "fast"),
+        ("lines", [{"price": "1", "sizes": ["s"]}], [Line(Decimal(1), {Size.SMALL})]),
+        ("point", {"x": 1, "day": "2027-03-01"}, Point(1, date(2027, 3, 1))),
+        ("pair", [1, str(ID)], (1, ID)),
+        ("by_number", {"-1": "2027-03-01"}, {-1: date(2027, 3, 1)}),
+        ("window", {"length": 1.5}, {"length": timedelta(seconds=1.5)}),
+        ("person", {"born": "2000-01-02"}, Person(born=date(2000, 1, 2))),
+        ("either", str(ID), str(ID)),
+        ("data", {"base64": "/w=="}, b"\xff"),
+        ("free", {"a": [str(ID)]}, {"a": [str(ID)]}),
+    ],
+)
+def test_an_argument_is_converted_and_returned_as_it_was_given(served, name, given, expected):
+    orders, http, _ = served
+    assert post(http, "/propose", "put", **{name: given})["outcome"] == "applied"
+    assert repr(orders.get(name)) == repr(expected)
+    assert post(http, "/query", "get", name=name)["result"] == given
+
+
+@pytest.mark.parametrize(
+    ("name", "given", "message"),
+    [
+        ("order", "tea", "'order' must be Sku: badly formed"),
+        ("price", "NaN", "'price' must be Decimal: it is not finite"),
+        ("price", "tea", "'price' must be Decimal"),
+        ("price", 0.1 + 0.2, "pass so many digits as text"),
+        ("size", "m", "one of 's', 'l'"),
+        ("mode", True, "one of 'fast', 1"),
+        ("lines", [{"price": -1}], "'lines[0]' must be Line: a price is not negative"),
+        ("lines", [{"price": 1, "sizes": [3]}], "'lines[0].sizes[0]' must be Size"),
+        ("lines", [{"prise": 1}], "prise"),
+        ("pair", [1], "it has 1 items"),
+        ("person", {"born": "soon"}, "'person' must be Person"),
+        ("opaque", {}, "call the method from Python"),
+    ],
+)
+def test_an_argument_that_does_not_fit_is_not_logged(served, name, given, message):
+    _, http, _ = served
+    before = http.get("/status").json()["applied_index"]
+    answer = post(http, "/propose", "put", **{name: given})
+    assert answer["outcome"] == "bad_request" and message in answer["message"]
+    assert http.get("/status").json()["applied_index"] == before
+
+
+def test_http_and_python_callers_are_not_converted_unasked(served):
+    orders, http, _ = served
+    post(http, "/propose", "put", convert=False, order=str(ID), point={"x": 1})
+    assert (orders.get("order"), orders.get("point")) == (str(ID), {"x": 1})
+    orders.put(order=str(ID))
+    assert orders.get("order") == str(ID)
+
+
+def test_the_command_line_converts_objects_only_on_request(served):
+    orders, _, port = served
+    arguments = [f"key={ID}", "price=0.10", "name=007.50", "size=LARGE", 'lines=[{"price": 2}]']
+    assert run(port, "call", "orders.put", *arguments).exit_code == 0
+    assert [orders.get(name) for name in ("order", "size")] == [ID, Size.LARGE]
+    assert (str(orders.get("price")), orders.get("lines")) == ("0.10", [{"price": 2}])
+    assert run(port, "call", "orders.put", *arguments, "name=7.50", "--convert").exit_code == 0
+    assert (orders.get("name"), orders.get("lines")) == ("7.50", [Line(Decimal(2))])
+    shown = run(port, "query", "orders.get", "name=lines").stdout
+    assert json.loads(shown) == [{"price": "2", "sizes": []}]
+    refused = run(port, "call", "orders.put", "order=7")
+    assert refused.exit_code == 1 and "'order' must be" in refused.stderr
+    assert run(port, "call", "visits.add", "amount=2").stdout == "2\n"
+
+
+def test_methods_are_described_for_forms(served):
+    _, http, _ = served
+    methods = {each["method"]: each for each in http.post("/methods", json={}).json()["methods"]}
+    assert methods["visits.read"]["kind"] == "query"
+    put = methods["orders.put"]
+    parameters = {each.pop("name"): each for each in put["parameters"]}
+    assert (put["kind"], put["doc"]) == ("command", "Keep the arguments.")
+    assert parameters["size"]["choices"] == ["s", "l"]
+    assert parameters["by_number"]["type"] == "dict[int, date] | None"
+    assert methods["orders.get"]["parameters"][0]["required"]
+
+
+@pytest.mark.parametrize("name", statemachines.__all__)
+def test_conversion_leaves_the_json_of_ready_made_machines_as_it_is(name):
+    """Their arguments must be JSON, so an annotation such as ``tuple`` would make calls fail."""
+    for method in getattr(getattr(statemachines, name), "_raftyard_methods", ()):
+        for argument in method.by_name:
+            for value in ("a", 1, 1.5, None, True, [1], ["a"], [["a", 1]], {"1": 1}):
+                try:
+                    converted = Converter().arguments(method, {argument: value}, {})
+                except Exception as error:
+                    assert "call the method from Python" not in str(error)
+                else:
+                    assert repr(converted) == repr({argument: value})
