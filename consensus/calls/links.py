@@ -8,7 +8,6 @@ from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from consensus.errors import Unsupported
-from consensus.group.events.requests import prepare_command
 from consensus.types import Applied, Caller, Consistency
 
 if TYPE_CHECKING:

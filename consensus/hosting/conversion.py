@@ -9,9 +9,8 @@ from consensus.backup.untagged import loads_untagged
 from consensus.errors import InvalidCommand
 from consensus.hosting.routing import Request
 from consensus.machines.arguments import Converter, describe_method
-from consensus.machines.calls import Call, decode_call
+from consensus.machines.calls import Call, decode_call, prefix_of
 from consensus.machines.results import ErrorResult
-from consensus.machines.router import prefix_of
 from consensus.machines.signatures import MethodTable
 from consensus.node.node import Node
 from consensus.remote import wire

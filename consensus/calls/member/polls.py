@@ -18,9 +18,9 @@ from functools import partial
 from typing import Any, Final
 
 import attrs
-from consensus.calls.member.wakeups import Line, Signals, rule_of
 
 from consensus.calls.links import Poll, PollResult
+from consensus.calls.member.wakeups import Line, Signals, rule_of
 from consensus.calls.retries import ATTEMPT_S_MAX
 from consensus.calls.wakeups import SIGNALLED
 from consensus.errors import EventsCompacted, Halted, Stopped
