@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
-from typing import Final
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from typing import Any, Final
 
 import attrs
 
-from consensus.errors import ConsensusError, StorageError
+from consensus.errors import ConsensusError, Stopped, StorageError
 from consensus.runtime.logs import get_logger
 
 log = get_logger(__name__)
@@ -39,12 +39,13 @@ class TaskSupervisor:
     """Runs the background tasks of one member in the running event loop.
 
     Args:
-        stop_member: called with the error if the disk fails (``StorageError``), or if an essential
-            task fails too often.
+        stop_member: called with the error if the disk fails (``StorageError``), if an essential
+            task fails too often, or if a task of ``run_once`` fails.
     """
 
     _stop_member: Callable[[Exception], None]
-    _tasks: list[asyncio.Task[None]] = attrs.field(factory=list, init=False)
+    _tasks: dict[asyncio.Task[None], str | None] = attrs.field(factory=dict, init=False)
+    """The unfinished tasks with their names; None for a task that was cancelled."""
     _health: dict[str, TaskHealth] = attrs.field(factory=dict, init=False)
 
     @property
@@ -73,14 +74,41 @@ class TaskSupervisor:
             recovered_s: time in seconds after which the task counts as recovered.
         """
         health = self._health.setdefault(name, TaskHealth())
-        running = self._run(name, work, health, failures_max, recovered_s)
-        self._tasks.append(asyncio.create_task(running, name=name))
+        self._add(name, self._run(name, work, health, failures_max, recovered_s))
+
+    def run_once(self, name: str, work: Work) -> None:
+        """Run ``work()`` without restarts, unless a task with this name runs and is not cancelled.
+
+        Each exception but ``Stopped`` goes to ``stop_member``.
+        """
+
+        async def run() -> None:
+            try:
+                await work()
+            except Stopped:
+                pass
+            except Exception as error:
+                self._stop_member(error)
+
+        if all(task.done() for task, each in self._tasks.items() if each == name):
+            self._add(name, run())
+
+    def cancel(self, name: str | None = None) -> None:
+        """Cancel the tasks with this name, or all tasks. ``stop`` also waits for them."""
+        for task, each in self._tasks.items():
+            if each is not None and name in (None, each):
+                self._tasks[task] = None  # a second cancellation would interrupt its cleanup
+                task.cancel()
 
     async def stop(self) -> None:
-        tasks, self._tasks = self._tasks, []
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        """Cancel all tasks, and wait for their end."""
+        self.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def _add(self, name: str, running: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.create_task(running, name=name)
+        self._tasks[task] = name
+        task.add_done_callback(self._tasks.pop)
 
     async def _run(
         self,
@@ -90,7 +118,7 @@ class TaskSupervisor:
         failures_max: int | None,
         recovered_s: float,
     ) -> None:
-        while (error := await _run_once(work, health, recovered_s)) is not None:
+        while (error := await _attempt(work, health, recovered_s)) is not None:
             health.failures += 1
             health.failures_in_a_row += 1
             if isinstance(error, StorageError):
@@ -111,7 +139,7 @@ class TaskSupervisor:
             await asyncio.sleep(delay_s)
 
 
-async def _run_once(work: Work, health: TaskHealth, recovered_s: float) -> Exception | None:
+async def _attempt(work: Work, health: TaskHealth, recovered_s: float) -> Exception | None:
     """Run ``work()``; return the exception that it raised."""
 
     def recovered() -> None:

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 from structlog.testing import capture_logs
 
-from consensus.errors import DataDamaged
+from consensus.errors import DataDamaged, Stopped
 from consensus.runtime import supervisor
 from consensus.runtime.supervisor import TaskFailed, TaskSupervisor
 from tests.waiting import wait_until
@@ -99,3 +99,40 @@ async def test_a_finished_task_is_not_failing() -> None:
     await done.wait()
     assert tasks.failing == []
     await tasks.stop()
+
+
+async def test_run_once_keeps_one_task_of_a_name_until_it_is_cancelled():
+    tasks, events = TaskSupervisor(pytest.fail), []
+
+    async def work():
+        events.append("began")
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.sleep(0)
+            events.append("cleaned up")
+
+    tasks.run_once("work", work)
+    tasks.run_once("work", work)
+    await asyncio.sleep(0)
+    tasks.cancel("other")
+    assert events == ["began"]
+    tasks.cancel("work")
+    tasks.run_once("work", work)
+    await asyncio.sleep(0)
+    await tasks.stop()
+    assert events == ["began", "began", "cleaned up", "cleaned up"]
+
+
+@pytest.mark.parametrize(("error", "stops"), [(ValueError(), True), (Stopped(), False)])
+async def test_run_once_passes_an_error_on_unchanged(error, stops):
+    errors = []
+    tasks = TaskSupervisor(errors.append)
+
+    async def work():
+        raise error
+
+    tasks.run_once("work", work)
+    await asyncio.sleep(0)
+    await tasks.stop()
+    assert errors == ([error] if stops else [])

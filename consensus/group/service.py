@@ -1,0 +1,118 @@
+"""The interface of a group's services, and the way in which a service asks the leader.
+
+A service is a feature of the framework around the user's machines, with a folder of its own:
+``calls``, ``events``, ``time``, ``versions``, ``failures`` and ``checks``. ``GroupMember`` and
+``GroupMachine`` loop over the services that ``attachment`` lists for the kind of machine.
+
+| a service that has | declares |
+|---|---|
+| replicated state | ``section``, ``state`` and ``new_state`` |
+| commands in the log | ``commands`` and ``apply`` |
+| a background task | ``start``, which passes it to the member's ``TaskSupervisor`` |
+| requests to the leader | ``request`` and ``answer``; it asks with ``LeaderRequest.ask`` |
+| a file | a ``JsonFile``, which ``open`` reads and the member's thread ``files`` writes |
+| problems | ``problems`` |
+| references to the user's program | a check of its state in ``CompatibilityCheck`` |
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from typing import Any, Final, NamedTuple, Protocol
+
+from consensus.engine import Engine
+from consensus.errors import ReadFailed, Unsupported
+from consensus.statemachine import StateSnapshot, Steps
+from consensus.types import Entry
+
+NO_HANDLER: Final = "the leader's node has no `answer` handler"
+"""The error that a leader sends for an unknown request. It is part of the members' protocol."""
+
+
+class ServiceState(Protocol):
+    """The replicated state of a service. It depends only on the log."""
+
+    def __bool__(self) -> bool:
+        """Return whether the state differs from that of a new group."""
+
+    def snapshot(self) -> StateSnapshot:
+        """Return a frozen copy for ``load_steps``."""
+
+    def load_steps(self, chunks: Iterable[bytes]) -> Steps[None]:
+        """Fill a new state from its section of a snapshot."""
+
+
+class LeaderRequest(NamedTuple):
+    """A kind of request to the leader. A request and its answer are JSON between two marks."""
+
+    prefix: bytes
+    suffix: bytes = b""
+
+    def encode(self, content: Any) -> bytes:
+        return self.prefix + json.dumps(content).encode() + self.suffix
+
+    def decode(self, message: bytes) -> Any:
+        return json.loads(message.removeprefix(self.prefix).removesuffix(self.suffix))
+
+    async def ask(self, engine: Engine, content: Any, timeout_s: float) -> Any:
+        """Return the content of the leader's answer.
+
+        Raises:
+            Unsupported: the leader does not run the service, because its machine is a plain one.
+            NotLeader, ReadFailed: there was no answer in time.
+        """
+        try:
+            answer = await engine.ask_leader(self.encode(content), timeout_s)
+        except ReadFailed as error:
+            if NO_HANDLER not in str(error):
+                raise
+            answer = b""
+        if not answer.startswith(self.prefix):
+            raise Unsupported("the leader has a plain StateMachine, and no answer to this request")
+        return self.decode(answer)
+
+
+class Service:
+    """One member's part of a service. A subclass overrides only what it has.
+
+    The member calls ``open``, ``start`` and ``close`` in this order, on its event loop. It omits
+    ``start`` if it halts first, and it may call ``close`` more than once.
+    """
+
+    section = ""
+    """The name of ``state`` in snapshots, which begins with ``$``."""
+    state: ServiceState
+    omits_empty_section = True
+    """Whether a snapshot with sections leaves this one out while ``state`` is false."""
+    commands = ""
+    """The name of a machine, which begins with ``$``: ``apply`` receives its logged commands."""
+    request: LeaderRequest | None = None
+    """The requests that ``answer`` receives while this member leads."""
+
+    def open(self) -> None:
+        """Read the service's file, before the engine starts and the machines are attached."""
+
+    def start(self) -> None:
+        """Begin the background tasks, after the engine has started."""
+
+    def close(self) -> None:
+        """End all waits, because the member stops or halts. The member cancels the tasks."""
+
+    def problems(self) -> Iterable[str]:
+        """Return what is wrong now, for the member's status."""
+        return ()
+
+    async def answer(self, request: Any) -> Any:
+        """Return the content of the leader's answer to the content of a request."""
+
+    def apply(self, entry: Entry) -> Any:
+        """Apply one of the service's commands to ``state``, and return its result."""
+
+    def new_state(self) -> ServiceState:
+        """Return the state of a new group, into which a snapshot can be loaded."""
+        raise NotImplementedError
+
+    def replace_state(self, state: Any) -> None:
+        """Continue with a result of ``new_state``, when the machines' states are replaced."""
+        self.state = state
