@@ -6,11 +6,11 @@ from collections.abc import Callable, Collection, Sequence
 from time import perf_counter
 from typing import Any
 
-from consensus.calls.consumers import prepare_command
 from consensus.calls.links import Link, Outcome, Poll, PollResult
 from consensus.calls.member.polls import Polls
 from consensus.calls.member.queries import REBUILDING, MemberQueries, Read
 from consensus.errors import Halted, ProposalDropped, ReadFailed, Stopped
+from consensus.group.events.requests import prepare_command
 from consensus.machines.large import LARGE_BYTES
 from consensus.machines.machine_set import MachineSet
 from consensus.node.node import Node
