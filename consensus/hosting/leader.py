@@ -34,7 +34,7 @@ class LeaderService:
 
     async def answer(self, request: bytes) -> bytes:
         """Return why a request is refused; empty if it is accepted."""
-        if request.startswith(REQUEST):
+        if request.startswith(REQUEST.prefix):
             return self._reporter.answer(request)
         if not request.startswith(PREFIX):
             raise errors.ReadFailed("the leader does not know this request")

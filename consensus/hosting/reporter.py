@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import math
 from time import monotonic
 from typing import TYPE_CHECKING, Final
@@ -19,6 +18,7 @@ import attrs
 
 from consensus import __version__
 from consensus.errors import ConsensusError
+from consensus.group.service import LeaderRequest
 from consensus.problems import Problem
 from consensus.report import (
     CommandCounts,
@@ -39,7 +39,7 @@ from consensus.types import EngineStatus, Member, NodeId
 if TYPE_CHECKING:
     from consensus.hosting.runner import Runner
 
-REQUEST: Final = b"report "
+REQUEST: Final = LeaderRequest(b"report ")
 INTERVAL_S: Final = 1.0
 ASK_TIMEOUT_S: Final = 1.0
 SILENCE_S: Final = 3.0
@@ -77,10 +77,10 @@ class Reporter:
         if not self._asks_leader:
             return
         engine = self._runner.node.engine
-        with contextlib.suppress(ConsensusError, ValueError):
-            request = REQUEST + json.dumps([engine.node_id, to_json(self._details())]).encode()
+        with contextlib.suppress(ConsensusError):
+            request = engine.node_id, to_json(self._details())
             timeout_s = timeout_s or engine.scaled_timeout_s(ASK_TIMEOUT_S)
-            answer = json.loads(await engine.ask_leader(request, timeout_s))
+            answer = await REQUEST.ask(engine, request, timeout_s)
             now_s, members = monotonic(), from_json(tuple[MemberReport, ...], answer)
             self._leaders_view = now_s, members
             self._heard |= {
@@ -91,11 +91,11 @@ class Reporter:
 
     def answer(self, request: bytes) -> bytes:
         """Take a member's details, and return this leader's view."""
-        name, fields = json.loads(request.removeprefix(REQUEST))
+        name, fields = REQUEST.decode(request)
         status, details = self._runner.status().engine, from_json(MemberDetails, fields)
         # A member that is behind does not know how much the group has committed.
         self._heard[name] = monotonic(), attrs.evolve(details, commit_index=status.commit_index)
-        return json.dumps(to_json(self._own_view(status))).encode()
+        return REQUEST.encode(to_json(self._own_view(status)))
 
     def report(self) -> GroupReport:
         """Return the report with what this member knows now. It asks nobody."""
