@@ -7,14 +7,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import Any, Final
 
+from consensus.console.files import API_HEADERS, send_file
 from kvstore.console import history, keys, leases
 from kvstore.console.arguments import Arguments, Json
 from kvstore.console.calls import UserCalls
 from kvstore.console.cluster import STATUS, ClusterOperations
-from kvstore.console.files import send_file
-from kvstore.console.security import API_HEADERS, is_same_origin
+from kvstore.console.security import is_same_origin
 from kvstore.console.snapshot import send_snapshot
 from kvstore.errors import (
     RPC_NOT_SUPPORTED_FOR_LEARNER,
@@ -32,6 +33,7 @@ from kvstore.rpc.status import StatusOf
 
 Operation = Callable[[UserCalls, Arguments], Awaitable[Json]]
 
+ASSETS: Final = Path(__file__).with_name("assets")
 PREFIX: Final = "/ui"
 READS: Final = frozenset(
     {
@@ -100,7 +102,7 @@ class Console:
             # A relative location is also correct behind a proxy that adds a path.
             await respond(send, 308, b"", TEXT, ((b"location", b"ui/"),))
         elif not path.startswith("/api/"):
-            await send_file(path[1:] or "index.html", scope, send)
+            await send_file(ASSETS, path[1:] or "index.html", scope, send)
         else:
             try:
                 await self._serve_api(path.removeprefix("/api/"), scope, receive, send)

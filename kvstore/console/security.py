@@ -1,25 +1,10 @@
-"""Response headers that restrict the browser, and the detection of cross-site requests."""
+"""Detects cross-site requests."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import Final
 
-from kvstore.rpc.http import NOSNIFF
-
-CONTENT_SECURITY_POLICY: Final = (
-    b"default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
-    b"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
-    b"require-trusted-types-for 'script'; trusted-types 'none'"
-)
-"""Allows only the console's own files, and no conversion of strings to HTML or script."""
-HEADERS: Final = (
-    (b"content-security-policy", CONTENT_SECURITY_POLICY),
-    (b"cross-origin-resource-policy", b"same-origin"),
-    (b"referrer-policy", b"same-origin"),
-    NOSNIFF,
-)
-API_HEADERS: Final = (*HEADERS, (b"cache-control", b"no-store"))
 CONSOLE_HEADER: Final = b"x-kvstore-console"
 """Pages of other origins can set it only after a CORS preflight, which the console refuses."""
 

@@ -6,8 +6,8 @@ import hashlib
 from collections.abc import AsyncIterator
 from typing import Final
 
+from consensus.console.files import API_HEADERS
 from kvstore.console.calls import UserCalls
-from kvstore.console.security import API_HEADERS
 from kvstore.errors import EtcdError
 from kvstore.pb import etcdserverpb_pb2 as pb
 from kvstore.rpc.http import Send

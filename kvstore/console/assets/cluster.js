@@ -2,9 +2,10 @@
 
 import { ApiError, call, renewToken } from "./api.js";
 import { actions, badge, button, facts, h, heading, table } from "./dom.js";
-import { hexId, number, plural, size } from "./format.js";
+import { number, plural, size } from "./format.js";
 import { liveView } from "./live.js";
 import * as maintenance from "./maintenance.js";
+import { hexId } from "./names.js";
 import { rateMeter } from "./rates.js";
 import { canAdminister, session, signInDialog } from "./session.js";
 

@@ -11,12 +11,12 @@ import {
   h,
   heading,
   href,
-  keyLink,
   table,
   toast,
 } from "./dom.js";
-import { duration, hexId, number, parseLeaseId, plural } from "./format.js";
+import { duration, number, plural } from "./format.js";
 import { liveView } from "./live.js";
+import { hexId, keyLink, parseLeaseId } from "./names.js";
 import { session } from "./session.js";
 
 const INLINE_KEYS_MAX = 3;

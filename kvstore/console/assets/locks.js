@@ -3,10 +3,11 @@
 import { call, change } from "./api.js";
 import { escapeBytes, unescapeBytes } from "./bytes.js";
 import { confirmDialog } from "./dialogs.js";
-import { badge, button, empty, field, form, h, heading, href, keyLink, table } from "./dom.js";
+import { badge, button, empty, field, form, h, heading, href, table } from "./dom.js";
 import { number, plural } from "./format.js";
 import { leaseLink } from "./leases.js";
 import { liveView } from "./live.js";
+import { keyLink } from "./names.js";
 import { keyRange, prefixRange, toArgument } from "./ranges.js";
 import { canWrite, readableParts } from "./session.js";
 

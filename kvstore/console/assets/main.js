@@ -4,6 +4,7 @@ import { accessPage } from "./access.js";
 import { call, signOut, userName } from "./api.js";
 import { clusterPage } from "./cluster.js";
 import { badge, button, empty, fill, h, sentence } from "./dom.js";
+import { addressedPage, markPage, setUpHeader } from "./frame.js";
 import { keysPage } from "./keys.js";
 import { leasesPage } from "./leases.js";
 import { INTERVAL_MS, patch, sleep } from "./live.js";
@@ -28,23 +29,19 @@ const LEARNER =
   "This member is a learner and does not serve clients. Open the console of a voting member.";
 
 const main = document.querySelector("main");
-const nav = document.querySelector("nav");
 let current = null;
 let loadedFor = null;
 let shownFor = null;
 
 function showPage({ recreate = false } = {}) {
-  const [, wanted, query] = location.hash.match(/^#?([^?]*)(.*)/);
-  const name = PAGES.has(wanted) ? wanted : "cluster";
-  const parameters = new URLSearchParams(query);
+  const [name, parameters] = addressedPage(PAGES);
   if (!recreate && current?.name === name && current.navigate) return current.navigate(parameters);
   current?.left.abort();
   const left = new AbortController();
   const { title, create } = PAGES.get(name);
   const page = session.learner ? { content: empty(LEARNER) } : create(parameters, left.signal);
   current = { name, left, ...page };
-  document.title = `${title} · kvstore`;
-  for (const link of nav.children) link.ariaCurrent = link.hash === `#${name}` ? "page" : null;
+  markPage(name, `${title} · kvstore`);
   fill(main, page.content);
   if (!recreate) main.focus({ preventScroll: true });
 }
@@ -86,17 +83,7 @@ async function checkSession() {
   }
 }
 
-const theme = document.getElementById("theme");
-document.documentElement.dataset.theme = theme.value = localStorage.getItem("theme") ?? "auto";
-theme.onchange = () => {
-  document.documentElement.dataset.theme = theme.value;
-  localStorage.setItem("theme", theme.value);
-};
-document.getElementById("skip").onclick = () => main.focus();
-fill(
-  nav,
-  Array.from(PAGES, ([name, { title }]) => h("a", { href: `#${name}` }, title)),
-);
+setUpHeader(PAGES);
 addEventListener("hashchange", () => current && showPage());
 while (true) {
   await checkSession();

@@ -3,7 +3,8 @@
 import { change, request } from "./api.js";
 import { confirmDialog, formDialog } from "./dialogs.js";
 import { checkbox, download, field, h, toast } from "./dom.js";
-import { hexId, number, size } from "./format.js";
+import { number, size } from "./format.js";
+import { hexId } from "./names.js";
 
 export const nameOf = (member) => member.name ?? hexId(member.ID);
 

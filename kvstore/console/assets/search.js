@@ -1,7 +1,8 @@
 // The results of a search, which appear while the server reads the keys.
 
-import { button, errorBox, fill, h, keyLink } from "./dom.js";
+import { button, errorBox, fill, h } from "./dom.js";
 import { number, plural } from "./format.js";
+import { keyLink } from "./names.js";
 import { readPage } from "./store.js";
 
 const RESULTS_PER_RUN = 200;

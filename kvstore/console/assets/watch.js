@@ -12,11 +12,11 @@ import {
   form,
   h,
   heading,
-  keyLink,
   table,
   tableRow,
 } from "./dom.js";
 import { number, plural } from "./format.js";
+import { keyLink } from "./names.js";
 import { sleep } from "./live.js";
 import { keyRange, prefixRange, toFields } from "./ranges.js";
 import { readableParts } from "./session.js";

@@ -1,7 +1,5 @@
 // Creates elements. Strings always become text nodes, never HTML.
 
-import { escapeBytes } from "./bytes.js";
-
 const TOAST_MS = 6000;
 const DOWNLOAD_MS = 60000;
 
@@ -30,10 +28,6 @@ export const empty = (text) => h("p.empty", text);
 export const actions = (...children) => h("div.actions", children);
 export const heading = (title, ...buttons) => h("div.heading", title, actions(buttons));
 export const href = (page, parameters) => `#${page}?${new URLSearchParams(parameters)}`;
-
-export function keyLink(key) {
-  return h("a.mono", { href: href("keys", { key: escapeBytes(key) }) }, escapeBytes(key));
-}
 
 export function toast(text, tone = "good") {
   const element = h(`p.notice.${tone}`, text);

@@ -1,17 +1,9 @@
-// Numbers, sizes, durations, IDs and JSON as text.
+// Numbers, sizes, durations and JSON as text.
 
 const INDENT_LEVELS_MAX = 40;
 
 export const number = (value = 0) => Number(value).toLocaleString("en");
 export const plural = (count, noun) => `${number(count)} ${noun}${Number(count) === 1 ? "" : "s"}`;
-export const hexId = (id) => BigInt(id).toString(16);
-
-/** Returns a hexadecimal lease ID in the decimal form of the API. */
-export function parseLeaseId(text) {
-  const [, sign, digits] = text.trim().match(/^(-?)(?:0x)?([0-9a-f]{1,16})$/i) ?? [];
-  if (!digits) throw new Error("A lease ID has up to 16 hexadecimal digits.");
-  return sign + BigInt(`0x${digits}`);
-}
 
 export function size(bytes = 0) {
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];
