@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from consensus.machines.durable import DurableMethodMachine, RolledBack
     from consensus.machines.exceptions import hidden_failure
     from consensus.machines.frames import FileSnapshot
+    from consensus.machines.pages import StoredTable
     from consensus.machines.running import timer_savepoint
     from consensus.machines.versions import logged_migration
     from consensus.runtime.stats import Durations, EngineStats, PeerTraffic
@@ -37,6 +38,7 @@ __all__ = [
     "RolledBack",
     "Step",
     "Steps",
+    "StoredTable",
     "channel_of",
     "command_bytes_max",
     "encode_backup",
@@ -66,6 +68,7 @@ export_lazily(
         "consensus.machines.durable": ("DurableMethodMachine", "RolledBack"),
         "consensus.machines.exceptions": ("hidden_failure",),
         "consensus.machines.frames": ("FileSnapshot",),
+        "consensus.machines.pages": ("StoredTable",),
         "consensus.machines.running": ("timer_savepoint",),
         "consensus.machines.versions": ("logged_migration",),
         "consensus.runtime.stats": ("Durations", "EngineStats", "PeerTraffic"),

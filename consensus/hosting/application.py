@@ -17,6 +17,7 @@ import attrs
 from consensus.backup.entries import LogFilter
 from consensus.errors import ConfigError, QueueFull, Stopped
 from consensus.hosting import metrics
+from consensus.hosting.browsing import StateBrowser
 from consensus.hosting.call_routes import CallRoutes
 from consensus.hosting.operations import LocalOperations
 from consensus.hosting.routing import HttpRouter, Request, Response, json_response
@@ -128,6 +129,7 @@ class ClientApplication(MonitoringApplication):
             ("GET", "/hash"): self._hash,
             ("POST", "/backup"): self._backup,
             ("POST", "/log"): self._read_log,
+            ("POST", "/browse"): StateBrowser(runner).browse,
             ("POST", "/snapshot"): self._snapshot,
             ("POST", "/leader"): self._transfer_leadership,
             ("POST", "/correct-time"): self._correct_time,

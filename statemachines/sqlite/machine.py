@@ -15,6 +15,7 @@ from typing import Any, ClassVar, Final, Self, cast
 from consensus import Position, StateSnapshot, command
 from consensus.errors import StorageError
 from consensus.plugins import DurableMethodMachine, Hashes, RolledBack, Step, Steps, run_steps
+from statemachines.sqlite.browsing import tables_of
 from statemachines.sqlite.connection import Connection
 from statemachines.sqlite.definitions import Functions, defined_names, describe
 from statemachines.sqlite.directory import Directory
@@ -201,6 +202,9 @@ class SqliteMachine(DurableMethodMachine):
             *parts.migrations.problems(store.migrations),
             *(_not_stored(self, name) for name in changed),
         ]
+
+    def _raftyard_tables(self) -> object:
+        return tables_of(self.db)
 
     # -- StateMachine --------------------------------------------------------------------------
 
