@@ -34,6 +34,9 @@ $(ESLINT): .ci/eslint/package-lock.json | $(VENV)/.dev
 
 install: $(VENV)/.product ## Make the virtual environment and install Raftyard into it
 
+demo: $(VENV)/.product ## Start an example with some load, and its console; Ctrl-C stops it
+	@$(BIN)/python -m consensus.cli dev examples.market:Market -- $(BIN)/python -m examples.market
+
 run: $(VENV)/.product ## Start a three-node kvstore cluster on loopback; Ctrl-C stops it
 	@$(BIN)/python -m kvstore.cli.cluster
 
@@ -84,4 +87,4 @@ upgrade: $(BIN)/python ## Install the newest packages, and write their versions 
 clean: ## Remove the virtual environment and caches
 	rm -rf $(VENV) .setup .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis *.egg-info build site kvstore/*/*.so .ci/eslint/node_modules
 
-.PHONY: help install run test test-all coverage setup check fix proto docs docs-serve bench upgrade clean
+.PHONY: help install demo run test test-all coverage setup check fix proto docs docs-serve bench upgrade clean

@@ -15,6 +15,7 @@ from consensus.cli import inspection, operations
 from consensus.cli.calls import call, query
 from consensus.cli.check import check
 from consensus.cli.common import EXIT_UNKNOWN, fail
+from consensus.cli.console import console, dev
 from consensus.cli.consumers import consumer
 from consensus.cli.members import member
 from consensus.cli.serve import serve
@@ -68,6 +69,8 @@ def main() -> None:
 operations.backup.add_command(inspection.extract)
 for command in (
     serve,
+    dev,
+    console,
     call,
     query,
     check,

@@ -1,6 +1,7 @@
-"""Takes the screenshots of CONSOLE.md: ``.venv/bin/python -m docs.images.screenshots``.
+"""Takes the screenshots of both consoles: ``.venv/bin/python -m docs.images.screenshots``.
 
 With a directory as its argument it saves every page there, in both themes and at phone width.
+The pictures of a group use the font Inter if it is installed (Debian: ``fonts-inter``).
 """
 
 from __future__ import annotations
@@ -9,19 +10,24 @@ import json
 import shutil
 import sys
 import tempfile
-from collections.abc import Iterator
+import time
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from tests.chaos.report.browser import chromium
+from tests.chaos.report.browser import Page, chromium
+from tests.consensus.console.programs import TIMEOUT_S, GroupTab, raftyard
 from tests.kvstore.console.members import Members
 from tests.kvstore.console.tab import Tab
+from tests.waiting import wait_until_sync
 
-VARIANTS = {
-    "light": ("light", 1180, 620),
-    "dark": ("dark", 1180, 620),
-    "phone": ("light", 375, 760),
+VARIANTS = {"light": ("light", 1180), "dark": ("dark", 1180), "phone": ("light", 375)}
+PHONE_HEIGHT = 760
+DOCUMENTED = {
+    *("console-cluster-light", "console-history-dark", "console-locks-light"),
+    *("group-overview-light", "group-state-dark"),
 }
-DOCUMENTED = {"cluster-light", "history-dark", "locks-light"}
+BEFORE_KILL_S, AFTER_KILL_S = 22, 12
+"""The charts fill in this time."""
 
 
 def add_examples(cluster: Members) -> None:
@@ -71,25 +77,65 @@ def visit_pages(tab: Tab) -> Iterator[str]:
         yield name
 
 
-def main(everything_to: str = "") -> None:
-    program = shutil.which("chromium") or sys.exit("chromium is not installed; run `make setup`")
+def visit_group_pages(tab: Tab, leader: str) -> Iterator[str]:
+    """Kill the leader of a group under load, and then show one page after the other."""
+    tab.see("Healthy", ".tiles")
+    time.sleep(BEFORE_KILL_S)
+    tab.click(f"Kill {leader}")
+    tab.see("was elected", ".changes")
+    time.sleep(AFTER_KILL_S)
+    yield "overview"
+    tab.go("state?path=Market&path=orders")
+    tab.see("customer", "th")
+    yield "state"
+    tab.go("log")
+    tab.see("reserve", "td")
+    yield "log"
+    tab.go("timers")
+    tab.see("expire", "td")
+    yield "timers"
+    tab.go("calls?method=order")
+    tab.type("number", "7")
+    tab.click("Run query")
+    tab.see("answered")
+    yield "calls"
+
+
+def save_pictures(tab: Tab, names: Iterable[str], height: int, everything_to: str) -> None:
     output = Path(everything_to or Path(__file__).parent)
     output.mkdir(parents=True, exist_ok=True)
-    with (
-        tempfile.TemporaryDirectory() as scratch,
-        Members(Path(scratch), 3, tls=True) as cluster,
-        chromium(program, Path(scratch)) as page,
-    ):
+    for name in names:
+        for variant, (theme, width) in VARIANTS.items():
+            if everything_to or f"{name}-{variant}" in DOCUMENTED:
+                tab.page.prefer(theme)
+                tab.resize(width, PHONE_HEIGHT if variant == "phone" else height)
+                tab.page.evaluate("scrollTo(0, 0); document.activeElement.blur()")
+                tab.screenshot(output / f"{name}-{variant}.webp")
+
+
+def picture_kvstore(page: Page, scratch: Path, everything_to: str) -> None:
+    with Members(scratch, 3, tls=True) as cluster:
         add_examples(cluster)
-        tab = Tab(page, Path(scratch))
+        tab = Tab(page, scratch)
         tab.open(cluster.url)
-        for name in visit_pages(tab):
-            for variant, (theme, width, height) in VARIANTS.items():
-                if everything_to or f"{name}-{variant}" in DOCUMENTED:
-                    page.prefer(theme)
-                    tab.resize(width, height)
-                    page.evaluate("scrollTo(0, 0); document.activeElement.blur()")
-                    tab.screenshot(output / f"console-{name}-{variant}.webp")
+        save_pictures(tab, (f"console-{name}" for name in visit_pages(tab)), 620, everything_to)
+
+
+def picture_group(page: Page, scratch: Path, everything_to: str) -> None:
+    demo = ("dev", "examples.market:Market", "--", sys.executable, "-m", "examples.market")
+    with raftyard(scratch, *demo, directory=Path(__file__).parents[2]) as console:
+        tab = GroupTab(page, scratch, scale=2)
+        wait_until_sync(lambda: console.call("report")["report"]["consumers"], TIMEOUT_S)
+        tab.open(console.url)
+        names = visit_group_pages(tab, console.call("report")["report"]["leader"])
+        save_pictures(tab, (f"group-{name}" for name in names), 850, everything_to)
+
+
+def main(everything_to: str = "") -> None:
+    program = shutil.which("chromium") or sys.exit("chromium is not installed; run `make setup`")
+    with tempfile.TemporaryDirectory() as scratch, chromium(program, Path(scratch)) as page:
+        picture_kvstore(page, Path(scratch), everything_to)
+        picture_group(page, Path(scratch), everything_to)
 
 
 if __name__ == "__main__":

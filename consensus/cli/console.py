@@ -1,0 +1,84 @@
+"""``raftyard console`` and ``raftyard dev``."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import signal
+
+import click
+
+from consensus.cli.common import timeout_s, with_client
+from consensus.console.development import DevelopmentGroup
+from consensus.console.operations import ConsoleOperations
+from consensus.console.server import serving
+from consensus.remote.client import Client, SyncClient
+from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
+
+_port = click.option(
+    "--port",
+    type=click.IntRange(0, 65535),
+    default=0,
+    help="The console's port on 127.0.0.1.  [default: any free port]",
+)
+
+
+@click.command()
+@_port
+@with_client
+def console(client: SyncClient, port: int) -> None:
+    """Show a group in the browser: members, problems, charts, log, state and calls.
+
+    The page is served on loopback until Ctrl-C. Whoever has the printed address can use the
+    credentials of this command.
+    """
+    operations = ConsoleOperations(client._operations, timeout_s())
+
+    async def run() -> None:
+        async with serving(operations.routes, port) as address:
+            click.echo(f"Console: {address}\nCtrl-C stops it.")
+            await asyncio.Event().wait()
+
+    with contextlib.suppress(KeyboardInterrupt):
+        client._get_dispatcher().portal.run(run(), writes=False)  # in the event loop of the client
+
+
+@click.command()
+@click.argument("machine", metavar="MODULE:MACHINE")
+@click.argument("application", metavar="[-- COMMAND...]", nargs=-1)
+@_port
+@click.option(
+    "--client-port",
+    type=click.IntRange(0, 65533),
+    default=0,
+    help="The members serve clients on this port and the next two.  [default: any free ports]",
+)
+def dev(machine: str, application: tuple[str, ...], port: int, client_port: int) -> None:
+    """Run three members and the console on this host, for development.
+
+    The members restart one by one when the source of MODULE:MACHINE changes. COMMAND gets their
+    addresses in RAFTYARD_ENDPOINTS. Ctrl-C stops all processes and removes the data.
+    """
+
+    async def run(group: DevelopmentGroup) -> None:
+        if task := asyncio.current_task():
+            asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
+        async with (
+            Client(group.endpoints) as client,
+            serving(ConsoleOperations(client, PROPOSE_TIMEOUT_S, group).routes, port) as address,
+        ):
+            click.echo(f"Starting three members of {machine} with temporary data.")
+            await group.start()
+            if application:
+                group.run_application(application)
+            click.echo(
+                f"Clients: export RAFTYARD_ENDPOINTS={','.join(group.endpoints)}\n"
+                f"Console: {address}\nCtrl-C stops the members and removes their data."
+            )
+            await group.follow_source()
+
+    with (
+        contextlib.suppress(KeyboardInterrupt, asyncio.CancelledError),
+        DevelopmentGroup(machine, click.echo, client_port) as group,
+    ):
+        asyncio.run(run(group))

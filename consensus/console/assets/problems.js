@@ -1,0 +1,63 @@
+// What needs attention: the report's problems, and what the console derives from its counts.
+
+import { badge, h, sentence } from "./dom.js";
+import { plural } from "./format.js";
+import { group } from "./group.js";
+import { elapsed } from "./units.js";
+
+const NO_BACKUPS = {
+  code: "no-backups",
+  severity: "note",
+  text: "no member saves backups",
+  remedy: "Start a member with `--backup-dir`, unless another program runs `raftyard backup save`.",
+  members: [],
+};
+
+/** Returns the calls that were slow, the members that ran them, and how often. */
+export function slowCalls({ members }) {
+  const found = new Map();
+  for (const { name, details } of members)
+    for (const { machine, kind, method, count } of details?.slow_calls ?? []) {
+      const call = `${machine}.${method}`;
+      const entry = found.get(call) ?? { call, kind, count: 0, members: [] };
+      // Every member runs a command, and only one member runs a query.
+      entry.count = kind === "query" ? entry.count + count : Math.max(entry.count, count);
+      entry.members.push(name);
+      found.set(call, entry);
+    }
+  return [...found.values()];
+}
+
+export function problemsOf(report) {
+  const remedy = "Let it do less work: the other calls of its member wait for it.";
+  const note = (code, text, members) => ({ code, severity: "note", text, remedy, members });
+  const running = report.members
+    .filter(({ reachable, details }) => reachable && details?.running_query)
+    .map(({ name, details: { running_query: query, running_query_s: seconds } }) =>
+      note("slow-query", `the query ${query} has been running for ${elapsed(seconds)}`, [name]),
+    );
+  const slow = slowCalls(report).map(({ call, kind, count, members }) =>
+    note(`slow-${kind}`, `${plural(count, "call")} of ${call} took more than 0.5 s`, members),
+  );
+  const lacksBackups =
+    !group.development && report.members.every(({ details }) => details && !details.backup);
+  return [...report.problems, ...running, ...slow, ...(lacksBackups ? [NO_BACKUPS] : [])];
+}
+
+const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? h("code", part) : part));
+
+export function problemList(problems) {
+  if (!problems.length) return h("p.empty", "Nothing needs attention.");
+  const item = ({ code, severity, text, remedy, members }) =>
+    h(
+      "li",
+      badge(severity, { error: "bad", warning: "warn" }[severity]),
+      h(
+        "div",
+        h("strong", /^[a-z]+ /.test(text) ? sentence({ message: text }) : text),
+        h("p.note", withCode(remedy), members.length > 0 && ` Reported by ${members.join(", ")}.`),
+      ),
+      h("code.note", code),
+    );
+  return h("ul.problems", problems.map(item));
+}

@@ -1,0 +1,88 @@
+"""What the console's pages ask for. Each operation is a request of an ordinary client."""
+
+from __future__ import annotations
+
+import json
+from functools import partial
+from typing import Any, Final
+
+from consensus.backup.entries import LogFilter
+from consensus.console.development import DevelopmentGroup
+from consensus.errors import ConsensusError
+from consensus.hosting.routing import Request, Route
+from consensus.remote.client import Client
+from consensus.remote.json_calls import parse_arguments, post_call
+from consensus.remote.wire import BadRequest
+from consensus.report import to_json
+
+REPORT_TIMEOUT_S: Final = 2.0
+CHARACTERS_MAX: Final = 100_000
+
+Answer = dict[str, Any]
+
+
+class ConsoleOperations:
+    """The ``routes`` of a console; those that control processes exist only with ``development``."""
+
+    def __init__(
+        self, client: Client, timeout_s: float, development: DevelopmentGroup | None = None
+    ) -> None:
+        self._client = client
+        self._timeout_s = timeout_s
+        self._development = development
+        self.routes: dict[str, Route] = {
+            "report": self._report,
+            "timers": self._timers,
+            "log": self._log,
+            "browse": partial(self._forward, "/browse"),
+            "methods": partial(self._forward, "/methods"),
+            "query": partial(self._call, "/query"),
+            "command": partial(self._call, "/propose"),
+        }
+        if development is not None:
+            for action in (development.kill, development.start_member, development.output):
+                self.routes[action.__name__] = partial(_control, action)
+
+    async def _report(self, _: Request) -> Answer:
+        """A group that does not answer is no failure: the page still shows its processes."""
+        try:
+            answer: Answer = {"report": (await self._client.report(REPORT_TIMEOUT_S)).to_json()}
+        except ConsensusError as error:
+            answer = {"error": str(error)}
+        return {**answer, "development": self._development and self._development.describe()}
+
+    async def _timers(self, _: Request) -> Answer:
+        return {"timers": to_json(await self._client.list_timers(timeout_s=self._timeout_s))}
+
+    async def _log(self, request: Request) -> Answer:
+        names = ("command", "contains", "kind", "end_index", "last")
+        where = LogFilter(**{name: request[name] for name in names if request.get(name, "") != ""})
+        entries = await self._client.read_log(where, self._timeout_s)
+        shown = [{**each.to_json(), "arguments": _as_text(each.arguments)} for each in entries]
+        return {"entries": shown}
+
+    async def _forward(self, path: str, request: Request) -> Answer:
+        fields = {name: request[name] for name in request}
+        return await post_call(self._client, path, fields, self._timeout_s)
+
+    async def _call(self, path: str, request: Request) -> Answer:
+        typed = request.get("arguments", {})
+        if not isinstance(typed, dict) or not all(type(each) is str for each in typed.values()):
+            raise BadRequest("'arguments' must be an object of texts")
+        body = {"method": request.get("method"), **parse_arguments(typed), "convert": True}
+        answer = await post_call(self._client, path, body, self._timeout_s)
+        status, result = answer["outcome"], answer["result"]
+        if isinstance(result, dict) and len(keys := result.keys() - {"$exception"}) == 1:
+            for failure in keys & {"refused", "failed"}:
+                status, result = failure, result[failure]
+        return {"status": status, "index": answer.get("index"), "text": _as_text(result, indent=2)}
+
+
+async def _control(action: Any, request: Request) -> Answer:
+    return {"text": await action(request.get("name"))}
+
+
+def _as_text(value: Any, indent: int | None = None) -> str:
+    """Return JSON for the page to show as it is, because JavaScript would round large integers."""
+    text = json.dumps(value, ensure_ascii=False, indent=indent)
+    return text if len(text) <= CHARACTERS_MAX else f"{text[:CHARACTERS_MAX]}…"

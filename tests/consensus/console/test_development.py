@@ -1,0 +1,146 @@
+"""``raftyard dev`` follows its source, keeps to itself, and leaves nothing behind."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import socket
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from consensus.launcher.ports import is_in_use
+from tests.consensus.console.programs import TIMEOUT_S, Console, raftyard
+from tests.waiting import wait_until_sync
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+
+SHOP = """
+import os
+from consensus import MethodMachine, command, context, query
+from labels import LABEL
+
+class Shop(MethodMachine):
+    def __init__(self):
+        self.sold = 0
+
+    @command
+    def sell(self, count: int):
+        self.sold += count
+        context.schedule(self.remind, after=3600)
+
+    @command
+    def remind(self):
+        pass
+
+    @query
+    def read(self):
+        return f"{LABEL} {self.sold} {[each for each in os.environ if 'RAFTYARD' in each]}"
+"""
+
+
+def processes_in(directory: Path) -> set[int]:
+    """Return the running processes with this working directory."""
+    found = set()
+    for process in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):
+            if (process / "cwd").readlink() == directory:
+                found.add(int(process.name))
+    return found
+
+
+def read(console: Console) -> str:
+    return console.call("query", method="read")["text"].strip('"')
+
+
+@pytest.fixture
+def project(tmp_path):
+    (tmp_path / "shop.py").write_text(SHOP)
+    (tmp_path / "labels.py").write_text("LABEL = 'one'")
+    return tmp_path
+
+
+def test_members_follow_the_source_and_end_with_a_killed_command(project):
+    with (
+        socket.create_server(("127.0.0.1", 0)) as other_group,
+        raftyard(
+            project,
+            *("dev", "shop:Shop", "--", "sh", "-c", 'echo "at $RAFTYARD_ENDPOINTS"; sleep 300 &'),
+            RAFTYARD_ENDPOINTS=(other := f"127.0.0.1:{other_group.getsockname()[1]}"),
+            RAFTYARD_SECRET_FILE=str(project / "missing"),
+            RAFTYARD_SECRET="short",
+            HTTP_PROXY=f"http://{other}",
+        ) as console,
+    ):
+        endpoints = console.wait_for(r"\nat (\S+)\n")[1].split(",")
+        assert console.call("command", method="sell", arguments={"count": "3"})["index"]
+        assert read(console) == "one 3 []"
+        first_processes = processes_in(project)
+
+        (project / "labels.py").write_text("LABEL = = 'two'")
+        console.wait_for(r'(?s)refused.*labels.py", line 1.*SyntaxError')
+        (project / "shop.py").write_text(SHOP.replace("remind", "renamed"))
+        (project / "labels.py").write_text("LABEL = 'two'")
+        console.wait_for(r"(?s)cannot use the data.*remind")
+        assert console.call("report")["development"]["release"]["state"] == "refused"
+        assert read(console) == "one 3 []"
+        assert first_processes <= processes_in(project)
+
+        # This release passes the check, and fails in a member.
+        (project / "labels.py").write_text(
+            "import sys; LABEL = 'two'; assert 'serve' not in sys.argv"
+        )
+        (project / "shop.py").write_text(SHOP)
+        console.wait_for(r"(?s)ann did not start with the new source.*AssertionError")
+        running = console.call("report")["development"]["running"]
+        assert running == {"ann": False, "bob": True, "cas": True}
+        assert read(console) == "one 3 []"
+
+        (project / "labels.py").write_text("LABEL = 'two'")
+        console.wait_for("All members run the new source")
+        assert read(console) == "two 3 []"
+
+        console.process.kill()
+        wait_until_sync(lambda: not processes_in(project), TIMEOUT_S)
+        assert {each.name for each in project.iterdir()} == {"shop.py", "labels.py", "console.log"}
+        assert len(endpoints) == 3
+        assert not any(map(is_in_use, endpoints))
+        other_group.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            other_group.accept()
+
+
+def run_dev(project: Path) -> subprocess.Popen[str]:
+    return subprocess.Popen(
+        [sys.executable, "-m", "consensus.cli", "dev", "shop:Shop"],
+        cwd=project,
+        env={**os.environ, "TMPDIR": str(project)},
+        stderr=subprocess.PIPE,
+        text=True,
+    )
+
+
+def test_a_source_with_an_error_is_shown_at_the_start(project):
+    (project / "labels.py").write_text("LABEL = 1 / 0")
+    with run_dev(project) as process:
+        errors = process.communicate(timeout=TIMEOUT_S)[1]
+    assert process.returncode == 1
+    assert 'labels.py", line 1' in errors
+    assert "consensus" not in errors.replace(str(project), "")
+    assert not processes_in(project)
+
+
+def test_ctrl_c_ends_an_import_that_hangs(project):
+    (project / "labels.py").write_text("import time; open('began', 'w'); time.sleep(300)")
+    with run_dev(project) as process:
+        try:
+            wait_until_sync((project / "began").exists, TIMEOUT_S)
+        finally:
+            process.send_signal(signal.SIGINT)
+        assert process.communicate(timeout=TIMEOUT_S) == (None, "")
+    assert process.returncode == 0
+    wait_until_sync(lambda: not processes_in(project), TIMEOUT_S)
+    assert not list(project.glob("raftyard-dev-*"))
