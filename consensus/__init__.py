@@ -45,6 +45,7 @@ if TYPE_CHECKING:
         NotLeader,
         NotLearner,
         OutcomeUnknown,
+        PermissionDenied,
         ProposalDropped,
         QueueFull,
         ReadFailed,
@@ -62,6 +63,7 @@ if TYPE_CHECKING:
     from consensus.node.node import Node
     from consensus.operations import Health
     from consensus.replica import Replica
+    from consensus.runtime.credentials import create_credential
     from consensus.settings import MemberSettings
     from consensus.statemachine import BytesSnapshot, StateMachine, StateSnapshot
     from consensus.types import (
@@ -140,6 +142,7 @@ __all__ = [
     "NotLeader",
     "NotLearner",
     "OutcomeUnknown",
+    "PermissionDenied",
     "Position",
     "PromoteMember",
     "Proposal",
@@ -167,6 +170,7 @@ __all__ = [
     "UpdateMember",
     "command",
     "context",
+    "create_credential",
     "events",
     "migration",
     "observe",
@@ -217,6 +221,7 @@ export_lazily(
             "NotLeader",
             "NotLearner",
             "OutcomeUnknown",
+            "PermissionDenied",
             "ProposalDropped",
             "QueueFull",
             "ReadFailed",
@@ -234,6 +239,7 @@ export_lazily(
         "consensus.node.node": ("Node",),
         "consensus.operations": ("Health",),
         "consensus.replica": ("Replica",),
+        "consensus.runtime.credentials": ("create_credential",),
         "consensus.settings": ("MemberSettings",),
         "consensus.statemachine": ("BytesSnapshot", "StateMachine", "StateSnapshot"),
         "consensus.types": (

@@ -110,6 +110,10 @@ class ConfigError(ConsensusError):
     """A setting is wrong. The message names the setting and valid values."""
 
 
+class PermissionDenied(ConsensusError):
+    """The client's credential does not allow this call or operation. Nothing was changed."""
+
+
 class InvalidCommand(ConsensusError, TypeError):
     """The state machine does not accept this command. It was not logged."""
 

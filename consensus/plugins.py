@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from consensus.machines.frames import FileSnapshot
     from consensus.machines.running import timer_savepoint
     from consensus.machines.versions import logged_migration
+    from consensus.runtime.forksafety import call_in_children
     from consensus.runtime.stats import Durations, EngineStats, PeerTraffic
     from consensus.runtime.threads import Flag, start_thread, unpatched
     from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX, Hashes, Step, Steps, run_steps
@@ -37,6 +38,7 @@ __all__ = [
     "RolledBack",
     "Step",
     "Steps",
+    "call_in_children",
     "channel_of",
     "command_bytes_max",
     "encode_backup",
@@ -68,6 +70,7 @@ export_lazily(
         "consensus.machines.frames": ("FileSnapshot",),
         "consensus.machines.running": ("timer_savepoint",),
         "consensus.machines.versions": ("logged_migration",),
+        "consensus.runtime.forksafety": ("call_in_children",),
         "consensus.runtime.stats": ("Durations", "EngineStats", "PeerTraffic"),
         "consensus.runtime.threads": ("Flag", "start_thread", "unpatched"),
         "consensus.statemachine": (

@@ -8,6 +8,7 @@ from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from consensus.errors import Unsupported
+from consensus.machines.calls import prefix_of
 from consensus.types import Applied, Caller, Consistency
 
 if TYPE_CHECKING:
@@ -35,6 +36,10 @@ class Poll(NamedTuple):
     waits: bool = False
     linearizable: bool = False
     request: bytes = b""
+
+    def addressed_request(self) -> bytes:
+        """Return the watched query with the name of its machine."""
+        return prefix_of(self.machine) + self.request if self.machine else self.request
 
 
 PollResult = tuple[list[Any], Any]

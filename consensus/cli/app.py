@@ -16,6 +16,7 @@ from consensus.cli.calls import call, query
 from consensus.cli.check import check
 from consensus.cli.common import EXIT_UNKNOWN, fail
 from consensus.cli.consumers import consumer
+from consensus.cli.credential import credential
 from consensus.cli.members import member
 from consensus.cli.serve import serve
 from consensus.errors import ChangeRefused, ConsensusError, OutcomeUnknown
@@ -73,6 +74,7 @@ for command in (
     check,
     member,
     consumer,
+    credential,
     inspection.show_log,
     inspection.state,
     *operations.COMMANDS,

@@ -23,9 +23,9 @@ from consensus.hosting.process import run_process
 from consensus.hosting.provider import create_provider
 from consensus.hosting.runner import Runner
 from consensus.runtime import descriptors
+from consensus.runtime.credentials import context_of_client_port
 from consensus.runtime.logoutput import open_standard_streams
 from consensus.runtime.logs import log_to_stdout
-from consensus.runtime.secret import secret_contexts
 from consensus.settings import EngineName, data_directory
 
 DEFAULT_PEER_URL: Final = "http://localhost:2380"
@@ -175,7 +175,7 @@ def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
         )
         tls = certificates.clients
         if tls is None and settings.secret is not None:
-            tls = secret_contexts(settings.secret).server
+            tls = context_of_client_port(settings.secret)
         runner.ports.append(ClientPort(runner, clients, tls))
         runner.ports.append(MetricsPort(runner, metrics_addresses(flags)))
         runner.background["certificate renewal"] = certificates.run

@@ -30,6 +30,7 @@ from consensus.remote.wire import (
     decode_timeout_s,
     encode_result,
 )
+from consensus.runtime.rights import Right, needs
 from consensus.statemachine import releasing
 from consensus.types import Consistency, NodeStatus
 
@@ -80,10 +81,10 @@ class MonitoringApplication(HttpRouter):
         self._runner = runner
         self._operations = LocalOperations(runner)
         self.routes |= {
-            ("GET", "/livez"): self._live,
-            ("GET", "/readyz"): partial(self._health, "ready"),
-            ("GET", "/health"): partial(self._health, "healthy"),
-            ("GET", "/metrics"): self._metrics,
+            ("GET", "/livez"): needs(Right.QUERY, self._live),
+            ("GET", "/readyz"): needs(Right.QUERY, partial(self._health, "ready")),
+            ("GET", "/health"): needs(Right.QUERY, partial(self._health, "healthy")),
+            ("GET", "/metrics"): needs(Right.QUERY, self._metrics),
         }
 
     async def _live(self, _: None) -> Response:
@@ -116,7 +117,7 @@ class ClientApplication(MonitoringApplication):
         self.routes = {
             **CallRoutes(runner.link).routes,
             ("POST", "/members"): self._change_members,
-            ("GET", "/status"): self._status,
+            ("GET", "/status"): needs(Right.QUERY, self._status),
             ("GET", "/hash"): self._hash,
             ("POST", "/backup"): self._backup,
             ("POST", "/log"): self._read_log,

@@ -15,6 +15,8 @@ from consensus.hosting.routing import Request, Route
 from consensus.machines.large import is_large, outside_loop
 from consensus.machines.results import ErrorResult, raise_error
 from consensus.remote import wire
+from consensus.remote.permissions import check_command, check_query
+from consensus.runtime.rights import Right, needs
 
 LEADER_TIMEOUT_S: Final = 1.0
 """Seconds that a command waits for a leader. Then the client tries another member."""
@@ -26,14 +28,15 @@ class CallRoutes:
     def __init__(self, link: NodeLink) -> None:
         self._link = link
         self.routes: dict[tuple[str, str], Route] = {
-            ("POST", "/propose"): self._propose,
-            ("POST", "/query"): self._query,
-            ("POST", "/methods"): self._methods,
+            ("POST", "/propose"): needs(Right.CALL, self._propose),
+            ("POST", "/query"): needs(Right.QUERY, self._query),
+            ("POST", "/methods"): needs(Right.QUERY, self._methods),
         }
 
     async def _propose(self, request: Request) -> dict[str, Any]:
         conversion = CallConversion(self._link.node, request)
         command, timeout_s = await _call_of(request, conversion), wire.decode_timeout_s(request)
+        check_command(self._link.node, command, request.right)
         if (key := self._key_of(request)) is not None:
             command = headers.keyed(key, command)
         node, began_s = self._link.node, perf_counter()
@@ -55,6 +58,7 @@ class CallRoutes:
     async def _query(self, request: Request) -> dict[str, Any]:
         conversion = CallConversion(self._link.node, request)
         query, consistency = await _call_of(request, conversion), wire.decode_consistency(request)
+        check_query(self._link.node, query, request.right)
         result = await self._link.query(query, consistency, wire.decode_timeout_s(request))
         if (
             type(result) is ErrorResult

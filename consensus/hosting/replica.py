@@ -24,8 +24,8 @@ from consensus.machines.method_machine import MethodMachine
 from consensus.node.node import Node
 from consensus.operations import TIMEOUT_S as TIMEOUT_S
 from consensus.runtime.clock import Clock
+from consensus.runtime.credentials import context_of_client_port
 from consensus.runtime.extras import needs_extra
-from consensus.runtime.secret import secret_contexts
 from consensus.runtime.starvation import check_switch_interval
 from consensus.settings import (
     EngineFactory,
@@ -128,7 +128,7 @@ class Replica(ThreadedMember):
         )
         provider = create_provider(settings)
         if client_tls is None and secret is not None:
-            client_tls = secret_contexts(secret).server
+            client_tls = context_of_client_port(secret)
 
         def create_host(machine: StateMachine) -> RunnerThread:
             runner = Runner(

@@ -25,6 +25,7 @@ from consensus.remote.wire import (
 )
 from consensus.runtime.logs import get_logger, without_message
 from consensus.runtime.request_limits import TOO_MANY_BYTES, UnfinishedRequest, request_memory
+from consensus.runtime.rights import Right, needed_by, require
 from consensus.statemachine import T
 
 log = get_logger(__name__)
@@ -51,8 +52,9 @@ def json_response(status: HTTPStatus, body: dict[str, Any]) -> Response:
 class Request(dict[str, Any]):
     """The body of a POST. It records which fields the route reads; any other is reported."""
 
-    def __init__(self, headers: dict[str, str], turn: asyncio.Lock | None) -> None:
+    def __init__(self, headers: dict[str, str], right: Right, turn: asyncio.Lock | None) -> None:
         self.headers = headers
+        self.right = right
         self.warnings: list[str] = []
         self.known_fields: set[str] = set()
         self._turn = turn
@@ -74,7 +76,7 @@ class Request(dict[str, Any]):
 
 
 Route = Callable[[Any], Awaitable[Response | dict[str, Any]]]
-"""Receives the ``Request`` of a POST, or None."""
+"""Receives the ``Request`` of a POST, or None. Without ``needs`` it is only for administrators."""
 
 
 class HttpRouter:
@@ -102,7 +104,9 @@ class HttpRouter:
                 await rest.aclose()
 
     async def _respond(self, scope: MutableMapping[str, Any], receive: Receive) -> Response:
-        headers = {name.decode(): text.decode(errors="replace") for name, text in scope["headers"]}
+        headers = {  # different bytes stay different texts, as idempotency keys must
+            name.decode(): text.decode(errors="surrogateescape") for name, text in scope["headers"]
+        }
         if is_from_other_site(headers):
             return _refusal(
                 HTTPStatus.FORBIDDEN,
@@ -114,13 +118,15 @@ class HttpRouter:
         if route is None:
             known = ", ".join(" ".join(each) for each in self.routes)
             return _refusal(HTTPStatus.NOT_FOUND, f"unknown route; available: {known}")
+        right: Right = scope["state"]["right"]
         try:
+            require(needed_by(route), right, f"{method} {scope['path']}")
             if method != "POST":
                 answer = await route(None)
             elif (body := await _read_body(receive)) is None:
                 return _refusal(HTTPStatus.REQUEST_TIMEOUT, "the body did not arrive in time")
             else:
-                answer = await self._post(route, headers, body)
+                answer = await self._post(route, headers, right, body)
             if isinstance(answer, Response):
                 return answer
             response = await outside_loop(is_large(answer), json_response, HTTPStatus.OK, answer)
@@ -136,13 +142,14 @@ class HttpRouter:
             return json_response(HTTPStatus.BAD_REQUEST, encode_failure(error))
 
     async def _post(
-        self, route: Route, headers: dict[str, str], body: bytearray
+        self, route: Route, headers: dict[str, str], right: Right, body: bytearray
     ) -> Response | dict[str, Any]:
         memory = request_memory()
         if not memory.reserve(len(body)):
             raise QueueFull(TOO_MANY_BYTES)
         try:
-            request = Request(headers, self._large_turn if len(body) > LARGE_BYTES else None)
+            turn = self._large_turn if len(body) > LARGE_BYTES else None
+            request = Request(headers, right, turn)
             request.update(await request.convert(_parse_object, body))
             answer = await route(request)
         finally:

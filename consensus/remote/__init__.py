@@ -4,4 +4,5 @@
 - ``connection`` and ``server`` are the two ends of the protocol in ``frames``.
 - ``http`` makes calls where that protocol is not available.
 - ``wire`` encodes results and errors for both protocols.
+- ``permissions`` finds the calls that a credential does not allow.
 """

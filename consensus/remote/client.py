@@ -14,6 +14,7 @@ from consensus.machines.results import raise_failure
 from consensus.operations import TIMEOUT_S, BlockingOperations
 from consensus.remote.endpoints import ClientConfig, Endpoints, endpoint_url
 from consensus.remote.operations import RemoteOperations
+from consensus.runtime.credentials import context_of_client
 from consensus.runtime.loopthread import LoopThread, ProcessLoopThread
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.runtime.tls import TlsFiles, client_context
@@ -39,7 +40,8 @@ class Client(RemoteOperations):
             TLS is used if a certificate or a secret is given.
         cacert: file with the CA of the members' certificates; by default the system's CAs.
         cert, key: files with this client's certificate and its private key.
-        secret: the shared secret of the group, instead of certificates.
+        secret: the shared secret of the group, or a credential from ``create_credential``, instead
+            of certificates.
         operation_timeout_s: how long an operation such as ``add_member`` may take, in seconds.
 
     Raises:
@@ -137,11 +139,9 @@ class Client(RemoteOperations):
 
 def _configure(endpoints: list[str], files: TlsFiles, secret: str | bytes | None) -> ClientConfig:
     if secret is not None:
-        from consensus.runtime.secret import secret_contexts
-
         if not files.empty:
             raise ConfigError("pass either secret or cacert, cert and key")
-        return ClientConfig(endpoints, secret_contexts(secret).client, "another secret")
+        return ClientConfig(endpoints, context_of_client(secret), "another secret")
     secure = any(endpoint.startswith("https:") for endpoint in endpoints)
     tls = client_context(files) if secure else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     hint = f"{'another' if files.cert else 'a'} client certificate (cert and key)"

@@ -125,6 +125,9 @@ class RemoteOperations(Operations):
         requests = [self._post(each, "/skip", {"index": index}, None) for each in self._endpoints]
         answers = await asyncio.gather(*requests, return_exceptions=True)
         if all(isinstance(each, BaseException) for each in answers):
+            for answer in answers:
+                if isinstance(answer, errors.PermissionDenied):
+                    raise answer
             is_refused = any(isinstance(each, BadRequest) for each in answers)
             kind = errors.InvalidCommand if is_refused else errors.ReadFailed
             raise kind("; ".join(dict.fromkeys(map(str, answers))))

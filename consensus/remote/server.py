@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from itertools import accumulate, pairwise
 from typing import Any, Final
@@ -22,6 +22,7 @@ from consensus.remote.frames import (
     encode_frame,
     query_digest,
 )
+from consensus.remote.permissions import check_command, check_query
 from consensus.remote.unread import PIECE_BYTES, admit_answer
 from consensus.runtime.logs import get_logger, without_message
 from consensus.runtime.request_limits import (
@@ -30,6 +31,7 @@ from consensus.runtime.request_limits import (
     UnfinishedRequest,
     request_memory,
 )
+from consensus.runtime.rights import Right, needed_by, needs, require, right_of
 from consensus.types import Consistency
 
 log = get_logger(__name__)
@@ -43,6 +45,9 @@ BUSY_S: Final = 1.0
 """After a query has run for so long, clients take their other calls to another member."""
 
 ProtocolFactory = Callable[[], asyncio.Protocol]
+Operation = Callable[[list[Any], bytes, float, Right], Awaitable[Any]]
+"""Receives a request's further fields, its bytes, its timeout and the right of its connection.
+Returns the answer as a JSON value. Without ``needs`` it is only for administrators."""
 
 
 class CallServer:
@@ -53,6 +58,12 @@ class CallServer:
         self.connections: set[_ServerConnection] = set()
         self.proposing: set[asyncio.Task[None]] = set()
         self.closed = False
+        self.operations: dict[str, Operation] = {
+            "propose": needs(Right.CALL, self._propose),
+            "query": needs(Right.QUERY, self._query),
+            "poll": needs(Right.QUERY, self._poll),
+            "describe": needs(Right.QUERY, self._describe),
+        }
 
     def protocol(self, http: ProtocolFactory) -> asyncio.Protocol:
         """Return the protocol of a new connection; ``http`` creates that of any other client."""
@@ -73,27 +84,29 @@ class CallServer:
         node = self.link.node
         return node.clock_ms() if node.group.deduplicates else None
 
-    async def answer(self, operation: str, timeout_s: float, fields: list[Any], data: bytes) -> Any:
-        """Return the answer to a request as a JSON value."""
-        if operation == "propose":
-            return await self._propose(fields[0], data, timeout_s)
-        if operation == "query":
-            group_timeout_s = fields[1] if len(fields) > 1 else timeout_s
-            if type(group_timeout_s) not in (int, float) or not 0 <= group_timeout_s <= timeout_s:
-                raise wire.BadRequest("the timeout for the group must be a part of the timeout")
-            return wire.encode_result(
-                await self.link.query(data, Consistency(fields[0]), timeout_s, group_timeout_s)
-            )
-        if operation == "poll":
-            return await self.link.poll(Poll._make([*fields, data]), timeout_s)
-        if operation == "describe":
-            return self._describe()
-        raise wire.BadRequest(f"this member does not know the operation {operation!r}")
+    async def _query(self, fields: list[Any], data: bytes, timeout_s: float, right: Right) -> Any:
+        group_timeout_s = fields[1] if len(fields) > 1 else timeout_s
+        if type(group_timeout_s) not in (int, float) or not 0 <= group_timeout_s <= timeout_s:
+            raise wire.BadRequest("the timeout for the group must be a part of the timeout")
+        check_query(self.link.node, data, right)
+        return wire.encode_result(
+            await self.link.query(data, Consistency(fields[0]), timeout_s, group_timeout_s)
+        )
 
-    async def _propose(self, lengths: list[int], data: bytes, timeout_s: float) -> list[Any]:
+    async def _poll(self, fields: list[Any], data: bytes, timeout_s: float, right: Right) -> Any:
+        poll = Poll._make([*fields, data])
+        if poll.kind == "query":
+            check_query(self.link.node, poll.addressed_request(), right)
+        return await self.link.poll(poll, timeout_s)
+
+    async def _propose(self, fields: list[Any], data: bytes, timeout_s: float, right: Right) -> Any:
+        lengths: list[int] = fields[0]
         if len(lengths) > BATCH_COMMANDS_MAX or sum(lengths) != len(data) or min(lengths) < 0:
             raise wire.BadRequest("the lengths do not match the commands")
         commands = [data[start:end] for start, end in pairwise(accumulate(lengths, initial=0))]
+        if right is not Right.ADMIN:
+            for command in commands:
+                check_command(self.link.node, command, right)
         outcomes = await self.link.propose_batch(
             commands, timeout_s, checked=False, deduplicated=False
         )
@@ -104,7 +117,7 @@ class CallServer:
             for each in outcomes
         ]
 
-    def _describe(self) -> dict[str, Any]:
+    async def _describe(self, *_: object) -> dict[str, Any]:
         node = self.link.node
         try:
             has_leader = node.status().engine.leader is not None and not node.is_halted()
@@ -142,6 +155,7 @@ class _ServerConnection(FrameProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
+        self._right = right_of(transport)
         self._server.connections.add(self)
         self._unfinished.update(0)
 
@@ -208,7 +222,10 @@ class _ServerConnection(FrameProtocol):
         self, number: int, operation: str, timeout_s: float, fields: list[Any], data: bytes
     ) -> None:
         try:
-            answer = await self._server.answer(operation, timeout_s, fields, data)
+            if (handler := self._server.operations.get(operation)) is None:
+                raise wire.BadRequest(f"this member does not know the operation {operation!r}")
+            require(needed_by(handler), self._right, operation)
+            answer = await handler(fields, data, timeout_s, self._right)
             unread = len(self.unsent) + self.transport.get_write_buffer_size()
             if unread > BUFFER_BYTES_MAX and operation != "propose":
                 raise ReadFailed("this client has not read its earlier responses")

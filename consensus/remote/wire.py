@@ -107,6 +107,7 @@ _BAD_REQUESTS: Final[dict[type[ConsensusError], type[ConsensusError]]] = {
     errors.InvalidCommand: InvalidCommand,
     errors.CommandTooLarge: CommandTooLarge,
     EventsCompacted: EventsCompacted,
+    errors.PermissionDenied: errors.PermissionDenied,
 }
 """Errors of a node that keep their class, with the class that a client raises."""
 
@@ -129,7 +130,8 @@ def encode_error(error: ConsensusError) -> tuple[HTTPStatus, dict[str, Any]]:
     for kind in _BAD_REQUESTS:
         if isinstance(error, kind):
             response["error"] = kind.__name__
-    return HTTPStatus.BAD_REQUEST, response
+    is_denied = isinstance(error, errors.PermissionDenied)
+    return HTTPStatus.FORBIDDEN if is_denied else HTTPStatus.BAD_REQUEST, response
 
 
 def encode_failure(error: BaseException) -> dict[str, Any]:

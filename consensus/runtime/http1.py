@@ -22,6 +22,7 @@ from uvicorn.server import ServerState
 from consensus.runtime import forksafety
 from consensus.runtime.descriptors import Acceptor
 from consensus.runtime.request_limits import UnfinishedRequest
+from consensus.runtime.rights import right_of
 from consensus.runtime.sockets import client_host
 
 App = Callable[[Any, Any, Any], Awaitable[None]]
@@ -110,6 +111,7 @@ class _Http1Connection(H11Protocol):
         self.conn = _Parser(h11.SERVER, HEADER_BYTES_MAX)
         super().connection_made(transport)
         forksafety.close_connection_in_children(transport)
+        self.app_state = {"right": right_of(transport)}  # each request gets it as scope["state"]
         self._header = UnfinishedRequest(transport.abort, transport.abort)
         self._header.update(0)
         if self.client is not None:

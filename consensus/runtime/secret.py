@@ -16,10 +16,11 @@ import hashlib
 import hmac
 import importlib.util
 import os
+import re
 import secrets
 import ssl
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from consensus.errors import ConfigError
@@ -30,9 +31,15 @@ HAS_CRYPTO: Final = importlib.util.find_spec("cryptography") is not None
 
 SECRET_LENGTH_MIN: Final = 16
 
-_SALT: Final = b"raftyard secret 1"
+SALT: Final = b"raftyard secret 1"
+
 _KEY_BYTES: Final = 32
 _NAME_BYTES: Final = 16
+_CREDENTIAL: Final = re.compile(rb"raftyard-(?:calls|queries)-([0-9a-f]{32})([0-9a-f]{64})")
+_UTF_16: Final = {codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
+
+NamedContext = tuple[str, ssl.SSLContext]
+"""A server name, and the context of a server for the clients that ask for that name."""
 
 
 class SecretContexts(NamedTuple):
@@ -43,71 +50,139 @@ class SecretContexts(NamedTuple):
     server_name: str
 
 
+def require_cryptography() -> None:
+    """Raise ``ConfigError`` if the package that secrets need is missing."""
+    if not HAS_CRYPTO:
+        raise ConfigError("a secret needs the package cryptography: pip install cryptography")
+
+
+def match_credential(secret: str | bytes) -> re.Match[bytes] | None:
+    """Return the token and the members' key of a credential, or None for any other value."""
+    data = secret.encode() if isinstance(secret, str) else secret
+    return _CREDENTIAL.fullmatch(plain_form(data.strip())) if isinstance(data, bytes) else None
+
+
 def secret_bytes(secret: str | bytes) -> bytes:
-    """Return a secret without surrounding white space; raise ``ConfigError`` if it is short."""
+    """Return a secret without surrounding white space.
+
+    Raises:
+        ConfigError: it is too short, or is a credential.
+    """
     data = secret.encode() if isinstance(secret, str) else secret
     if not isinstance(data, bytes) or len(data.strip()) < SECRET_LENGTH_MIN:
         raise ConfigError(
             f"the secret must be a text of at least {SECRET_LENGTH_MIN} characters. Create one "
             "with: python -c 'import secrets; print(secrets.token_hex())'"
         )
+    if match_credential(data):
+        raise ConfigError(
+            "this is a credential for applications, which only clients can use: give the group's "
+            "secret"
+        )
     return data.strip()
 
 
-def secret_contexts(secret: str | bytes) -> SecretContexts:
+def plain_form(data: bytes) -> bytes:
+    """Return the content of a secret file in UTF-8, without a byte order mark."""
+    if encoding := _UTF_16.get(data[:2]):
+        # ``bytes.strip`` may have removed half of a line's end.
+        whole_units = data[2 : len(data) - len(data) % 2]
+        with contextlib.suppress(UnicodeError):  # random bytes that begin like the mark
+            return whole_units.decode(encoding).encode().strip()
+    return data.removeprefix(codecs.BOM_UTF8).strip()
+
+
+def _other_forms(data: bytes) -> list[bytes]:
+    """Return a secret as it is after editors and shells have saved it in other encodings."""
+    plain = plain_form(data)
+    forms = [plain, codecs.BOM_UTF8 + plain]
+    with contextlib.suppress(UnicodeError):
+        lines = [plain.decode() + end for end in ("\r\n", "", "\n")]
+        for mark, encoding in _UTF_16.items():
+            forms += [(mark + line.encode(encoding)).strip() for line in lines]
+    return [form for form in forms if form != data]
+
+
+def secret_contexts(
+    secret: str | bytes, also_accepted: Sequence[Callable[[], NamedContext]] = ()
+) -> SecretContexts:
     """Return the contexts for the members and clients of a group.
 
+    Earlier releases take the bytes of a secret file as they are. So a client does that too, and a
+    server also accepts the other encodings of its secret.
+
+    Args:
+        also_accepted: see ``derive_contexts``.
+
     Raises:
-        ConfigError: the secret is too short, or the package cryptography is missing.
+        ConfigError: ``secret_bytes`` refuses the secret, or the package cryptography is missing.
     """
-    if not HAS_CRYPTO:
-        raise ConfigError("a secret needs the package cryptography: pip install cryptography")
-    # An editor may have put a byte order mark into some copies of a secret file. Members of 0.2.0
-    # take the mark as a part of the secret, so clients keep it, and servers accept both forms.
-    data, mark = secret_bytes(secret), codecs.BOM_UTF8
-    other = data.removeprefix(mark).strip() if data.startswith(mark) else mark + data
-    return derive_contexts(data, _SALT, "raftyard", other)
+    require_cryptography()
+    data = secret_bytes(secret)
+    forms = [functools.partial(_accept_form, form) for form in _other_forms(data)]
+    return derive_contexts(data, SALT, "raftyard", [*also_accepted, *forms])
 
 
-@functools.lru_cache(maxsize=8)
+def _accept_form(form: bytes) -> NamedContext:
+    server, _, server_name = derive_contexts(form, SALT, "raftyard")
+    return server_name, server
+
+
 def derive_contexts(
-    secret: bytes, salt: bytes, common_name: str, other: bytes | None = None
+    secret: bytes,
+    salt: bytes,
+    common_name: str,
+    also_accepted: Sequence[Callable[[], NamedContext]] = (),
 ) -> SecretContexts:
     """Return contexts that accept only those derived from the same arguments.
 
-    The server also accepts clients with the secret ``other``.
+    Args:
+        also_accepted: each returns the server's context for further clients. It is called once,
+            when a client asks for a name that is none of those before it.
     """
-    derived = hashlib.scrypt(secret, salt=salt, n=2**14, r=8, p=1, dklen=_KEY_BYTES + _NAME_BYTES)
-    server_name = f"{derived[_KEY_BYTES:].hex()}.invalid"
-    passphrase = secrets.token_hex().encode()
-    certificate, key = _certificate_and_key(derived[:_KEY_BYTES], common_name, passphrase)
+    seed, server_name = derive_key(secret, salt)
+    own = certificate(common_name, public_key(seed), common_name, seed)
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     client = VerifyingContext(ssl.PROTOCOL_TLS_CLIENT)
     client.server_name, client.authorities = server_name, "the shared secret"
-    with _as_file(certificate + key) as path:  # ssl reads keys from files only
-        for context in (server, client):
-            context.minimum_version = ssl.TLSVersion.TLSv1_3
-            context.check_hostname = False
-            context.verify_mode = ssl.CERT_REQUIRED
-            context.load_verify_locations(cadata=certificate.decode())
-            context.load_cert_chain(path, password=passphrase)
+    for context in (server, client):
+        load_identity(context, seed, own, trusted=own)
+    others = [functools.cache(each) for each in also_accepted]
 
-    @functools.cache
-    def other_contexts() -> SecretContexts:
-        return derive_contexts(other, salt, common_name)
-
-    def check_name(connection: Any, name: str | None, context: Any) -> int | None:
+    def select_context(connection: Any, name: str | None, _: Any) -> int | None:
         asked = (name or "").encode()
         if hmac.compare_digest(asked, server_name.encode()):
             return None
-        if other and hmac.compare_digest(asked, other_contexts().server_name.encode()):
-            connection.context = other_contexts().server
-            return None
+        if not asked.endswith(b".invalid"):  # a port scanner must not make this loop run scrypt
+            return ssl.ALERT_DESCRIPTION_ACCESS_DENIED
+        for other in others:
+            other_name, context = other()
+            if hmac.compare_digest(asked, other_name.encode()):
+                connection.context = context
+                return None
         return ssl.ALERT_DESCRIPTION_ACCESS_DENIED
 
-    server.sni_callback = check_name
-    server.num_tickets = 0
+    server.sni_callback = select_context
+    server.num_tickets = 0  # a resumed session could ask for another name without that name's key
     return SecretContexts(server, client, server_name)
+
+
+@functools.lru_cache(maxsize=32)
+def derive_key(secret: bytes, salt: bytes) -> tuple[bytes, str]:
+    """Return the private key and the server name of a secret."""
+    derived = hashlib.scrypt(secret, salt=salt, n=2**14, r=8, p=1, dklen=_KEY_BYTES + _NAME_BYTES)
+    return derived[:_KEY_BYTES], f"{derived[_KEY_BYTES:].hex()}.invalid"
+
+
+def load_identity(context: ssl.SSLContext, seed: bytes, own: bytes, *, trusted: bytes) -> None:
+    """Let a context present the certificate ``own`` of a private key, and require ``trusted``."""
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_REQUIRED
+    context.load_verify_locations(cadata=trusted.decode())
+    passphrase = secrets.token_hex().encode()
+    with _as_file(own + _encrypted_key(seed, passphrase)) as path:  # ssl reads keys from files only
+        context.load_cert_chain(path, password=passphrase)
 
 
 @contextlib.contextmanager
@@ -120,37 +195,49 @@ def _as_file(data: bytes) -> Iterator[str]:
             memory.write(data)
             path = f"/proc/self/fd/{memory.fileno()}"
         if not os.access(path, os.R_OK):
-            try:
-                file = opened.enter_context(tempfile.NamedTemporaryFile(buffering=0))
-                file.write(data)
+            try:  # Windows cannot open a ``NamedTemporaryFile`` a second time
+                path = os.path.join(opened.enter_context(tempfile.TemporaryDirectory()), "key")
+                with open(path, "wb") as file:
+                    file.write(data)
             except OSError as error:
                 raise ConfigError(
                     f"a secret needs a temporary file: set TMPDIR to a writable directory ({error})"
                 ) from None
-            path = file.name
         yield path
 
 
-def _certificate_and_key(seed: bytes, common_name: str, passphrase: bytes) -> tuple[bytes, bytes]:
-    """Return a certificate without random parts, and its encrypted key, as PEM."""
-    from cryptography import x509
-    from cryptography.hazmat.primitives import serialization
+def public_key(seed: bytes) -> bytes:
+    """Return the public key of a private key."""
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-    key = Ed25519PrivateKey.from_private_bytes(seed)
-    name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, common_name)])
-    certificate = (
+    return Ed25519PrivateKey.from_private_bytes(seed).public_key().public_bytes_raw()
+
+
+def certificate(subject: str, subject_key: bytes, issuer: str, issuer_seed: bytes) -> bytes:
+    """Return a certificate for a public key as PEM. It has no random parts."""
+    from cryptography import x509
+    from cryptography.hazmat.primitives import serialization
+    from cryptography.hazmat.primitives.asymmetric import ed25519
+
+    return (
         x509.CertificateBuilder()
-        .subject_name(name)
-        .issuer_name(name)
-        .public_key(key.public_key())
+        .subject_name(x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, subject)]))
+        .issuer_name(x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, issuer)]))
+        .public_key(ed25519.Ed25519PublicKey.from_public_bytes(subject_key))
         .serial_number(1)
         .not_valid_before(datetime.datetime(1970, 1, 1))
         .not_valid_after(datetime.datetime(9999, 12, 31))
-        .sign(key, None)
+        .sign(ed25519.Ed25519PrivateKey.from_private_bytes(issuer_seed), None)
+        .public_bytes(serialization.Encoding.PEM)
     )
-    pem = serialization.Encoding.PEM
-    encryption = serialization.BestAvailableEncryption(passphrase)
-    return certificate.public_bytes(pem), key.private_bytes(
-        pem, serialization.PrivateFormat.PKCS8, encryption
+
+
+def _encrypted_key(seed: bytes, passphrase: bytes) -> bytes:
+    from cryptography.hazmat.primitives import serialization
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+    return Ed25519PrivateKey.from_private_bytes(seed).private_bytes(
+        serialization.Encoding.PEM,
+        serialization.PrivateFormat.PKCS8,
+        serialization.BestAvailableEncryption(passphrase),
     )

@@ -63,7 +63,7 @@ TOPICS = {
     "context": Topic("The context of a command", "consensus.context"),
     "calls": Topic(
         "Proxies, clients and events",
-        "consensus.calls consensus.remote consensus.handle",
+        "consensus.calls consensus.remote consensus.handle consensus.runtime.credentials",
         "proxy with_options SyncClient Client events Event observe Stream",
     ),
     "operations": Topic(

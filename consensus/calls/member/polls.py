@@ -25,7 +25,6 @@ from consensus.calls.retries import ATTEMPT_S_MAX
 from consensus.calls.wakeups import SIGNALLED
 from consensus.errors import EventsCompacted, Halted, Stopped
 from consensus.group.events import requests as consumers
-from consensus.machines.calls import prefix_of
 from consensus.machines.results import EncodedResult
 from consensus.machines.table_watches import WatchedQuery
 from consensus.node.node import Node
@@ -78,7 +77,7 @@ class Polls:
 
     async def _changed_result(self, node: Node, poll: Poll, timeout_s: float) -> PollResult:
         """The cursor has a lower and an upper bound of the last result's index, and its digest."""
-        request = prefix_of(poll.machine) + poll.request if poll.machine else poll.request
+        request = poll.addressed_request()
         before, after, seen = poll.cursor or (0, 0, "")
         # The last result may come from a member that was ahead of this one, or from a part of a
         # batch. If the whole group is behind that result, the group was restored from a backup.

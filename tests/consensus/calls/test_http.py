@@ -103,6 +103,12 @@ def test_the_header_is_an_idempotency_key(http):
     assert "warnings" not in first and "Idempotency-Key" in both["warnings"][0]
 
 
+def test_keys_in_latin_1_stay_different(http):
+    keys = [key.encode("latin-1") for key in ("caf\xe9", "caf\xe8", "caf\xc3\xa9", "caf\xe9")]
+    answers = [http.post("/propose", json=BOOK, headers={b"Idempotency-Key": key}) for key in keys]
+    assert [each.json()["result"] for each in answers] == [1, 2, 3, 1]
+
+
 def test_a_misspelled_field_is_reported(http):
     answer = http.post("/propose", json=BOOK | {"idempotencyKey": "k"}).json()
     assert answer["result"] == 1

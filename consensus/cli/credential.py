@@ -1,0 +1,31 @@
+"""``raftyard credential``: prints a credential for applications."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import click
+
+from consensus.cli.flags import read_secret
+from consensus.errors import ConfigError
+from consensus.runtime.credentials import RIGHTS, create_credential
+
+
+@click.command()
+@click.argument("allow", type=click.Choice(list(RIGHTS)))
+@click.option(
+    "--secret-file",
+    metavar="PATH",
+    envvar="RAFTYARD_SECRET_FILE",
+    help="File with the group's secret.  [default: the value of RAFTYARD_SECRET]",
+)
+def credential(allow: Literal["calls", "queries"], secret_file: str | None) -> None:
+    """Print a credential that applications use instead of the secret.
+
+    `calls` allows commands and queries, and `queries` allows only reading. Neither allows
+    administration, backups, the log or a connection as a member. No member needs to run.
+    """
+    secret = read_secret(secret_file)
+    if secret is None:
+        raise ConfigError("give the group's secret with --secret-file or RAFTYARD_SECRET")
+    click.echo(create_credential(secret, allow))

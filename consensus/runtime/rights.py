@@ -1,0 +1,72 @@
+"""What a connection to the client port may do.
+
+The TLS handshake decides the right of a connection. Each route and operation declares the right
+that it needs with ``needs``. Without a declaration it needs ``Right.ADMIN``, so a new route is
+closed to applications until somebody opens it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import enum
+import functools
+import ssl
+from collections.abc import Callable
+from typing import Any, Final, TypeVar, cast
+
+from consensus.errors import PermissionDenied
+
+Handler = TypeVar("Handler", bound=Callable[..., Any])
+
+
+class Right(enum.IntEnum):
+    """Each right includes those before it."""
+
+    QUERY = 1
+    """Queries, watches, events, health and status."""
+    CALL = 2
+    """Also the commands of machines and of consumers."""
+    ADMIN = 3
+    """Everything. The secret, a trusted certificate and an unprotected port give it."""
+
+
+_NEEDED: Final = {
+    Right.CALL: "a credential for calls, or the group's secret",
+    Right.ADMIN: "the group's secret",
+}
+_ALLOWED: Final = {Right.QUERY: "queries", Right.CALL: "calls"}
+
+
+class RestrictedContext(ssl.SSLContext):
+    """A server's context that accepts only the holders of a credential with ``right``."""
+
+    right: Right
+
+
+def right_of(transport: asyncio.BaseTransport) -> Right:
+    """Return the right of an accepted connection, whose handshake has ended."""
+    session = transport.get_extra_info("ssl_object")
+    if session is not None and isinstance(session.context, RestrictedContext):
+        return session.context.right
+    return Right.ADMIN
+
+
+def needs(right: Right, handler: Handler) -> Handler:
+    """Return the handler of a route or operation, declared to need ``right``."""
+    declared = functools.partial(handler)
+    vars(declared)["needed_right"] = right
+    return cast(Handler, declared)
+
+
+def needed_by(handler: Callable[..., Any]) -> Right:
+    """Return the right that a handler needs."""
+    return getattr(handler, "needed_right", Right.ADMIN)
+
+
+def require(needed: Right, held: Right, request: str) -> None:
+    """Raise ``PermissionDenied`` unless ``held`` includes the right that ``request`` needs."""
+    if held < needed:
+        raise PermissionDenied(
+            f"{request} needs {_NEEDED[needed]}; this client's credential allows only "
+            f"{_ALLOWED[held]}"
+        )
