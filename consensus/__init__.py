@@ -56,7 +56,7 @@ if TYPE_CHECKING:
         UnknownMember,
         Unsupported,
     )
-    from consensus.machines.durable import DurableMethodMachine
+    from consensus.machines.durable_machine import DurableMethodMachine
     from consensus.machines.machine_set import MachineSet
     from consensus.methods import MethodMachine, Refused, command, migration, query
     from consensus.node.node import Node
@@ -232,7 +232,7 @@ export_lazily(
             "UnknownMember",
             "Unsupported",
         ),
-        "consensus.machines.durable": ("DurableMethodMachine",),
+        "consensus.machines.durable_machine": ("DurableMethodMachine",),
         "consensus.machines.machine_set": ("MachineSet",),
         "consensus.methods": ("MethodMachine", "Refused", "command", "migration", "query"),
         "consensus.node.node": ("Node",),

@@ -13,8 +13,8 @@ if TYPE_CHECKING:
     from consensus.group.snapshots import machine_states
     from consensus.machines.call_sizes import command_bytes_max, in_utf8
     from consensus.machines.calls import encode_call
-    from consensus.machines.durable import DurableMethodMachine, RolledBack
-    from consensus.machines.exceptions import hidden_failure
+    from consensus.machines.durable_machine import DurableMethodMachine
+    from consensus.machines.exceptions import RolledBack, hidden_failure
     from consensus.machines.frames import FileSnapshot
     from consensus.machines.running import timer_savepoint
     from consensus.machines.versions import logged_migration
@@ -63,8 +63,8 @@ export_lazily(
         "consensus.group.snapshots": ("machine_states",),
         "consensus.machines.call_sizes": ("command_bytes_max", "in_utf8"),
         "consensus.machines.calls": ("encode_call",),
-        "consensus.machines.durable": ("DurableMethodMachine", "RolledBack"),
-        "consensus.machines.exceptions": ("hidden_failure",),
+        "consensus.machines.durable_machine": ("DurableMethodMachine",),
+        "consensus.machines.exceptions": ("RolledBack", "hidden_failure"),
         "consensus.machines.frames": ("FileSnapshot",),
         "consensus.machines.running": ("timer_savepoint",),
         "consensus.machines.versions": ("logged_migration",),

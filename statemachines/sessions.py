@@ -24,9 +24,9 @@ import attrs
 from consensus import Entry, InvalidCommand, Position, Refused, StateMachine, StateSnapshot
 from consensus.machines.adapter import adapter_of
 from consensus.machines.results import is_failure, refusal_result, without_message
-from consensus.statemachine import Hashes, MachineIdentity, NodeContext, Step, Steps
+from consensus.statemachine import Hashes, MachineIdentity, NodeContext, Step, Steps, run_steps
 from statemachines.checks import TTL_MS_MAX, check_integer
-from statemachines.rows import JoinedSnapshot, Rows, RowsSnapshot, read_rows
+from statemachines.rows_format import JoinedSnapshot, Rows, RowsSnapshot, read_rows
 from statemachines.timed import Deadlines
 
 SESSIONS_MAX: Final = 10_000
@@ -183,8 +183,7 @@ class SessionMachine(StateMachine):
 
     def restore(self, data: bytes) -> None:
         """Replace the state with that of a snapshot."""
-        for _ in self.restore_steps([data], Position()):
-            pass
+        run_steps(self.restore_steps([data], Position()))
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
         """Load the sessions, then the wrapped machine in its own steps.

@@ -12,14 +12,17 @@ from __future__ import annotations
 
 import abc
 import heapq
-from collections.abc import Iterator
-from typing import Any, Final
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING, Any, Final
 
-from consensus import Entry, Node, command, context, query
-from consensus.group.time.timers import propose_due_commands
+from consensus import Entry, command, context, query
+from consensus.machines.adapter import Adapter
 from consensus.machines.calls import Call
 from consensus.machines.signatures import Method
 from statemachines.rows import RowsMachine
+
+if TYPE_CHECKING:
+    from consensus import Node
 
 TICK_INTERVAL_S: Final = 0.5
 """Seconds between two checks of ``tick_while_leading``."""
@@ -93,13 +96,19 @@ class Deadlines:
             yield key
 
 
-class TimedMachine(RowsMachine):
+def _new_adapter(machine: Any, create: Callable[[], Any]) -> Adapter:
+    from statemachines.rows_adapter import TimedAdapter  # a client needs only the class
+
+    return TimedAdapter(machine, create)
+
+
+class TimedMachine(RowsMachine, adapter=_new_adapter):
     """A machine that ends what has expired before it runs a command.
 
     Subclasses set deadlines in ``self.deadlines`` and implement ``lapse``.
     """
 
-    _raftyard_applies_calls = True  # although the class has its own ``apply``
+    _raftyard_done_by_adapter = ("apply",)  # it serves ``super()`` calls and unit tests
 
     def reset(self) -> None:
         """Assign the initial value to every attribute. Subclasses extend it."""
@@ -111,9 +120,12 @@ class TimedMachine(RowsMachine):
 
     def apply(self, entry: Entry) -> Any:
         """End what has expired by the entry's timestamp, then run its command."""
-        for key in self.deadlines.pop_due(entry.clock_ms):
-            self.lapse(key, entry.clock_ms)
+        self._raftyard_expire(entry.clock_ms)
         return super().apply(entry)
+
+    def _raftyard_expire(self, now_ms: int) -> None:
+        for key in self.deadlines.pop_due(now_ms):
+            self.lapse(key, now_ms)
 
     def _raftyard_was_refused(self, method: Method, call: Call) -> bool:
         added = _ADDED.get(f"{method.function.__module__}.{method.name}", set())
@@ -157,4 +169,6 @@ async def tick_while_leading(
         machine: the machine's class.
         interval_s: seconds between two checks, and so the longest delay of an expiry.
     """
+    from consensus.group.time.timers import propose_due_commands  # a client needs only the classes
+
     await propose_due_commands(node, interval_s)

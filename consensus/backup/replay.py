@@ -41,7 +41,7 @@ from consensus.errors import ConfigError, DataDamaged, Stopped
 from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY
 from consensus.group.failures import notes
 from consensus.group.failures.votes import NO_EFFECT, Outcome, Verdict
-from consensus.machines.adapter import adapter_of
+from consensus.machines.adapter import adapter_of, require_machine
 from consensus.machines.calls import prefix_of
 from consensus.machines.machine_record import FILE_NAME
 from consensus.machines.machine_set import MachineSet
@@ -156,8 +156,7 @@ class Replay(Generic[M]):
         skip_calls: Sequence[str] = (),
         uncommitted: bool = False,
     ) -> None:
-        if not isinstance(machine, StateMachine):
-            raise TypeError(f"{machine!r} is not an instance of a state machine, as Counter() is")
+        require_machine(machine)
         if adapter_of(machine).context is not None:
             raise ConfigError("this machine has belonged to a member or a replay: create a new one")
         if index is not None and time is not None:

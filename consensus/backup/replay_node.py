@@ -91,8 +91,8 @@ class ReplayNode(Node):
         router = self.group._router
         self._unused = {
             name: hashes_of(adapter)
-            for name, adapter in router.adapters.items()
-            if name not in router.used and not adapter.is_durable
+            for name, adapter in router.in_memory.items()
+            if name not in router.used
         }
 
     def note_changed_machines(self) -> None:

@@ -7,7 +7,6 @@ from typing import Any, Final
 
 from consensus.codec.children import CONTAINERS, has_children, sample_of
 from consensus.codec.errors import at_step, in_state
-from consensus.codec.levels import Level
 from consensus.codec.table import Table
 from consensus.codec.values import SCALARS, ValueCodec
 
@@ -20,9 +19,8 @@ def check_sample(state: Any, codec: ValueCodec, *, attributes: bool = True) -> N
     """Check the last and the first items of the containers in each attribute.
 
     Raises:
-        TypeError: one of them cannot be stored, even when all members are upgraded.
+        TypeError: one of them cannot be stored.
     """
-    codec = codec.at_level(Level.NEWEST)
     named = attributes and isinstance(state, dict)
     for name, value in state.items() if named else [("", state)]:
         with in_state(f".{name}" if named else ""):

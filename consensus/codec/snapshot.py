@@ -32,7 +32,6 @@ from consensus.codec.errors import (
     ENDLESS,
     ITEM,
     InvalidValue,
-    NeedsUpgrade,
     at_step,
     in_state,
 )
@@ -158,9 +157,8 @@ class _Encoder:
     def freeze(self, state: Any, attributes: bool, share: bool) -> Iterator[_Part]:
         """Freeze a state part by part. The texts of all parts together are its JSON."""
         codec, step = self._codec, ".{}" if attributes else ITEM
-        if codec.level >= Level.TAGGED_3:
-            self._is_compact = share and codec.exact
-            self._may_defer = share or codec.exact  # not for a class's own ``restore``
+        self._is_compact = share and codec.exact
+        self._may_defer = share or codec.exact  # not for a class's own ``restore``
         try:
             self._visited = SharedObjects(codec) if share else None
             with contextlib.suppress(_FoundShared):
@@ -193,7 +191,7 @@ class _Encoder:
     def _batches(
         self, values: Collection[Any], weight_max: int = WEIGHT_MAX
     ) -> Iterator[tuple[list[Any], ValueBatch | None]]:
-        """Do the work of ``batches_of``, and note the objects and types in each batch."""
+        """Divide values into batches, and note the objects and types in each batch."""
         for items, batch in batches_of(values, self._codec, self._references.numbers, weight_max):
             if batch is not None:
                 self._types.update(map(self._codec.stored_type, batch.types))
@@ -210,8 +208,6 @@ class _Encoder:
             if is_deep and self._can_defer(type(value)):
                 references.defer(value)
             elif len(path) > DEPTH_MAX:
-                if self._codec.level < Level.TAGGED_3:
-                    raise NeedsUpgrade("a state that nests too deep")
                 raise TypeError(ENDLESS)
             reference = references.reference(value)
         return iter([_Part(reference)]) if reference else self._freeze_object(value, path, step)
@@ -418,10 +414,11 @@ class JsonSnapshot(StateSnapshot):
         """Whether the state may change."""
         return self._unfrozen is None
 
-    @property
-    def is_small(self) -> bool:
-        """Whether the work so far fits into one step."""
-        return self._work_bytes <= BATCH_BYTES
+    def freeze_if_small(self) -> bool:
+        """Freeze as much of the state as fits into one step; return whether that was all."""
+        while self._work_bytes <= BATCH_BYTES and self._freeze_next():
+            pass
+        return self.is_frozen
 
     def freeze_steps(self) -> Iterator[None]:
         """Freeze the rest of the state, one batch in each step.

@@ -20,8 +20,8 @@ from typing import Final
 
 import attrs
 
-from consensus.codec import read_steps
 from consensus.codec.levels import TAG
+from consensus.codec.reader import read_steps
 from consensus.errors import IncompatibleProgram, InvalidCommand, StorageError
 from consensus.group.calls import headers
 from consensus.group.calls.records import CallRecords
@@ -45,7 +45,7 @@ from consensus.machines.frames import read_sections
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import PROGRAM, Router, SectionReader, missing_machine
 from consensus.machines.state import renamed_attributes
-from consensus.machines.stored_rows import classes_to_decode, has_json_state, replace_groups
+from consensus.machines.stored_rows import classes_to_decode, replace_groups
 from consensus.machines.versions import PREFIX, missing_version
 from consensus.statemachine import GroupTime, run_steps
 from consensus.types import Entry
@@ -131,7 +131,7 @@ class CompatibilityCheck:
             self._check_events()
             self._check_results()
         for name, adapter in self._adapters.items():
-            if not has_json_state(adapter) and name in self._last:
+            if not adapter.has_json_state and name in self._last:
                 for _, change in changed_classes({name: self._last[name]}, self._program):
                     self.findings.add(change, "")
         return self.findings
@@ -170,7 +170,7 @@ class CompatibilityCheck:
                 self._described = self._by_current_names(json.loads(b"".join(section.chunks)))
             elif name in readers:
                 run_steps(readers[name](section.chunks))
-            elif name in self._adapters and has_json_state(self._adapters[name]):
+            elif name in self._adapters and self._adapters[name].has_json_state:
                 self._check_state(name, section.chunks)
             elif section.used and name not in {*self._router.adapters, *self._router.skipped}:
                 self._add("the snapshot", True, _lacks_machine(name), Severity.FATAL)

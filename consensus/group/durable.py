@@ -192,7 +192,9 @@ class DurableGroupMachine(GroupMachine):
         if name in self._ahead and entries[0].index <= (stored := self._ahead[name].index):
             skipped = [entry for entry in entries if entry.index <= stored]
             unknown = [load_result(None, None)] * len(skipped)
-            results = self._stores[name].replay(skipped) if name in self._stores else unknown
+            results = (
+                self._stores[name].commands.replay(skipped) if name in self._stores else unknown
+            )
             self._router.used.add(name)
         if len(results) < len(entries):
             try:
@@ -269,11 +271,11 @@ class DurableGroupMachine(GroupMachine):
                 return
             self._position = checkpoint.position
             for adapter in self._stores.values():
-                adapter.checkpointed(checkpoint.position.index)
+                adapter.commands.checkpointed(checkpoint.position.index)
 
     def _freeze_steps(self) -> Steps[tuple[Position, dict[str, int], StateSnapshot]]:
         for adapter in self._stores.values():
-            yield from adapter.sync_steps()
+            yield from adapter.commands.sync_steps()
         snapshot = yield from freeze(self._snapshot_without(self._durable))
         return self._applied, dict(self._required), snapshot
 

@@ -28,7 +28,7 @@ from consensus.group.failures.votes import NO_EFFECT, UNKNOWN_EFFECT
 from consensus.group.snapshots import CALLS, EVENTS, VERSIONS, LinesSnapshot, read_lines
 from consensus.group.time.schedule import TIME, Schedule
 from consensus.group.versions.activation import RELEASE, Activation, has_header, supported
-from consensus.machines.adapter import Adapter, ReplaceState
+from consensus.machines.adapter import Adapter
 from consensus.machines.calls import decode_call
 from consensus.machines.durable import DurableAdapter
 from consensus.machines.exceptions import UncertainFailure
@@ -36,6 +36,7 @@ from consensus.machines.large import LARGE_BYTES, has_many_objects, thread_steps
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.results import load_result
 from consensus.machines.router import Router
+from consensus.machines.storage import ReplaceState
 from consensus.machines.timers import CHANGE
 from consensus.machines.unknown_calls import UnknownCall
 from consensus.runtime.releases import RELEASE_0_3

@@ -38,7 +38,7 @@ from consensus.machines.large import LargeChecks, idle_timeout
 from consensus.machines.machine_record import MachineRecord
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.router import Router
+from consensus.machines.router import Router, SingleRouter
 from consensus.machines.versions import Versions
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import is_at_least
@@ -102,7 +102,7 @@ class GroupMember:
         """False for a plain machine, whose commands have no headers and emit no events."""
         self.is_compared = compare or self.deduplicates
         is_set = self.deduplicates and isinstance(machine, MachineSet)
-        self._router: Router = self.adapter.machine.router if is_set else Router(self.adapter)
+        self._router: Router = self.adapter.machine.router if is_set else SingleRouter(self.adapter)
         self._record = MachineRecord(None)
         self.large_checks = LargeChecks()
         self.files = ThreadPool("files", 1)
@@ -262,16 +262,16 @@ class GroupMember:
                 "member: give each member a new one"
             )
         if adapter.context is not None and record.machine and not adapter.is_durable:
-            adapter.reset()  # it has applied this log before
+            adapter.storage.reset()  # it has applied this log before
         was_alone = name == router.unnamed and not record.is_set
         context = attrs.evolve(
             context,
             recorded_commands=record.commands if was_alone else {},
             publish=partial(self.machine.publish, name),
-            in_set=not router.single,
+            in_set=router.in_set,
         )
         adapter.attach(context)
-        adapter.remember_initial_state()
+        adapter.storage.remember_initial_state()
         if isinstance(adapter, MethodAdapter):
             router.versions[name] = adapter.versions = Versions(type(adapter.machine))
             adapter.versions.active = 1

@@ -25,7 +25,7 @@ from consensus.group.member import _takes_calls
 from consensus.machines.adapter import adapter_of
 from consensus.machines.machine_record import MachineRecord
 from consensus.machines.machine_set import MachineSet
-from consensus.machines.router import Router
+from consensus.machines.router import Router, SingleRouter
 from consensus.remote.client import SyncClient
 from consensus.statemachine import StateMachine
 from consensus.storage.directory import stored_identity
@@ -142,8 +142,9 @@ def _check(
             with _as_refusal():
                 record.check(adapter.identity())
         return Findings()
-    router = Router(None if isinstance(machine, MachineSet) else adapter)
+    router: Router = SingleRouter(adapter)
     if isinstance(machine, MachineSet):
+        router = Router()  # opening it changes it
         router.adapters.update(machine.router.adapters)
     with _as_refusal():
         router.open(record, frozenset(skip_calls))

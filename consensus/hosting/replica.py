@@ -17,7 +17,7 @@ from consensus.errors import ConfigError, Stopped
 from consensus.hosting.provider import create_provider
 from consensus.hosting.runner import Runner
 from consensus.hosting.threaded import RunnerThread, ThreadedMember
-from consensus.machines.adapter import adapter_of
+from consensus.machines.adapter import adapter_of, require_machine
 from consensus.machines.calls import prefix_of
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_machine import MethodMachine
@@ -177,8 +177,7 @@ class Replica(ThreadedMember):
         """
         if self._host is not None:
             raise ConfigError("call replicate() for every machine before the replica is started")
-        if not isinstance(machine, StateMachine):
-            raise TypeError(f"{machine!r} is not an instance of a state machine, as Counter() is")
+        require_machine(machine)
         is_only = not (name or isinstance(machine, MethodMachine))
         if self._only_machine is not None or (is_only and self._machines.machines):
             raise ConfigError("beside other machines, one that is not a MethodMachine needs name=")

@@ -29,6 +29,9 @@ CALL_DEPTH_MAX: Final = 100
 """Deepest nesting of lists and objects in a call. Python's own limit depends on the stack of the
 caller, which differs between members; this one is far below it."""
 
+FORMS_MAX: Final = 1000
+"""So many results of ``split_call`` are cached for the commands or the queries of one machine."""
+
 CHECKED: Final = "checked"
 
 _START: Final = '{"args":{'

@@ -9,14 +9,15 @@ from contextvars import Context
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar, cast, overload
 
 from consensus.machines.adapter import adapter_of
-from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.overrides import MARK
 from consensus.machines.results import copy_result
 from consensus.machines.running import RUNNING, UNIT_TEST, RunningCommand, direct_entry
-from consensus.machines.signatures import BODY, MARK, MethodMark
+from consensus.machines.signatures import BODY, MethodMark
 from consensus.statemachine import names_of
 
 if TYPE_CHECKING:
     from consensus.calls.streams import Stream
+    from consensus.machines.method_adapter import MethodAdapter
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -139,7 +140,7 @@ def _call_directly(machine: Any, mark: MethodMark, function: Function, call: Fun
     """Run a method that neither the node nor another method of its machine has called."""
     if not hasattr(machine, "_raftyard_adapter"):  # a mixin on its own
         return call(machine)
-    adapter = cast(MethodAdapter, adapter_of(machine))
+    adapter = cast("MethodAdapter", adapter_of(machine))
     if adapter.context is not None:
         if mark.kind == "command":
             raise _direct_command_error(machine, function)
@@ -151,17 +152,19 @@ def _call_directly(machine: Any, mark: MethodMark, function: Function, call: Fun
             )
         if running is not None:
             return copy_result(call(machine))
-        return adapter.run_query(lambda: copy_result(call(machine)))
+        return adapter.queries.run(lambda: copy_result(call(machine)))
     atomic = mark.is_atomic(type(machine))
     if RUNNING.get() is not None:  # a part of another machine, whose context it shares
-        return adapter.invoke_directly(call, atomic) if mark.kind == "command" else call(machine)
+        return (
+            adapter.commands.run_directly(call, atomic) if mark.kind == "command" else call(machine)
+        )
     test = UNIT_TEST.get()
     adapter.versions.active = (test and test.version) or adapter.versions.declared
     if mark.kind == "query":
-        return adapter.run_query(lambda: call(machine))
+        return adapter.queries.run(lambda: call(machine))
     running = RunningCommand(machine, direct_entry(), adapter.time)
     running.is_atomic = atomic
-    result = Context().run(running.run, adapter.invoke_directly, call, atomic)
+    result = Context().run(running.run, adapter.commands.run_directly, call, atomic)
     if test:
         test.record(running)
     return result

@@ -61,6 +61,19 @@ class UncertainFailure(Exception):
         self.cause = type(error).__name__
 
 
+class RolledBack(Exception):
+    """The last command of a batch has caused the rollback of the whole transaction.
+
+    That command fails, and those before it run again.
+
+    Args:
+        reason: the error for its caller; None if the command has raised it already.
+    """
+
+    def __init__(self, reason: Exception | None = None) -> None:
+        self.reason = reason
+
+
 def origin_of(error: BaseException, machine: type, ordinary: tuple[type, ...] = ()) -> Origin:
     """Return the origin of an error and its causes; ``ordinary`` are errors of the command."""
     origin, seen, is_handled = Origin.COMMAND, set(), False

@@ -114,7 +114,9 @@ class LargeWork:
         decode: Callable[[bytes, None], Any] | None,
         entries: Sequence[Entry],
     ) -> Steps[list[Any]]:
-        """Do the work of ``apply_in_slices``; ``decoded`` returns the results of ``decode``."""
+        """Apply entries in slices of time. A large command is passed to ``decode`` first, in
+        another thread; ``apply`` gets the result from ``decoded``.
+        """
         results: list[Any] = []
         deadline_s = time.monotonic() + SLICE_S
         for entry in entries:

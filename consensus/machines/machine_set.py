@@ -9,7 +9,7 @@ from typing import Any
 import attrs
 
 from consensus.errors import ConfigError
-from consensus.machines.adapter import adapter_of
+from consensus.machines.adapter import adapter_of, require_machine
 from consensus.machines.calls import prefix_of
 from consensus.machines.router import Router
 from consensus.statemachine import (
@@ -49,8 +49,7 @@ class MachineSet(StateMachine):
             ConfigError: the name is in use or not an identifier.
             TypeError: ``machine`` is not an instance of a state machine.
         """
-        if not isinstance(machine, StateMachine):
-            raise TypeError(f"{machine!r} is not an instance of a state machine, as Counter() is")
+        require_machine(machine)
         if not name.isidentifier():
             raise ConfigError(f"name={name!r}: use letters, digits and underscores")
         if name in self.machines:
@@ -95,7 +94,7 @@ class MachineSet(StateMachine):
         return self.router.identity()
 
     def _raftyard_is_durable(self) -> bool:
-        return any(each.is_durable for each in self.router.adapters.values())
+        return bool(self.router.on_disk)
 
     def _raftyard_attach(self, context: NodeContext) -> None:
         self.router.skipped = context.skipped_calls

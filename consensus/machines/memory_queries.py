@@ -67,15 +67,8 @@ class _NeedsLoop(ConsensusError):
 
 
 def can_leave_loop(adapter: Adapter) -> TypeGuard[MethodAdapter]:
-    """Return whether the queries of a machine are for ``MemoryQueries``.
-
-    A class's own ``query`` is promised the loop, and the checking mode takes hashes.
-    """
-    return (
-        isinstance(adapter, MethodAdapter)
-        and adapter.is_running
-        and not (adapter.always_atomic or adapter.own.query or adapter.observer.run_query)
-    )
+    """Return whether the queries of a machine are for ``MemoryQueries``."""
+    return adapter.is_running and adapter.queries_leave_loop
 
 
 class MemoryQueries:
@@ -169,7 +162,7 @@ class MemoryQueries:
         if (now_s := monotonic()) - began_s <= SLOW_CALL_S:
             return None
         try:
-            name = f"{type(adapter.machine).__name__}.{adapter.resolve_query(request)[0].name}"
+            name = f"{type(adapter.machine).__name__}.{adapter.queries.resolve(request)[0].name}"
         except InvalidCommand:
             return None
         if self._logged is not running:
@@ -270,15 +263,15 @@ class MemoryQueries:
     def _answer(self, adapter: MethodAdapter, request: bytes) -> Any:
         """Answer the running query outside the loop, or raise ``_NeedsLoop``.
 
-        The usual case avoids ``answer_call``, which is measurably slower.
+        The usual case avoids ``QueryRunner.answer``, which is measurably slower.
         """
         codec = adapter.table.codec
         if self._loop_methods or codec.classes.has_defaults:
-            return adapter.answer_call(request, self._run_outside_loop)
+            return adapter.queries.answer(request, self._run_outside_loop)
         try:
-            method, call, arguments = adapter.resolve_query(request)
+            method, call, arguments = adapter.queries.resolve(request)
         except InvalidCommand:
-            return adapter.answer_call(request)
+            return adapter.queries.answer(request)
 
         def run() -> Any:
             try:
@@ -292,9 +285,9 @@ class MemoryQueries:
 
         began_s = monotonic()
         try:
-            return adapter.run_query(run)
+            return adapter.queries.run(run)
         except BaseException as error:
-            return adapter.answer_call(request, partial(_raise, error))
+            return adapter.queries.answer(request, partial(_raise, error))
         finally:
             if (took_s := monotonic() - began_s) > SLOW_CALL_S:
                 adapter.slow_calls.add(method, took_s)
@@ -317,7 +310,7 @@ class MemoryQueries:
             raise _NeedsLoop from None
 
     def _answer_on_loop(self, adapter: MethodAdapter, request: bytes) -> Any:
-        return adapter.answer_call(request, self._run_on_loop)
+        return adapter.queries.answer(request, self._run_on_loop)
 
     def _run_on_loop(self, method: Method, run: Callable[[], Any]) -> Any:
         try:

@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, ClassVar, Self, cast
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any, ClassVar, Self, cast
 
 import attrs
 
-from consensus.machines.adapter import adapter_of, resolve_overrides
+from consensus.machines.adapter import adapter_of
 from consensus.machines.calls import Call
 from consensus.machines.decorators import command
-from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.overrides import resolve_overrides
 from consensus.machines.running import RUNNING, RunningCommand, running_command
 from consensus.machines.signatures import Method, MethodTable
 from consensus.machines.state import get_state, isolate_class_attributes
 from consensus.machines.versions import PREFIX, migrations_of
 from consensus.statemachine import Hashes, StateMachine, StateSnapshot, Step, Steps
 from consensus.types import Entry, Position
+
+if TYPE_CHECKING:
+    from consensus.machines.method_adapter import MethodAdapter
 
 
 class _RunningEntry:
@@ -30,8 +33,14 @@ class _RunningEntry:
         return running.entry
 
 
+def _new_adapter(machine: Any, create: Callable[[], Any]) -> MethodAdapter:
+    from consensus.machines.method_adapter import MethodAdapter  # a client needs only the class
+
+    return MethodAdapter(machine, create)
+
+
 def _adapter(machine: MethodMachine) -> MethodAdapter:
-    return cast(MethodAdapter, adapter_of(machine))
+    return cast("MethodAdapter", adapter_of(machine))
 
 
 def _are_exceptions(classes: object) -> bool:
@@ -44,13 +53,13 @@ def _activation(version: int) -> Any:
     def activate(self: MethodMachine, code: str) -> int:
         """Activate a version. Members call this themselves."""
         adapter, index = _adapter(self), running_command("an activation").entry.index
-        return adapter.versions.activate(self, version, code, index, adapter.reset)
+        return adapter.versions.activate(self, version, code, index, adapter.storage.reset)
 
     activate.__name__ = f"{PREFIX}{version}"
     return command(atomic=True)(activate)
 
 
-class MethodMachine(StateMachine, adapter=MethodAdapter):
+class MethodMachine(StateMachine, adapter=_new_adapter):
     """A state machine whose state is its attributes, and whose commands and queries are methods.
 
     ::
@@ -89,6 +98,7 @@ class MethodMachine(StateMachine, adapter=MethodAdapter):
     __slots__ = ("_raftyard_adapter",)
 
     _raftyard_methods: ClassVar[MethodTable] = MethodTable(object)
+    _raftyard_json_only = False  # whether arguments are limited to the types of JSON
 
     #: The log entry of the running command, like ``context.entry()``.
     entry = _RunningEntry()
@@ -128,7 +138,7 @@ class MethodMachine(StateMachine, adapter=MethodAdapter):
         migrations_of(cls)  # raises for wrong declarations
         for number in range(2, cls._raftyard_options.version + 1):
             setattr(cls, f"{PREFIX}{number}", _activation(number))
-        cls._raftyard_methods = MethodTable(cls, json_only=cls._raftyard_options.adapter.json_only)
+        cls._raftyard_methods = MethodTable(cls, json_only=cls._raftyard_json_only)
         resolve_overrides(cls)
 
     @classmethod
@@ -161,7 +171,7 @@ class MethodMachine(StateMachine, adapter=MethodAdapter):
         Raises:
             InvalidCommand: the command is not a call, or does not match a command of this class.
         """
-        return _adapter(self).prepare_call(command)
+        return _adapter(self).commands.prepare(command)
 
     def apply(self, entry: Entry) -> Any:
         """Run the command in ``entry``.
@@ -169,19 +179,19 @@ class MethodMachine(StateMachine, adapter=MethodAdapter):
         Raises:
             UnknownCall: this class does not know the call, but other members have applied it.
         """
-        return _adapter(self).apply_call(entry)
+        return _adapter(self).commands.apply(entry)
 
     def apply_batch(self, entries: Sequence[Entry]) -> list[Any]:
         """Apply entries in order; a subclass's ``apply`` may call commands itself."""
-        return _adapter(self).apply_all(entries)
+        return _adapter(self).commands.apply_batch(entries)
 
     def apply_steps(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         """Apply entries in order, for a few milliseconds in each step."""
-        return _adapter(self).apply_calls(entries)
+        return _adapter(self).commands.apply_steps(entries)
 
     def query(self, request: bytes) -> Any:
         """Run the query in ``request``; the result of any other request is a refusal."""
-        return _adapter(self).answer_call(request)
+        return _adapter(self).queries.answer(request)
 
     def dump_state(self) -> Any:
         """Return the state. Override it and ``load_state`` to convert or omit attributes."""
@@ -189,7 +199,7 @@ class MethodMachine(StateMachine, adapter=MethodAdapter):
 
     def load_state(self, state: Any) -> None:
         """Replace the state with what ``dump_state`` returned, perhaps in an earlier release."""
-        _adapter(self).set_attributes(state)
+        _adapter(self).state.set_attributes(state)
 
     def snapshot(self) -> StateSnapshot:
         """Return the state as JSON.
@@ -202,23 +212,23 @@ class MethodMachine(StateMachine, adapter=MethodAdapter):
             TypeError: the state has an unsupported type. For a large state ``chunks`` raises
                 ``SnapshotFailed`` instead.
         """
-        return _adapter(self).json_snapshot()
+        return _adapter(self).state.snapshot()
 
     def restore(self, data: bytes) -> None:
         """Load a snapshot of this machine, or of a node that has no other."""
-        _adapter(self).load_snapshot(data)
+        _adapter(self).state.restore(data)
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
         """Load a snapshot in steps; the state changes in the last one."""
-        return _adapter(self).load_snapshot_steps(chunks, position)
+        return _adapter(self).state.restore_steps(chunks, position)
 
     def state_hash(self) -> bytes:
         """Return a hash of the snapshot, in which an object in several places counts as copies."""
-        return _adapter(self).snapshot_hash()
+        return _adapter(self).state.state_hash()
 
     def hash_steps(self) -> Steps[Hashes]:
         """Return a hash of each attribute."""
-        return _adapter(self).attribute_hashes()
+        return _adapter(self).state.hash_steps()
 
     def _raftyard_was_refused(self, method: Method, call: Call) -> bool:
         """Return whether release 0.1.0, which logged calls without a check, refused this one."""

@@ -11,24 +11,27 @@ import contextlib
 import json
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from consensus.errors import InvalidCommand, StorageError
-from consensus.machines.adapter import Adapter, ReplaceState
+from consensus.machines.adapter import Adapter
 from consensus.machines.calls import decode_call, encode_call, prefix_of
 from consensus.machines.frames import FORMAT, FramedSnapshot, read_sections
-from consensus.machines.machine_record import MachineRecord
+from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.results import refusal_result
+from consensus.machines.storage import ReplaceState
 from consensus.machines.stored_rows import (
     as_texts,
     classes_to_decode,
-    has_json_state,
     replace_groups,
 )
 from consensus.machines.unknown_calls import UnknownCall
 from consensus.machines.versions import Versions
 from consensus.statemachine import BytesSnapshot, MachineIdentity, StateSnapshot, Steps
 from consensus.types import Entry, Position
+
+if TYPE_CHECKING:
+    from consensus.machines.machine_record import MachineRecord
 
 PROGRAM: Final = "$program"
 """The section of a snapshot that describes its writer's machines. Release 0.3.0 ignores it."""
@@ -53,18 +56,19 @@ def missing_machine(name: str) -> str:
 def _keeping_rows(adapter: Adapter, described: Any, chunks: Iterable[bytes]) -> Iterable[bytes]:
     """Return a machine's section in a form in which its unchanged rows are not decoded."""
     classes = classes_to_decode(described, adapter.description)
-    if classes is None or not has_json_state(adapter):
+    if classes is None or not adapter.has_json_state:
         return chunks
     return replace_groups(chunks, classes, as_texts)
 
 
 class Router:
-    """The machines of one member by name: the ``single`` one, or those that a set adds."""
+    """The machines of a set by name. Their requests are logged with these names."""
 
-    def __init__(self, single: Adapter | None = None) -> None:
-        self.single = single
-        self.adapters: dict[str, Adapter] = {single.default_name: single} if single else {}
-        self.unnamed = single.default_name if single else ""
+    in_set: ClassVar[bool] = True
+
+    def __init__(self) -> None:
+        self.adapters: dict[str, Adapter] = {}
+        self.unnamed = ""
         """The machine whose requests are, or were, logged without a name, if that is known."""
         self.had_names = False
         """Whether a set has written a part of the log."""
@@ -79,6 +83,22 @@ class Router:
         self.restored_program: dict[str, Any] = {}
         """The description in the snapshot that was loaded last."""
 
+    @property
+    def with_methods(self) -> dict[str, MethodAdapter]:
+        """The method machines, whose commands are calls that the framework can read."""
+        return {k: each for k, each in self.adapters.items() if isinstance(each, MethodAdapter)}
+
+    @property
+    def on_disk(self) -> dict[str, Adapter]:
+        """The machines that keep their state on disk."""
+        return {name: each for name, each in self.adapters.items() if each.is_durable}
+
+    @property
+    def in_memory(self) -> dict[str, Adapter]:
+        """The other machines."""
+        on_disk = self.on_disk
+        return {name: each for name, each in self.adapters.items() if name not in on_disk}
+
     def open(self, record: MachineRecord, skipped: frozenset[str]) -> None:
         """Match the machines with the record of the data directory, which may have either layout.
 
@@ -86,25 +106,22 @@ class Router:
             StorageError: the data belong to other machines.
         """
         self.skipped, self.had_names = skipped, record.is_set
-        if self.single and record.is_set:
-            names = (
-                name for name in record.names_of(self.single.identity()) if name not in skipped
-            )
-            self.unnamed = next(names, self.single.default_name)
-            self.adapters.clear()
-            self.adapters[self.unnamed] = self.single
-        elif record.machine and not record.is_set:
-            identities = {name: each.identity() for name, each in self.adapters.items()}
-            found = [name for name, each in identities.items() if record.machine in each.names]
-            if not found:
-                record.check(next(iter(identities.values()), self.identity()))
-            self.unnamed = found[0]
-        elif not self.single:
-            self.unnamed = record.unnamed
+        self._find_unnamed(record)
         if self.unnamed in self.adapters:
             self.former_name = self.adapters[self.unnamed].default_name
         if record.is_set:
             self.check_recorded(record.commands)
+
+    def _find_unnamed(self, record: MachineRecord) -> None:
+        """Set ``unnamed`` to the machine that has used the data directory alone."""
+        if record.is_set or not record.machine:
+            self.unnamed = record.unnamed
+            return
+        identities = {name: each.identity() for name, each in self.adapters.items()}
+        found = [name for name, each in identities.items() if record.machine in each.names]
+        if not found:
+            record.check(next(iter(identities.values()), self.identity()))
+        self.unnamed = found[0]
 
     def current_name(self, stored: str) -> str:
         """Return the name of the machine that a snapshot calls ``stored``."""
@@ -125,11 +142,8 @@ class Router:
                 raise StorageError(missing_machine(name))
 
     def write_record(self, record: MachineRecord) -> None:
-        """Record the machines. The record of a set keeps its form if only one machine is left."""
-        if self.single and not record.is_set:
-            record.write(self.single.identity())
-        else:
-            record.write(self.identity(), self.unnamed)
+        """Record the machines."""
+        record.write(self.identity(), self.unnamed)
 
     def identity(self) -> MachineIdentity:
         """Return the identity of a set, which lists the machines with their classes."""
@@ -151,8 +165,10 @@ class Router:
         name, inner = self._split(request) if isinstance(request, bytes) else ("", request)
         if name in self.adapters:
             return name, inner
-        if self.single:
-            return self.unnamed, request
+        return self._route_without_prefix(name, request)
+
+    def _route_without_prefix(self, name: str, request: bytes) -> tuple[str, bytes]:
+        """Route a request whose first word, ``name``, is not the name of a machine."""
         is_plain = len(request) > _LARGE_CALL_BYTES and _PLAIN_METHOD_AT_END.search(request[-300:])
         if request.startswith(b"{") and not is_plain:
             call = decode_call(request)
@@ -174,7 +190,7 @@ class Router:
             return name, inner
         name, inner = self._split(command)
         if name in self.adapters or name in self.skipped:
-            if not self.single and not self.unnamed:
+            if not self.unnamed:
                 self._names[prefix] = name
             return name, inner
         if name and (not self.unnamed or b'"checked":true' in inner):
@@ -185,9 +201,7 @@ class Router:
         if request.startswith(b"{"):
             return "", request
         prefix, space, inner = request.partition(b" ")
-        if not space or (self.single and not self.had_names and not inner.startswith(b"{")):
-            return "", request
-        return prefix.decode(errors="replace"), inner
+        return (prefix.decode(errors="replace"), inner) if space else ("", request)
 
     def _machine_of_call(self, command: bytes) -> str:
         """Return the only machine that has the command. A new member knows no ``unnamed``."""
@@ -199,7 +213,7 @@ class Router:
 
     def logged(self, name: str, command: bytes) -> bytes:
         """Return a machine's command in the layout of the log."""
-        return command if self.single else prefix_of(name) + command
+        return prefix_of(name) + command
 
     def prepare_command(self, command: bytes) -> bytes:
         name, command = self.route_request(command)
@@ -225,10 +239,9 @@ class Router:
         self, extra: Mapping[str, StateSnapshot] | None = None, omitted: Collection[str] = ()
     ) -> StateSnapshot:
         """Return a snapshot of all but the ``omitted`` machines, with the sections ``extra``."""
-        if self.single and not extra:
-            return self.adapters[self.unnamed].snapshot()
         sections = dict(extra or {})
-        if extra and (program := self._program()):
+        program = {k: each.description for k, each in self.adapters.items() if each.description}
+        if extra and program:
             sections[PROGRAM] = BytesSnapshot(json.dumps(program).encode())
         with contextlib.ExitStack() as on_error:
             for name in sorted(self.adapters.keys() - omitted):
@@ -236,14 +249,6 @@ class Router:
                 on_error.callback(sections[name].release)
             on_error.pop_all()
         return FramedSnapshot(sections, self.used)
-
-    def _program(self) -> dict[str, Any]:
-        """Return the descriptions of the machines, unless a member would refuse their section."""
-        return {
-            name: each.description
-            for name, each in self.adapters.items()
-            if each.description and each.context and each.context.members_are_current()
-        }
 
     def prepare_restore(
         self,
@@ -281,3 +286,50 @@ class Router:
         with contextlib.ExitStack() as stack:
             for adapter in self.adapters.values():
                 stack.callback(adapter.close)
+
+
+class SingleRouter(Router):
+    """The only machine of a member. Its requests are logged without a name."""
+
+    in_set = False
+
+    def __init__(self, adapter: Adapter) -> None:
+        super().__init__()
+        self._adapter = adapter
+        self.unnamed = adapter.default_name
+        self.adapters[self.unnamed] = adapter
+
+    def _find_unnamed(self, record: MachineRecord) -> None:
+        """If a set has used the data directory, the machine takes the name that it had there."""
+        if record.is_set:
+            names = (k for k in record.names_of(self._adapter.identity()) if k not in self.skipped)
+            self.unnamed = next(names, self._adapter.default_name)
+            self.adapters.clear()
+            self.adapters[self.unnamed] = self._adapter
+        else:
+            record.check(self._adapter.identity())
+
+    def write_record(self, record: MachineRecord) -> None:
+        """Record the machine. The record of a set keeps its form if only one machine is left."""
+        if record.is_set:
+            super().write_record(record)
+        else:
+            record.write(self._adapter.identity())
+
+    def _route_without_prefix(self, name: str, request: bytes) -> tuple[str, bytes]:
+        return self.unnamed, request
+
+    def _split(self, request: bytes) -> tuple[str, bytes]:
+        """Unless a set has written to the log, only a call can follow the name of a machine."""
+        if request.startswith(b"{"):
+            return "", request
+        may_have_name = self.had_names or request.partition(b" ")[2].startswith(b"{")
+        return super()._split(request) if may_have_name else ("", request)
+
+    def logged(self, name: str, command: bytes) -> bytes:
+        return command
+
+    def snapshot(
+        self, extra: Mapping[str, StateSnapshot] | None = None, omitted: Collection[str] = ()
+    ) -> StateSnapshot:
+        return super().snapshot(extra, omitted) if extra else self._adapter.snapshot()

@@ -20,9 +20,8 @@ from consensus.codec.sharing import is_mutable
 from consensus.errors import InvalidCommand
 from consensus.machines.calls import Call, decode_call, encode_call
 from consensus.machines.dropped import dropped_names
+from consensus.machines.overrides import MARK
 
-MARK: Final = "_raftyard_method"
-"""Attribute of a decorated method that holds its ``MethodMark``."""
 BODY: Final = "_raftyard_body"
 """Attribute of a decorated method that holds itself and the undecorated function."""
 
@@ -275,7 +274,7 @@ class MethodTable:
         return self._by_any_name.get(name)
 
     def encode(self, method: str, arguments: dict[str, Any]) -> bytes:
-        """Do the work of ``MethodMachine.encode``."""
+        """Return a call as bytes, as plain JSON if possible; raise ``TypeError`` if it is wrong."""
         try:
             resolved, arguments = self.resolve(Call(method, arguments))
         except InvalidCommand as error:
@@ -291,25 +290,24 @@ class MethodTable:
                 raise TypeError(_NOT_JSON) from None
         return call.encode(self.codec)
 
-    def prepare(self, command: bytes, level: Level = Level.NEWEST) -> bytes:
-        """Return a received command as it is logged, for members that read ``level``.
+    def prepare(self, command: bytes) -> bytes:
+        """Return a received command as it is logged.
 
         Raises:
-            InvalidCommand: ``resolve`` would refuse the logged call on one of these members.
+            InvalidCommand: ``resolve`` would refuse the logged call.
         """
-        received, codec = decode_call(command), self.codec.at_level(level)
+        received = decode_call(command)
         received.defaults, received.checked = None, False
         method, arguments = self.resolve(received, "command")
         call = method.logged_call(arguments)
         call.encode_result = received.encode_result
         call.encode_exception = received.encode_exception
-        is_readable = level is Level.NEWEST or not received.tagged_text
-        if is_readable and call.arguments.keys() == received.arguments.keys():
+        if call.arguments.keys() == received.arguments.keys():
             call.arguments_text = received.arguments_text
         if call.arguments_text or not received.tagged_text:
             return call.encode(None)
         try:
-            logged = call.encode(codec)
+            logged = call.encode(self.codec)
         except TypeError as error:
             raise InvalidCommand(f"{self._machine}.{method.name}: {error}") from None
         self.resolve(decode_call(logged))  # encoding again may have changed the values

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from consensus.machines.adapter import Adapter
 from consensus.machines.machine_set import MachineSet
-from consensus.machines.method_adapter import MethodAdapter
 from consensus.statemachine import Steps, digest_steps
 
 
@@ -14,7 +13,4 @@ def state_hash_steps(adapter: Adapter) -> Steps[bytes]:
     adapters = adapter.machine.router.adapters.values() if is_set else [adapter]
     if any(each.own.state_hash for each in adapters):
         return adapter.state_hash()
-    if isinstance(adapter, MethodAdapter):
-        own = adapter.own.snapshot
-        return (yield from digest_steps(own() if own else adapter.json_snapshot(share=False)))
-    return (yield from digest_steps(adapter.snapshot()))
+    return (yield from digest_steps(adapter.hashed_snapshot()))

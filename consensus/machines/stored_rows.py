@@ -15,8 +15,6 @@ from typing import Any, Final
 
 from consensus.codec.references import tag_start
 from consensus.codec.table import GROUP_CHARACTERS
-from consensus.machines.adapter import Adapter
-from consensus.machines.method_adapter import MethodAdapter
 
 _START: Final = f"{tag_start('rows')}["
 _BETWEEN_PAIRS: Final = "],["
@@ -24,13 +22,6 @@ _scan: Final = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
 
 ReplaceGroup = Callable[[list[str], list[str]], str]
 """Returns what is read in place of a group, from the texts of its keys and of its rows."""
-
-
-def has_json_state(adapter: Adapter) -> bool:
-    """Return whether a machine's snapshot is in the format of the codec."""
-    own = adapter.own
-    is_plain = type(adapter).prepare_restore is MethodAdapter.prepare_restore
-    return is_plain and not (adapter.is_durable or own.snapshot or own.restore or own.restore_steps)
 
 
 def classes_to_decode(

@@ -21,7 +21,6 @@ from consensus.machines.calls import Call
 from consensus.machines.exceptions import Origin, origin_of
 from consensus.machines.fingerprints import fingerprint, has_changed
 from consensus.runtime.logs import get_logger, without_message
-from consensus.statemachine import digest_steps, run_steps
 from consensus.types import Entry, MachineVersion
 
 log = get_logger("consensus.methods")
@@ -134,15 +133,14 @@ def _run_atomically(machine: Any, name: str) -> None:
     def run(_: Any) -> None:
         getattr(machine, name)()
         try:
-            if not adapter.is_durable:
-                run_steps(digest_steps(adapter.trial_snapshot()))
+            adapter.storage.check_completely()
         except (SnapshotFailed, TypeError) as error:  # the latter at the beginning of a state
             raise _Unstorable(f"a state that cannot be stored ({error})") from None
 
     if adapter.always_atomic:
         run(machine)
     else:
-        adapter.invoke_atomically(machine, run, {})
+        adapter.state.change_atomically(machine, run, {})
 
 
 def _describe(error: BaseException) -> str:

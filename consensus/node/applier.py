@@ -14,7 +14,8 @@ from functools import partial
 from itertools import accumulate, count, repeat
 from typing import Any, Final
 
-from consensus.codec import InvalidValue, snapshot_error
+from consensus.codec import InvalidValue
+from consensus.codec.snapshot import snapshot_error
 from consensus.engine import Engine
 from consensus.errors import (
     ConsensusError,

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from consensus.hosting.compatibility import check_against
+from consensus.machines.adapter import require_machine
 from consensus.statemachine import StateMachine
 
 
@@ -30,6 +31,5 @@ def check_release(
         IncompatibleProgram: a member would refuse to start.
         ConsensusError: the data cannot be read, or the group does not answer.
     """
-    if not isinstance(machine, StateMachine):
-        raise TypeError(f"{machine!r} is not an instance of a state machine, as Counter() is")
+    require_machine(machine)
     return check_against(machine, against, skip_calls, **options)

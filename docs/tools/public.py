@@ -58,7 +58,7 @@ TOPICS = {
     "replica": Topic("Replica", "consensus.hosting.replica", "Replica"),
     "machines": Topic(
         "State machines",
-        "consensus.machines consensus.methods",
+        "consensus.machines consensus.codec consensus.methods",
         "MethodMachine command query migration Table MachineSet register_type",
     ),
     "context": Topic("The context of a command", "consensus.context"),
@@ -91,7 +91,8 @@ TOPICS = {
     "engines": Topic(
         "Engines and storage",
         "consensus.engine consensus.engines consensus.settings consensus.plugins consensus.runtime "
-        "consensus.storage consensus.group consensus.machines.durable consensus.machines.frames",
+        "consensus.storage consensus.group consensus.machines.durable_machine "
+        "consensus.machines.exceptions consensus.machines.frames",
         "NativeEngine Engine EngineHost MemberSettings DurableMethodMachine",
     ),
     "syncobj": Topic("PySyncObj's interface", "consensus.syncobj", "SyncObj SyncObjConf"),

@@ -8,7 +8,7 @@ import pytest
 
 from consensus import Replica, SnapshotFailed, context
 from consensus.group.versions.activation import Activation
-from consensus.machines import method_adapter
+from consensus.machines import commands
 from consensus.machines.exceptions import Origin
 from consensus.testing.lifecycle import History, Lifecycle, Result, Setup, Step
 from consensus.testing.lifecycle.run import Run
@@ -38,7 +38,7 @@ def test_the_model_follows_the_vote(machine: str, call: Step, members: object) -
 
 
 def test_an_error_without_a_vote_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(method_adapter, "origin_of", lambda *arguments: Origin.COMMAND)
+    monkeypatch.setattr(commands, "origin_of", lambda *arguments: Origin.COMMAND)
     violation = run("Vault", Step("break_hosts", members=(1,)), TRANSFER).violation
     assert violation and violation.kind in ("wrong answer", "wrong state")
 

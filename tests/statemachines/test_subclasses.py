@@ -7,12 +7,10 @@ import logging
 import threading
 from collections import defaultdict
 
-import attrs
 import pytest
 
 from consensus import Entry, Refused, Replica, command, migration, query
 from consensus.backup.show import state_json
-from consensus.codec import NeedsUpgrade
 from consensus.machines.adapter import adapter_of
 from consensus.machines.calls import encode_call
 from consensus.statemachine import NodeContext, digest_steps, run_steps
@@ -89,16 +87,6 @@ def test_a_snapshot_has_the_attributes_of_its_own_time():
     driver.do("note", text="b")
     shown = json.loads("".join(state_json(pieces(b"".join(snapshot.chunks()), 4096))))
     assert len(shown["rows"]) == 1 and shown["state"]["notes"] == [["a"]] * 20_000
-
-
-def test_the_log_is_kept_while_a_member_could_not_read_the_attributes():
-    context = attrs.evolve(NodeContext(), members_are_current=lambda: False)
-    driver = Driver(lambda: attached(Jobs, context))
-    driver.do("push", item=1)
-    assert snapshot_bytes(driver.machine).startswith(b'["Jobs",1,')
-    driver.do("note", text="a")
-    with pytest.raises(NeedsUpgrade):
-        driver.machine.snapshot()
 
 
 def test_attributes_that_are_derived_from_rows_survive_a_snapshot_without_attributes():

@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Any, Final
 from consensus.calls.options import CallOptions
 from consensus.calls.retries import Retry
 from consensus.errors import ConsensusError, Halted, ReadFailed, Stopped
-from consensus.machines.durable import DurableAdapter
 from consensus.machines.memory_queries import Answer, can_leave_loop
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.query_threads import CHECK_S, PendingAnswer
@@ -136,7 +135,7 @@ class MemberQueries:
             node.check_serializable()
             adapter, request = node.group.machine.route_query(request)
             if not can_leave_loop(adapter):
-                return adapter.shortcut(request) if isinstance(adapter, DurableAdapter) else None
+                return adapter.shortcut(request)
         except ConsensusError:
             return None
         # After an interrupt, nobody would remove the keys that a query has added to a defaultdict.

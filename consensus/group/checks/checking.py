@@ -70,12 +70,12 @@ def run_command(
     arguments: dict[str, Any],
     call: Call,
 ) -> Any:
-    """Do the work of ``MethodAdapter.run_command``; a broken rule is an ``AssertionError``."""
+    """Run a command and check it; a broken rule is an ``AssertionError``."""
     shown = ", ".join(f"{name}={reprlib.repr(value)}" for name, value in arguments.items())
     before = hashes_of(adapter)
     copy_hashes, copy_outcome = _run_on_copy(adapter, running, call)
     with _watch_calls(type(adapter.machine)) as mistakes:
-        result = adapter.run_command(running, method, arguments, call)
+        result = adapter.commands.run(running, method, arguments, call)
     after = hashes_of(adapter)
     name = f"{type(adapter.machine).__name__}.{method.name}"
     if before and after:
@@ -131,7 +131,7 @@ def _run_on_copy(adapter: MethodAdapter, original: RunningCommand, call: Call) -
     running = original.repetition(twin)
     method, arguments = adapter.table.resolve(decode_call(running.entry.command))
     try:
-        result = copy_context().run(adapter.run_command, running, method, arguments, call)
+        result = copy_context().run(adapter.commands.run, running, method, arguments, call)
         return hashes_of(adapter_of(twin)), _outcome(adapter, running, result)
     finally:
         put_back(twin, saved)  # for the attributes that are kept in the class

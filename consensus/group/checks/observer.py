@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Final
 
-from consensus.codec import NeedsUpgrade, snapshot_error
+from consensus.codec import NeedsUpgrade
+from consensus.codec.snapshot import snapshot_error
 from consensus.errors import SnapshotFailed
 from consensus.group.checks import checking
 from consensus.group.checks.outside import OutsideVariables

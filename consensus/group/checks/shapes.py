@@ -11,7 +11,8 @@ import typing
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, NotRequired, TypedDict
 
-from consensus.codec import ValueCodec, hash_steps, registry
+from consensus.codec import ValueCodec, registry
+from consensus.codec.hashing import hash_steps
 from consensus.codec.models import is_struct
 from consensus.codec.records import UNSET, caches_of, fields_of, is_value_class, slots_of
 from consensus.group.checks.findings import Change, or_drop

@@ -18,7 +18,10 @@ import attrs
 import pydantic
 
 from consensus import MethodMachine, command
-from consensus.codec import JsonSnapshot, hash_steps, read_steps, register_type
+from consensus.codec import register_type
+from consensus.codec.hashing import hash_steps
+from consensus.codec.reader import read_steps
+from consensus.codec.snapshot import JsonSnapshot
 from consensus.machines.state import get_state, isolate_class_attributes, set_state
 
 T = TypeVar("T")

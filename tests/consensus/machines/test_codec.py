@@ -8,16 +8,9 @@ from decimal import Decimal
 
 import pytest
 
-from consensus.codec import (
-    ClassTable,
-    InvalidValue,
-    Level,
-    ValueCodec,
-    check_sample,
-    hash_steps,
-    level_of,
-    register_type,
-)
+from consensus.codec import ClassTable, InvalidValue, Level, ValueCodec, level_of, register_type
+from consensus.codec.hashing import hash_steps
+from consensus.codec.sampling import check_sample
 from tests.consensus.machines.states import (
     CET,
     CODEC,

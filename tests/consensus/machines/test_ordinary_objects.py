@@ -15,16 +15,10 @@ import pytest
 
 from consensus import ConsensusError, Entry, InvalidCommand, MethodMachine, command
 from consensus.backup.untagged import loads_untagged
-from consensus.codec import (
-    ClassTable,
-    InvalidValue,
-    Level,
-    NeedsUpgrade,
-    ValueCodec,
-    check_sample,
-    hash_steps,
-    read_steps,
-)
+from consensus.codec import ClassTable, InvalidValue, Level, NeedsUpgrade, ValueCodec
+from consensus.codec.hashing import hash_steps
+from consensus.codec.reader import read_steps
+from consensus.codec.sampling import check_sample
 from consensus.group.checks.shapes import changed_meaning, shapes_of
 from consensus.machines.calls import Call
 from consensus.machines.lookups import default_sizes, undo_defaults
@@ -60,14 +54,10 @@ def test_ordinary_objects_are_restored_with_the_same_hashes(size):
     assert "$ref" in json.dumps(loads_untagged(data.decode()))
 
 
-@pytest.mark.parametrize("name", sorted(ordinary.state().keys() - {"orders"}))
-def test_nothing_of_level_3_is_written_while_a_member_cannot_read_it(name):
+@pytest.mark.parametrize("name", sorted(ordinary.values().keys() - {"orders"}))
+def test_a_default_of_level_3_has_no_text_for_the_log(name):
     with pytest.raises(NeedsUpgrade):
-        written({name: ordinary.state()[name]}, OLD_CODEC)
-    if name in ordinary.values():
-        call = Call("keep", {"value": [ordinary.values()[name], "a" * 70_000]}).encode(CODEC)
-        with pytest.raises(InvalidCommand, match="until all members are upgraded"):
-            Holder._raftyard_methods.prepare(call, Level.TAGGED_2)
+        OLD_CODEC.dumps(ordinary.values()[name])
 
 
 def graph(seed, size):

@@ -146,7 +146,7 @@ def test_a_limit_must_have_the_kind_of_some_key(keys: Any, limit: Any, is_refuse
     if isinstance(limit, tuple):
         uses.append(lambda: list(table.prefix(*limit)))
     for use in uses:
-        adapter_of(store_of(RELEASE_0_3)).change_state(use)
+        adapter_of(store_of(RELEASE_0_3)).state.change(use)
         if is_refused:
             with pytest.raises(TypeError, match="no key of the Table has one"):
                 use()

@@ -21,10 +21,8 @@ from consensus import MethodMachine, Refused, command, query
 from consensus.backup.untagged import loads_untagged
 from consensus.codec import Table, rowtree
 from consensus.codec.table import current_rows
-from consensus.errors import SnapshotFailed
-from consensus.machines.adapter import adapter_of
 from consensus.machines.results import is_failure
-from consensus.statemachine import NodeContext, run_steps
+from consensus.statemachine import run_steps
 from consensus.types import Entry, Position
 
 STORED = Path(__file__).parents[2] / "upgrade" / "stored"
@@ -275,17 +273,6 @@ def test_a_command_turns_a_dict_into_a_table() -> None:
     shop.orders = {2: Order(2), 1: Order(1), 0: Order(0)}
     apply(shop, "convert")
     assert run_steps(shop.hash_steps())["orders"] == run_steps(filled(3).hash_steps())["orders"]
-
-
-def test_a_table_works_but_is_not_written_while_an_older_member_is_in_the_group() -> None:
-    shop, are_current = Shop(), [False]
-    adapter_of(shop).attach(NodeContext(members_are_current=lambda: are_current[0]))
-    apply(shop, "change", steps=[["put", 1]])
-    assert run_steps(shop.hash_steps())
-    with pytest.raises((TypeError, SnapshotFailed), match="until all members are upgraded"):
-        saved(shop)
-    are_current[0] = True
-    assert restored(saved(shop)).orders == {1: Order(1)}
 
 
 def test_a_table_is_suggested_once_for_a_dict_that_makes_commands_wait(

@@ -13,7 +13,7 @@ from consensus.group.time.schedule import Schedule
 from consensus.launcher.ports import free_addresses
 from consensus.machines import local_times
 from consensus.machines.adapter import adapter_of
-from consensus.machines.router import Router
+from consensus.machines.router import SingleRouter
 from consensus.machines.timers import Timer, Timers, change_text
 from consensus.runtime.releases import RELEASE_0_3
 from consensus.statemachine import GroupTime, run_steps
@@ -77,7 +77,7 @@ def setting(key, due_ms, method="ring", enumerations=""):
 
 def new_schedule(release=None):
     group_time = GroupTime(release=release) if release else GroupTime()
-    return Schedule(Router(adapter_of(Alarms())), group_time)
+    return Schedule(SingleRouter(adapter_of(Alarms())), group_time)
 
 
 def run_due(leader, members, clock_ms):

@@ -1,0 +1,228 @@
+"""Runs the commands of a method machine.
+
+A command takes the path ``apply_steps``, ``apply``, ``run``. The methods of ``MethodMachine`` are
+not on that path. They exist for overrides that call ``super()``, and for unit tests.
+"""
+
+from __future__ import annotations
+
+import functools
+import traceback
+from collections.abc import Callable, Hashable, Sequence
+from contextvars import Context
+from time import perf_counter
+from typing import TYPE_CHECKING, Any
+
+import attrs
+
+from consensus.codec import SCALARS
+from consensus.codec.corrections import as_release
+from consensus.errors import InvalidCommand, Refused, UncertainError
+from consensus.machines.calls import FORMS_MAX, Call, decode_call, split_call
+from consensus.machines.exceptions import Origin, UncertainFailure, origin_of
+from consensus.machines.large import LargeWork
+from consensus.machines.results import (
+    ErrorResult,
+    encoded_result,
+    refusal_result,
+)
+from consensus.machines.running import RUNNING, RunningCommand
+from consensus.machines.signatures import Method
+from consensus.machines.slow_calls import SLOW_CALL_S
+from consensus.machines.unknown_calls import refuse_logged_call
+from consensus.runtime.logs import get_logger
+from consensus.statemachine import (
+    NodeContext,
+    Steps,
+)
+from consensus.types import Entry
+
+if TYPE_CHECKING:
+    from consensus.machines.method_adapter import MethodAdapter
+
+log = get_logger("consensus.methods")
+
+
+@attrs.define
+class CommandStats:
+    """The calls of one command on this member."""
+
+    calls: int = 0
+    failures: int = 0
+    seconds: float = 0.0
+    observe_at: int = 1
+    """The observer is called from this number of calls on, and increases it."""
+
+
+class CommandRunner:
+    """The commands of one machine in memory."""
+
+    def __init__(self, adapter: MethodAdapter) -> None:
+        self._adapter = adapter
+        self._machine = adapter.machine
+        self._table = adapter.table
+        self._state = adapter.state
+        self._large = LargeWork()
+        self._forms: dict[Hashable, tuple[Method, Call]] = {}
+        """Logged calls that match their method as they are; see ``split_call``."""
+        self._apply_one: Callable[[Entry], Any] = self.apply
+        if adapter.own.apply:
+            self._apply_one = functools.partial(self._apply_through, adapter.own.apply)
+
+    def prepare(self, command: bytes) -> bytes:
+        """Check a call, and return it as it is logged."""
+        try:
+            return self._table.prepare(command)
+        except InvalidCommand:
+            if self._adapter.takes_only_calls:
+                raise
+            return command
+
+    def apply_steps(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
+        """Apply entries in steps, unless the class has its own ``apply_batch``."""
+        own = self._adapter.own
+        if own.apply_batch:
+            return self._state.change(own.apply_batch, entries)
+        # An own ``apply`` and the checking mode need the arguments and the result at once.
+        is_direct = not (own.apply or self._adapter.observer.run_command)
+        decode = self._resolve_logged if is_direct else None
+        return (yield from self._large.apply_steps(self._apply_one, decode, entries))
+
+    def apply_batch(self, entries: Sequence[Entry]) -> list[Any]:
+        """Apply entries in one step."""
+        return [self._apply_one(entry) for entry in entries]
+
+    def _apply_through(self, function: Callable[[Entry], Any], entry: Entry) -> Any:
+        """Call a function that does more than ``apply``, as a part of the entry's command."""
+        self._state.freeze_snapshots()
+        running = RunningCommand(self._machine, entry, self._adapter.time)
+        result = Context().run(running.run, function, entry)
+        if running.events:
+            self._publish(entry.index, running.events)
+        return result
+
+    def _resolve_logged(self, command: bytes, form: Hashable) -> Any:
+        """Return the method, call and arguments of a logged command, or its refusal."""
+        if decoded := self._large.decoded(command):
+            return decoded.result()
+        try:
+            call = decode_call(command)
+        except InvalidCommand as error:
+            return refusal_result(str(error))
+        if call.tagged_text and not call.checked and self._adapter.context is not None:
+            # A member of release 0.1.0 has logged the call, and has refused it in the same way.
+            return refusal_result("not a call: expected JSON with 'method' and 'args'")
+        try:
+            with as_release(self._adapter.time.release):
+                method, arguments = self._table.resolve(call, "command")
+        except InvalidCommand as error:
+            return refuse_logged_call(
+                call, str(error), self._table, self._adapter.context or NodeContext()
+            )
+        if self._adapter.context is None and not call.checked:
+            call.atomic = method.atomic
+        elif not call.checked and self._machine._raftyard_was_refused(method, call):
+            return refusal_result(f"release 0.1.0 has refused this call of {method.name}")
+        is_plain = form and call.checked and arguments.keys() == call.arguments.keys()
+        if is_plain and len(self._forms) < FORMS_MAX:
+            self._forms[form] = method, attrs.evolve(call, arguments={})
+        return method, call, arguments
+
+    def apply(self, entry: Entry) -> Any:
+        """Run the call in an entry, count it, and return its result."""
+        arguments, form = split_call(entry.command)
+        if known := self._forms.get(form):
+            method, call = known
+        elif type(resolved := self._resolve_logged(entry.command, form)) is tuple:
+            method, call, arguments = resolved
+        else:
+            return resolved
+        if self._state.unfrozen:
+            self._state.freeze_snapshots()
+        began_s = perf_counter()
+        outer = RUNNING.get()  # ``_apply_through`` may have begun the command
+        if (
+            type(outer) is RunningCommand
+            and outer.machine is self._machine
+            and outer.entry is entry
+        ):
+            running, run = outer, _call
+        else:
+            running, run = RunningCommand(self._machine, entry, self._adapter.time), Context().run
+        result = run(
+            self._adapter.observer.run_command or self.run, running, method, arguments, call
+        )
+        stats = self._adapter.stats[method.name]
+        if (took_s := perf_counter() - began_s) > SLOW_CALL_S:
+            self._adapter.slow_calls.add(method, took_s)
+        stats.seconds += took_s
+        stats.calls += 1
+        if running.events and running is not outer:
+            self._publish(entry.index, running.events)
+        if type(result) is ErrorResult:
+            stats.failures += 1
+        elif stats.calls >= stats.observe_at:
+            return self._adapter.observer.command(method, call) or result
+        return result
+
+    def run(
+        self, running: RunningCommand, method: Method, arguments: dict[str, Any], call: Call
+    ) -> Any:
+        """Run a command of ``running.machine`` and return its result, also for an exception."""
+        RUNNING.set(running)
+        events, running.is_atomic = len(running.events), method.atomic
+        try:
+            try:
+                if call.atomic or self._adapter.always_atomic:
+                    result = self._state.change_atomically(running.machine, method.body, arguments)
+                else:
+                    result = method.body(running.machine, **arguments)
+                if type(result) not in SCALARS:
+                    return self._large.command_result(result, self._table.codec, call.encode_result)
+                return encoded_result(result, self._table.codec) if call.encode_result else result
+            finally:
+                if running.tables:
+                    running.tables.finish()
+        except KeyboardInterrupt:
+            raise
+        except BaseException as error:
+            del running.events[events:]
+            if not isinstance(error, Refused):
+                kind = type(self._machine)
+                origin = origin_of(error, kind, self._adapter.ordinary_errors)
+                if kind._raftyard_options.halt_on_error or origin is Origin.HOST:
+                    raise
+                if origin is Origin.UNCERTAIN and self._adapter.context is None:
+                    raise
+                _log_failure(f"{kind.__name__}.{method.name}", error)
+                if origin is Origin.UNCERTAIN:
+                    raise self._uncertain_failure(error, call) from None
+            return self._adapter.exception_result(error, call)
+
+    def run_directly(self, function: Callable[..., Any], atomic: bool) -> Any:
+        """Call the function of a command of a machine that belongs to no node."""
+        self._state.freeze_snapshots()
+        if not (atomic or self._adapter.always_atomic):
+            return function(self._machine)
+        return self._state.change_atomically(self._machine, function, {})
+
+    def _uncertain_failure(self, error: BaseException, call: Call) -> UncertainFailure:
+        error = error.__cause__ or error if isinstance(error, UncertainError) else error
+        traceback.clear_frames(error.__traceback__)  # their variables may have exhausted the memory
+        return UncertainFailure(error, self._adapter.exception_result(error, call))
+
+    def _publish(self, index: int, events: Sequence[str]) -> None:
+        if self._adapter.context is not None:
+            self._adapter.context.publish(index, events)
+
+
+def _call(function: Callable[..., Any], /, *args: Any, **options: Any) -> Any:
+    return function(*args, **options)
+
+
+def _log_failure(command: str, error: BaseException) -> None:
+    """Log where a command raised, without the message, which may contain arguments."""
+    frames = traceback.extract_tb(error.__traceback__)
+    place = f"{frames[-1].filename}:{frames[-1].lineno}" if frames else ""
+    kind = type(error).__name__
+    log.warning("a command raised an exception", command=command, error=kind, at=place)

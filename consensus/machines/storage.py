@@ -1,0 +1,78 @@
+"""What the framework does with a machine's state, depending on where the machine keeps it."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING
+
+from consensus.errors import SnapshotFailed
+from consensus.statemachine import (
+    Steps,
+    digest_steps,
+    read_chunks,
+    releasing,
+    run_steps,
+)
+from consensus.types import Position
+
+if TYPE_CHECKING:
+    from consensus.machines.adapter import Adapter
+
+ReplaceState = Callable[[], object]
+
+
+class Storage:
+    """A state on disk. It may not fit into memory, so the framework takes no copy of it."""
+
+    def __init__(self, adapter: Adapter) -> None:
+        self._adapter = adapter
+
+    def check_beginning(self) -> None:
+        """Raise ``TypeError`` if the beginning of a snapshot cannot be written."""
+
+    def check_completely(self) -> None:
+        """Raise ``TypeError`` or ``SnapshotFailed`` if a snapshot cannot be written."""
+
+    def remember_initial_state(self) -> None:
+        """Let ``reset`` return the machine to its current state."""
+
+    def reset(self) -> None:
+        """Return to the state of ``remember_initial_state``."""
+
+    def prepare_restore(self, chunks: Iterable[bytes], position: Position) -> Steps[ReplaceState]:
+        """Read a snapshot in steps; return the function that replaces the state with it."""
+        yield from self._adapter.restore_steps(chunks, position)
+        return lambda: None
+
+
+class MemoryStorage(Storage):
+    """A state in memory. It outlives a member only as a snapshot, so that must be possible."""
+
+    _initial_state: list[bytes] | None = None
+
+    def check_beginning(self) -> None:
+        with releasing(self._adapter.trial_snapshot()) as snapshot:
+            try:
+                next(snapshot.chunks(), None)
+            except SnapshotFailed as error:
+                raise TypeError(str(error)) from None
+
+    def check_completely(self) -> None:
+        run_steps(digest_steps(self._adapter.trial_snapshot()))
+
+    def remember_initial_state(self) -> None:
+        if self._initial_state is None:
+            with contextlib.suppress(Exception):  # ``Adapter.check_state`` reports it
+                self._initial_state = read_chunks(self._adapter.trial_snapshot())
+
+    def reset(self) -> None:
+        if self._initial_state is not None:
+            run_steps(self._adapter.restore_steps(self._initial_state, Position()))
+
+    def prepare_restore(self, chunks: Iterable[bytes], position: Position) -> Steps[ReplaceState]:
+        kept = []
+        for chunk in chunks:
+            kept.append(chunk)
+            yield None
+        return lambda: run_steps(self._adapter.restore_steps(kept, position))
