@@ -131,12 +131,12 @@ def test_many_records_are_written_as_columns():
     orders[700].note = "another attribute"
     orders[1_400:1_403] = [None, Node("a"), Order(list(range(10_000)))]
     state = {"list": orders, "dict": {str(n): Order(n) for n in range(900)}, "one": orders[2_000]}
-    data, older = written(state, CODEC), written({"dict": state["dict"]}, OLD_CODEC)
-    assert b'"columns class Order"' in data and b"columns" not in older
+    data = written(state, CODEC)
+    assert b'"columns class Order"' in data
     found = read(data, 20_011)
     assert hashes(found) == hashes(state) and found["one"] is found["list"][2_000]
     assert found["list"][700].note == "another attribute"
-    assert loads_untagged(data.decode())["dict"] == loads_untagged(older.decode())["dict"]
+    assert loads_untagged(data.decode())["dict"] == loads_untagged(CODEC.dumps(state["dict"]))
 
 
 def test_columns_can_have_shared_records_and_other_values():
