@@ -49,7 +49,17 @@ KEYS = {
     "calls": create_credential(SECRET, "calls"),
     "secret": SECRET,
 }
-READING_ROUTES = {"/livez", "/readyz", "/health", "/metrics", "/status", "/query", "/methods"}
+READING_ROUTES = {
+    "/livez",
+    "/readyz",
+    "/health",
+    "/health/strict",
+    "/metrics",
+    "/status",
+    "/report",
+    "/query",
+    "/methods",
+}
 OPEN_ROUTES = {"queries": READING_ROUTES, "calls": READING_ROUTES | {"/propose"}}
 OPEN_OPERATIONS = {
     "queries": {"query", "poll", "describe"},
@@ -176,7 +186,7 @@ async def test_every_operation_of_a_client(group, kind, tmp_path):
                 with contextlib.suppress(PermissionDenied):
                     await operation(**{each: values[each] for each in names})
                     allowed.add(name)
-    assert allowed == {"status", "health", "members", "list_members"}
+    assert allowed == {"status", "health", "report", "members", "list_members"}
     assert list(tmp_path.iterdir()) == []
 
 
