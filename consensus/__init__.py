@@ -45,6 +45,7 @@ if TYPE_CHECKING:
         NotLeader,
         NotLearner,
         OutcomeUnknown,
+        PermissionDenied,
         ProposalDropped,
         QueueFull,
         ReadFailed,
@@ -64,6 +65,7 @@ if TYPE_CHECKING:
     from consensus.problems import Problem
     from consensus.replica import Replica
     from consensus.report import GroupReport
+    from consensus.runtime.credentials import create_credential
     from consensus.settings import MemberSettings
     from consensus.statemachine import BytesSnapshot, StateMachine, StateSnapshot
     from consensus.types import (
@@ -143,6 +145,7 @@ __all__ = [
     "NotLeader",
     "NotLearner",
     "OutcomeUnknown",
+    "PermissionDenied",
     "Position",
     "Problem",
     "PromoteMember",
@@ -171,6 +174,7 @@ __all__ = [
     "UpdateMember",
     "command",
     "context",
+    "create_credential",
     "events",
     "migration",
     "observe",
@@ -221,6 +225,7 @@ export_lazily(
             "NotLeader",
             "NotLearner",
             "OutcomeUnknown",
+            "PermissionDenied",
             "ProposalDropped",
             "QueueFull",
             "ReadFailed",
@@ -240,6 +245,7 @@ export_lazily(
         "consensus.problems": ("Problem",),
         "consensus.replica": ("Replica",),
         "consensus.report": ("GroupReport",),
+        "consensus.runtime.credentials": ("create_credential",),
         "consensus.settings": ("MemberSettings",),
         "consensus.statemachine": ("BytesSnapshot", "StateMachine", "StateSnapshot"),
         "consensus.types": (

@@ -31,6 +31,7 @@ from consensus.remote.wire import (
     encode_result,
 )
 from consensus.report import to_json
+from consensus.runtime.rights import Right, needs
 from consensus.statemachine import releasing
 from consensus.types import Consistency, NodeStatus
 
@@ -81,11 +82,13 @@ class MonitoringApplication(HttpRouter):
         self._runner = runner
         self._operations = LocalOperations(runner)
         self.routes |= {
-            ("GET", "/livez"): self._live,
-            ("GET", "/readyz"): partial(self._health, "ready"),
-            ("GET", "/health"): partial(self._health, "healthy"),
-            ("GET", "/health/strict"): partial(self._health, "healthy", strict=True),
-            ("GET", "/metrics"): self._metrics,
+            ("GET", "/livez"): needs(Right.QUERY, self._live),
+            ("GET", "/readyz"): needs(Right.QUERY, partial(self._health, "ready")),
+            ("GET", "/health"): needs(Right.QUERY, partial(self._health, "healthy")),
+            ("GET", "/health/strict"): needs(
+                Right.QUERY, partial(self._health, "healthy", strict=True)
+            ),
+            ("GET", "/metrics"): needs(Right.QUERY, self._metrics),
         }
 
     async def _live(self, _: None) -> Response:
@@ -122,8 +125,8 @@ class ClientApplication(MonitoringApplication):
         self.routes = {
             **CallRoutes(runner.link).routes,
             ("POST", "/members"): self._change_members,
-            ("GET", "/status"): self._status,
-            ("GET", "/report"): self._report,
+            ("GET", "/status"): needs(Right.QUERY, self._status),
+            ("GET", "/report"): needs(Right.QUERY, self._report),
             ("POST", "/timers"): self._list_timers,
             ("GET", "/hash"): self._hash,
             ("POST", "/backup"): self._backup,
