@@ -21,6 +21,7 @@ MEMBER_FORM: Final = "name=http://host:port"
 PEER_SCHEMES: Final = ("http", "https")
 NATIVE_LIMITS: Final = {
     "history-snapshots": "history_snapshots",
+    "leader-priority": "leader_priority",
     "max-learners": "learners_max",
     "max-command-bytes": "command_bytes_max",
     "max-log-bytes": "log_bytes_max",

@@ -89,6 +89,11 @@ DEFAULT_PEER_URL: Final = "http://localhost:2380"
 @click.option("--election-timeout", default=1000, show_default=True, help="Milliseconds.")
 @click.option("--heartbeat-interval", default=100, show_default=True, help="Milliseconds.")
 @click.option(
+    "--leader-priority",
+    type=int,
+    help="The leadership moves to the voter with the highest number, up to 1000.  [default: 0]",
+)
+@click.option(
     "--snapshot-count", default=10_000, show_default=True, help="Commands between snapshots."
 )
 @click.option(

@@ -46,8 +46,8 @@ class LeaderService:
         if leader != node.engine.node_id:
             return ""
         # The group accepts no commands during a transfer, so it must not wait for a stopped member.
-        ready = await _current_voters(node) - {leader}
-        chosen = target or min(ready, default="")
+        ready = await _current_voters(node, without=leader)
+        chosen = target or next(iter(ready), "")
         if chosen not in ready:
             return f"{target or 'every other voter'} is not connected, or is behind"
         if self._transfer is None or self._transfer.done():
@@ -60,7 +60,7 @@ class LeaderService:
             await node.read_index(node.engine.scaled_timeout_s(APPLY_S))
         except errors.ReadFailed as error:
             return f"the leader does not have the latest state: {error}"
-        others = await _current_voters(node) - {name}
+        others = set(await _current_voters(node, without=name))
         if 2 * len(others) <= len(_voters(node)):
             missing = ", ".join(sorted(_voters(node) - others - {name}))
             return (
@@ -75,19 +75,22 @@ def _voters(node: Node) -> set[str]:
     return {member.id for member in node.engine.status().members if not member.learner}
 
 
-async def _current_voters(node: Node) -> set[str]:
-    """Return the connected voters that have all committed entries; all if that is unknown."""
-    voters = _voters(node)
+async def _current_voters(node: Node, *, without: str) -> list[str]:
+    """Return the connected voters that have all committed entries; all if that is unknown.
+
+    The voters with the highest priority come first.
+    """
+    voters = _voters(node) - {without}
     indexes = node.engine.match_indexes()
     if indexes is None:
-        return voters
+        return sorted(voters)
     committed = indexes.get(node.engine.node_id, 0)
     ends_s = time.monotonic() + node.engine.scaled_timeout_s(CATCH_UP_S)
     while True:
         indexes = node.engine.match_indexes() or {}
         connected = {name: index for name, index in indexes.items() if name in voters}
-        current = {name for name, index in connected.items() if index >= committed}
-        if current == connected.keys() or time.monotonic() >= ends_s:
+        current = [name for name, index in connected.items() if index >= committed]
+        if len(current) == len(connected) or time.monotonic() >= ends_s:
             return current
         await asyncio.sleep(POLL_S)
 
@@ -99,9 +102,14 @@ async def _try_transfer(node: Node, target: str) -> None:
 
 async def transfer_to_current_voter(node: Node, reason: str) -> None:
     """Try once to transfer this leader's leadership to a voter that is up to date, if any is."""
-    if others := await _current_voters(node) - {node.engine.node_id}:
-        log.warning("this member transfers its leadership", reason=reason, target=min(others))
-        await _try_transfer(node, min(others))
+    if others := await _current_voters(node, without=node.engine.node_id):
+        log.warning("this member transfers its leadership", reason=reason, target=others[0])
+        # The transfer is then not an operator's, so priorities apply when this member recovers.
+        node.engine.set_machine_stalled(True)
+        try:
+            await _try_transfer(node, others[0])
+        finally:
+            node.engine.set_machine_stalled(False)
 
 
 async def _ask(node: Node, *request: str | None) -> str:

@@ -106,6 +106,7 @@ class Core(RaftState):
             case InstallSnapshot():
                 follower.handle_install_snapshot(self, message)
             case TimeoutNow() if not (self.disk_stalled or self.machine_stalled or self.recovering):
+                self.chosen_by_operator = not message.automatic
                 election.campaign(self, by_transfer=True)
 
     def _accept_newer_term(self, message: AnyMessage) -> bool:

@@ -60,7 +60,12 @@ def handle_heartbeat(state: RaftState, message: Heartbeat) -> None:
         state.commit_to(index)
     state.send(
         HeartbeatResponse(
-            state.node_id, message.sender, state.term, message.round, state.recovering
+            state.node_id,
+            message.sender,
+            state.term,
+            message.round,
+            state.recovering,
+            state.offered_priority,
         )
     )
 

@@ -56,7 +56,8 @@ def _transfer_to_healthy_voter(state: RaftState) -> None:
     ]
     if healthy and state.transfer_target is None:
         # In turns, because a voter with a stalled machine ignores the request.
-        transfer_leadership(state, healthy[state.now_ticks // timeout % len(healthy)])
+        target = healthy[state.now_ticks // timeout % len(healthy)]
+        transfer_leadership(state, target, automatic=True)
 
 
 def _quorum_is_active(state: RaftState) -> bool:
@@ -143,6 +144,7 @@ def handle_heartbeat_response(state: RaftState, message: HeartbeatResponse) -> N
     if progress is None:
         return
     progress.recovering = message.recovering
+    progress.priority = message.priority
     progress.heartbeat_round = max(progress.heartbeat_round, message.round)
     if progress.retry_due:  # not after each round for reads: the member may still be syncing
         progress.retry_due = False
@@ -195,8 +197,10 @@ def send_log_instead(state: RaftState, peer: NodeId) -> bool:
     return not state.log.snapshot.index
 
 
-def transfer_leadership(state: RaftState, target: NodeId) -> None:
+def transfer_leadership(state: RaftState, target: NodeId, *, automatic: bool = False) -> None:
     """Let ``target`` take over within an election timeout (section 3.10).
+
+    A transfer is an operator's unless it is ``automatic``, or this member's machine is stalled.
 
     Raises:
         NotLeader: this member is not the leader.
@@ -207,6 +211,7 @@ def transfer_leadership(state: RaftState, target: NodeId) -> None:
     if target == state.node_id or not state.configuration.is_voter(target):
         raise BadTransferTarget(f"{target!r} is not another voter of this group")
     state.transfer_target = target
+    state.transfer_is_automatic = automatic or state.machine_stalled
     state.quorum_elapsed = 0
     _continue_transfer(state)
 
@@ -218,6 +223,6 @@ def _continue_transfer(state: RaftState) -> None:
         return
     progress = state.progress[target]
     if progress.match_index == state.log.last_index:
-        state.send(TimeoutNow(state.node_id, target, state.term))
+        state.send(TimeoutNow(state.node_id, target, state.term, state.transfer_is_automatic))
     else:
         replication.schedule_append(state, progress)

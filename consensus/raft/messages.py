@@ -117,10 +117,14 @@ class Heartbeat(Message):
 
 @attrs.frozen(slots=True)
 class HeartbeatResponse(Message):
-    """Answers the heartbeat of the same ``round``; see ``RaftState.recovering``."""
+    """Answers the heartbeat of the same ``round``.
+
+    See ``RaftState.recovering`` and ``RaftState.offered_priority``.
+    """
 
     round: int
     recovering: bool = False
+    priority: int = 0
 
 
 @attrs.frozen(slots=True)
@@ -139,7 +143,12 @@ class RequestState(Message):
 
 @attrs.frozen(slots=True)
 class TimeoutNow(Message):
-    """Asks the receiver to campaign at once: a leadership transfer (section 3.10)."""
+    """Asks the receiver to campaign at once: a leadership transfer (section 3.10).
+
+    ``automatic``: no operator has asked for it.
+    """
+
+    automatic: bool = False
 
 
 @attrs.frozen(slots=True)

@@ -45,6 +45,7 @@ class Progress:
         self.heartbeat_round = 0  # the last heartbeat that it answered
         self.active_tick: int | None = None  # when it last answered; None: never
         self.recovering = False  # as it said in that answer; see RaftState.recovering
+        self.priority = 0  # likewise; see RaftState.offered_priority
         self.rebuild_until = 0  # the tick until which its restart for a rebuild is expected
         self.needs_state = False  # its log is empty, so it is sent a snapshot and not entry 1
         # For check quorum: a new member counts as active for one election timeout.

@@ -74,6 +74,7 @@ class RaftState:
         self.leader: NodeId | None = None
         self.votes: dict[NodeId, bool] = {}
         self.campaign_by_transfer = False
+        self.chosen_by_operator = False  # as the target of a transfer; reset by the driver
         self.confirmed_index = 0  # acknowledged by this member, as its leader reports
         self.restarted = self.term > 0
         self.restart_election_timer()
@@ -86,6 +87,7 @@ class RaftState:
         self.machine_stalled = False  # set by the driver
         self.wants_state = False  # likewise: the machine waits for the state of a leader
         self.sends_state = False  # likewise: a member with an empty log is sent a snapshot
+        self.offered_priority = 0  # likewise: the leader priority while the machine keeps up
         self.writing_index = log.last_index
         self._applying_index = self.applied_index
         self._written_hard_state = hard_state
@@ -110,6 +112,7 @@ class RaftState:
         self.heartbeat_elapsed = 0
         self.quorum_elapsed = 0
         self.transfer_target: NodeId | None = None
+        self.transfer_is_automatic = False
         # Reads: reads.py.
         self.waiting_reads: list[ReadIndex] = []
         self.read_rounds: deque[ReadRound] = deque()

@@ -31,7 +31,7 @@ _new: Final = tuple.__new__
 
 _BODIES: Final[dict[str, tuple[type[raft.AnyMessage], tuple[str, ...]]]] = {
     "heartbeat": (raft.Heartbeat, ("leader_commit", "round")),
-    "heartbeat_response": (raft.HeartbeatResponse, ("round", "recovering")),
+    "heartbeat_response": (raft.HeartbeatResponse, ("round", "recovering", "priority")),
     "request_state": (raft.RequestState, ("command_index",)),
     "propose_rejected": (raft.ProposeRejected, ("request",)),
     "read_index": (raft.ReadIndex, ("request",)),
@@ -40,7 +40,7 @@ _BODIES: Final[dict[str, tuple[type[raft.AnyMessage], tuple[str, ...]]]] = {
     "pre_vote_response": (raft.PreVoteResponse, ("granted",)),
     "request_vote": (raft.RequestVote, ("last_log_index", "last_log_term", "transfer")),
     "request_vote_response": (raft.RequestVoteResponse, ("granted",)),
-    "timeout_now": (raft.TimeoutNow, ()),
+    "timeout_now": (raft.TimeoutNow, ("automatic",)),
 }
 """Raft messages by their field in an envelope, with the fields that both have. The most frequent
 messages are converted by code of their own, which is faster."""

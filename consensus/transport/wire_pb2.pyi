@@ -251,12 +251,14 @@ class Heartbeat(_message.Message):
     def __init__(self, leader_commit: _Optional[int] = ..., round: _Optional[int] = ...) -> None: ...
 
 class HeartbeatResponse(_message.Message):
-    __slots__ = ("round", "recovering")
+    __slots__ = ("round", "recovering", "priority")
     ROUND_FIELD_NUMBER: _ClassVar[int]
     RECOVERING_FIELD_NUMBER: _ClassVar[int]
+    PRIORITY_FIELD_NUMBER: _ClassVar[int]
     round: int
     recovering: bool
-    def __init__(self, round: _Optional[int] = ..., recovering: _Optional[bool] = ...) -> None: ...
+    priority: int
+    def __init__(self, round: _Optional[int] = ..., recovering: _Optional[bool] = ..., priority: _Optional[int] = ...) -> None: ...
 
 class RequestState(_message.Message):
     __slots__ = ("command_index",)
@@ -265,8 +267,10 @@ class RequestState(_message.Message):
     def __init__(self, command_index: _Optional[int] = ...) -> None: ...
 
 class TimeoutNow(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("automatic",)
+    AUTOMATIC_FIELD_NUMBER: _ClassVar[int]
+    automatic: bool
+    def __init__(self, automatic: _Optional[bool] = ...) -> None: ...
 
 class Propose(_message.Message):
     __slots__ = ("request", "commands")

@@ -208,6 +208,7 @@ _USED: Final[dict[str, dict[str, tuple[Any, str]]]] = {
         "help": (False, "print this text and exit"),
         "h": (False, ""),
         "ui": ("on", "the web console under /ui/: on, read-only or off"),
+        "leader-priority": (0, "the leadership moves to the voter with the highest number"),
         "workers": (
             "auto",
             "processes that serve client connections; auto: 1 from 4 cores on, 2 from 8",

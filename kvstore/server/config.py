@@ -85,6 +85,7 @@ class ServerConfig:
     election_timeout_ms: int
     snapshot_count: int
     pre_vote: bool
+    leader_priority: int
     strict_reconfig_check: bool
     learners_max: int
     quota_bytes: int
@@ -205,6 +206,8 @@ def _make_config(settings: Settings, offline: bool) -> ServerConfig:
         raise ConfigError("--engine local is for one member; --initial-cluster names several")
     if engine != "native" and settings["force-new-cluster"]:
         raise ConfigError(f"--force-new-cluster: --engine {engine} cannot change its members")
+    if engine != "native" and settings["leader-priority"]:
+        raise ConfigError(f"--leader-priority: --engine {engine} cannot transfer the leadership")
     quota_bytes = settings["quota-backend-bytes"]
     if quota_bytes > QUOTA_ADVISED_MAX_BYTES:
         warnings.append(f"--quota-backend-bytes={quota_bytes} is more than the advised 8 GiB")
@@ -230,6 +233,7 @@ def _make_config(settings: Settings, offline: bool) -> ServerConfig:
         election_timeout_ms=settings["election-timeout"],
         snapshot_count=settings.or_default("snapshot-count"),
         pre_vote=settings["pre-vote"],
+        leader_priority=settings["leader-priority"],
         strict_reconfig_check=settings["strict-reconfig-check"],
         learners_max=settings["max-learners"],
         quota_bytes=quota_bytes or DEFAULT_QUOTA_BYTES,

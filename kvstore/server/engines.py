@@ -68,6 +68,7 @@ def build_engine(
             join=identity.joined,
             contexts=identity.contexts,
             pre_vote=config.pre_vote,
+            leader_priority=config.leader_priority,
             strict_reconfig_check=config.strict_reconfig_check,
             learners_max=config.learners_max,
             force_new_cluster=config.force_new_cluster,

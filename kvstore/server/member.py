@@ -246,6 +246,8 @@ class Server:
             if status.halted or status.engine.role is not Role.LEADER or len(voters) < 2:
                 return
             voters.remove(status.engine.node_id)
+            # The transfer is then not an operator's, so priorities apply after this member's start.
+            self.node.engine.set_machine_stalled(True)
             await self.node.transfer_leadership(random.choice(voters), TRANSFER_TIMEOUT_S)
         except ConsensusError as error:  # also if the engine could not be started
             log.info("leadership was not transferred", reason=str(error))

@@ -38,6 +38,8 @@ class DriverConfig:
     force_new_cluster: bool = False
     fixed_members: bool = False
     sends_state: bool = False
+    leader_priority: int = 0
+    hold_ticks: float = 0
 
 
 @attrs.frozen(slots=True, kw_only=True)

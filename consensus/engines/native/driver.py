@@ -20,6 +20,7 @@ import attrs
 from consensus.engine import EngineHost
 from consensus.engines.native.config import DriverConfig, Storage
 from consensus.engines.native.log_writer import LogWriter
+from consensus.engines.native.priority import LeaderPriority
 from consensus.engines.native.proposals.batcher import CommitNotifier, ProposalBatcher
 from consensus.engines.native.proposals.batches import decode_batch, entry_command_count
 from consensus.engines.native.proposals.index_map import IndexMap
@@ -150,9 +151,16 @@ class Driver:
             self.command_index_at,
             self._commands_within,
         )
+        self._priority = LeaderPriority(
+            self.core,
+            config.leader_priority,
+            lambda index: self.has_state and not self.restoring and host.can_lead(index),
+            config.hold_ticks,
+        )
 
     def tick(self) -> None:
         self.core.tick()
+        self._priority.tick(self._position.index)
         self._batcher.release_unless_syncing()
         self.log_writer.tick()
         self.outgoing.tick()

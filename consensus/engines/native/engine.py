@@ -127,7 +127,7 @@ class NativeEngine(Engine):
     async def watch_status(self) -> AsyncIterator[EngineStatus]:
         member = self.member
         while not member.driver.closed:
-            changed = member.status_changed
+            changed = member.status_changes.changed
             yield member.status()
             await changed.wait()
 
@@ -225,13 +225,17 @@ class NativeEngine(Engine):
         await self._running().changes.request_from_all(changes, timeout_s)
 
     def match_indexes(self) -> dict[NodeId, int]:
-        """Return a leader's commit index, and the match index of each available member."""
+        """Return a leader's commit index, and the match index of each available member.
+
+        Members with a higher priority come first.
+        """
         member = self._running()
         core = member.driver.core
         if not core.is_leader:
             return {}
         available = available_members(core)
-        connected = filter(member.transport.connected, available)
+        connected = sorted(filter(member.transport.connected, available))
+        connected.sort(key=lambda peer: core.progress[peer].priority, reverse=True)
         indexes = {peer: core.progress[peer].match_index for peer in connected}
         return indexes | ({self.node_id: core.commit_index} if self.node_id in available else {})
 

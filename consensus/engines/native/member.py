@@ -32,6 +32,7 @@ from consensus.engines.native.reads import LeaderRequests, Reads
 from consensus.engines.native.snapshots.streams import SnapshotStreams
 from consensus.engines.native.startup.identity import check_directory, lost_data_reason
 from consensus.engines.native.startup.repair import repair_instructions
+from consensus.engines.native.status_changes import StatusChanges
 from consensus.errors import ConsensusError, DataDamaged, Removed, Stopped, StorageError
 from consensus.raft.configuration import InvalidConfiguration
 from consensus.raft.invariants import InvariantViolated, LogRolledBack
@@ -88,7 +89,6 @@ class RunningMember:
         self._tick_handle: asyncio.TimerHandle | None = None
         self._tick_due = 0.0
         self._final_status: EngineStatus | None = None
-        self.status_changed = asyncio.Event()
 
         origin = check_directory(config, data)
         self.transport = TcpTransport(attrs.evolve(config.transport, origin=origin), self)
@@ -109,9 +109,7 @@ class RunningMember:
         self._snapshots = SnapshotStreams(
             driver.core, host, driver.incoming, driver.outgoing, self.transport, services
         )
-        self._repairing = driver.core.repairing
-        self._wants_state = driver.core.wants_state
-        self._published_status: tuple[object, ...] = ()
+        self.status_changes = StatusChanges(driver, self.leader_requests)
         forksafety.notify_in_children(driver)
 
     def _open_directory_ids(self, data: DataDirectory) -> DirectoryIds:
@@ -242,6 +240,7 @@ class RunningMember:
         if self.driver.closed:
             raise Stopped("the engine was stopped")
         driver, core = self.driver, self.driver.core
+        priority = self._config.driver.leader_priority
         return EngineStatus(
             node_id=core.node_id,
             role=core.role,
@@ -252,6 +251,7 @@ class RunningMember:
             members=self.peers.members,
             has_quorum=core.leader is not None,
             feature_level=self.peers.feature_level,
+            details={"leader_priority": priority} if priority else {},
         )
 
     def stats(self) -> EngineStats:
@@ -358,7 +358,7 @@ class RunningMember:
             elif self._release_handle is not None:
                 self._release_handle.cancel()
                 self._release_handle = None
-            self._publish_status()
+            self.status_changes.publish()
         except (StorageError, InvariantViolated) as error:
             self._halt(str(error))
         except Exception as error:
@@ -413,23 +413,6 @@ class RunningMember:
         if not task.cancelled() and (error := task.exception()) is not None:
             log.error("a task of the engine failed", exc_info=error)
 
-    def _publish_status(self) -> None:
-        core = self.driver.core
-        if self._repairing and not core.repairing:
-            log.info("repaired: this member has all committed entries and votes again")
-        self._repairing = core.repairing
-        if self._wants_state and not core.wants_state and self.driver.has_state:
-            log.info("this member no longer waits for the state of the leader")
-        self._wants_state = core.wants_state
-        now = (core.role, core.term, core.leader, core.configuration, core.transfer_target)
-        if now != self._published_status:
-            if core.role is Role.LEADER and self._published_status[:1] != (Role.LEADER,):
-                log.info("became leader", term=core.term)
-            self._published_status = now
-            self.leader_requests.leader_changed(core.leader)
-            self.status_changed.set()
-            self.status_changed = asyncio.Event()
-
     def _halt(self, reason: str) -> None:
         if not self.driver.closed:
             self._host.halt(reason)
@@ -483,4 +466,4 @@ class RunningMember:
             self.leader_requests.stop()
             self.peers.stop()
             self.driver.close()
-            self.status_changed.set()
+            self.status_changes.changed.set()

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final, TypedDict
 
 from consensus.engine import COMMAND_BYTES_LIMIT, COMMAND_BYTES_MAX
+from consensus.engines.native import priority
 from consensus.engines.native.capabilities import FEATURE_LEVEL
 from consensus.engines.native.config import DriverConfig, EngineConfig
 from consensus.engines.native.membership.limits import check_founders
@@ -24,6 +25,8 @@ from consensus.types import NodeId
 ELECTION_HEARTBEATS_MIN: Final = 5
 """Shortest election timeout in heartbeats, as in etcd: a lost heartbeat causes no election."""
 
+LEADER_PRIORITY_MAX: Final = 1000
+
 
 class MemberOptions(TypedDict, total=False):
     """The optional settings of a member.
@@ -36,6 +39,8 @@ class MemberOptions(TypedDict, total=False):
         election_timeout_ms: a follower that hears nothing from a leader starts an election after a
             random time between this value and twice this value. Raise it on slow networks.
         heartbeat_interval_ms: how often the leader sends heartbeats, and members check timeouts.
+        leader_priority: the leadership moves to the voter with the highest number that keeps up
+            with the log. Any voter can still be elected, also with the default of 0.
         snapshot_entries: number of applied commands after which the log is compacted.
         history_snapshots: number of earlier snapshots that stay on disk with the log since then,
             for inspection and repair; see docs/INSPECTION.md.
@@ -69,6 +74,7 @@ class MemberOptions(TypedDict, total=False):
     origin: str | None
     election_timeout_ms: int
     heartbeat_interval_ms: int
+    leader_priority: int
     snapshot_entries: int
     history_snapshots: int
     dial: Mapping[str, str] | None
@@ -104,6 +110,7 @@ DEFAULTS: Final = EngineOptions(
     origin=None,
     election_timeout_ms=1000,
     heartbeat_interval_ms=100,
+    leader_priority=0,
     snapshot_entries=10_000,
     history_snapshots=1,
     dial=None,
@@ -177,6 +184,8 @@ def engine_config(
             force_new_cluster=options["force_new_cluster"],
             fixed_members=policy.fixed_members,
             sends_state=policy.sends_state,
+            leader_priority=options["leader_priority"],
+            hold_ticks=priority.HOLD_S * 1000 / tick_ms,
         ),
         transport=TransportConfig(
             node_id=node_id,
@@ -210,6 +219,14 @@ def _check_numbers(options: EngineOptions) -> None:
         raise ConfigError(
             f"election timeout {election_ms} ms must be at least "
             f"{ELECTION_HEARTBEATS_MIN} times the heartbeat interval ({heartbeat_ms} ms)"
+        )
+    if (
+        type(given := options["leader_priority"]) is not int
+        or not 0 <= given <= LEADER_PRIORITY_MAX
+    ):
+        raise ConfigError(
+            f"the leader priority is {given!r}; it must be a whole number from 0 to "
+            f"{LEADER_PRIORITY_MAX}. To avoid a member, give the others a higher priority"
         )
     if (entries := options["snapshot_entries"]) < 1:
         raise ConfigError(f"snapshot_entries is {entries}; it must be at least 1")
