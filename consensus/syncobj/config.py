@@ -268,3 +268,11 @@ class SyncObjConf:
     def _require(self, name: str, valid: bool, expected: str) -> None:
         if not valid:
             raise InvalidSetting(f"{name} is {getattr(self, name)!r}; it must be {expected}")
+
+
+def election_timeout_s(conf: SyncObjConf) -> float:
+    """Return the engine's election timeout.
+
+    The engine waits one to two times this; the mean is then that of the configured range.
+    """
+    return max(conf.raftMinTimeout, (conf.raftMinTimeout + conf.raftMaxTimeout) / 3)

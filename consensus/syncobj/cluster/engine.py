@@ -16,7 +16,7 @@ from consensus.raft.messages import AnyMessage
 from consensus.storage.directory import DataDirectory
 from consensus.syncobj.cluster.directory import CLUSTER, MemberDirectory
 from consensus.syncobj.cluster.joining import JoinGuard
-from consensus.syncobj.config import SyncObjConf
+from consensus.syncobj.config import SyncObjConf, election_timeout_s
 from consensus.transport.network import SharedPort
 from consensus.types import NodeId
 
@@ -75,9 +75,7 @@ class SyncObjEngine(NativeEngine):
         network: SharedPort,
         code_version: int,
     ) -> None:
-        # The engine waits one to two times this; the mean is then that of the configured range.
-        election_s = max(conf.raftMinTimeout, (conf.raftMinTimeout + conf.raftMaxTimeout) / 3)
-        election_ms = max(round(election_s * 1000), ELECTION_HEARTBEATS_MIN)
+        election_ms = max(round(election_timeout_s(conf) * 1000), ELECTION_HEARTBEATS_MIN)
         heartbeat_ms = min(
             round(conf.appendEntriesPeriod * 1000), election_ms // ELECTION_HEARTBEATS_MIN
         )

@@ -16,7 +16,7 @@ from consensus.errors import (
     ProposalDropped,
     ReadFailed,
 )
-from consensus.node.node import Node
+from consensus.node.node import CHANGE_TIMEOUT_S, PROPOSE_TIMEOUT_S, Node
 from consensus.runtime.logs import get_logger
 from consensus.syncobj.cluster.backend import Request, View
 from consensus.syncobj.cluster.compaction import CompactionSchedule
@@ -69,6 +69,8 @@ class SyncObjMember:
             directory.close()
             raise
         self._node = Node(machine, self._engine)
+        self._propose_timeout_s = self._engine.scaled_timeout_s(PROPOSE_TIMEOUT_S)
+        self._change_timeout_s = self._engine.scaled_timeout_s(CHANGE_TIMEOUT_S)
         self._compaction = CompactionSchedule(conf, address)
         self._feed = ReaderFeed(self, self._node, machine, conf, loop)
         self._tasks: list[asyncio.Task[None]] = []
@@ -131,7 +133,9 @@ class SyncObjMember:
 
     async def _propose(self, command: bytes) -> None:
         with contextlib.suppress(ConsensusError):  # the node that made the calls sends it again
-            await self._node.propose(command, leader_timeout_s=self._conf.raftMinTimeout)
+            await self._node.propose(
+                command, self._propose_timeout_s, leader_timeout_s=self._conf.raftMinTimeout
+            )
 
     def compact(self) -> None:
         self._compaction.forced = True
@@ -143,7 +147,7 @@ class SyncObjMember:
             return FAIL_REASON.REQUEST_DENIED
         change = AddMember(address, address) if request == "add" else RemoveMember(address)
         try:
-            await self._node.change_membership([change])
+            await self._node.change_membership([change], self._change_timeout_s)
         except NotLeader:
             return FAIL_REASON.MISSING_LEADER
         except (ChangeRefused, ProposalDropped) as error:
@@ -165,7 +169,7 @@ class SyncObjMember:
         if not candidates:
             return FAIL_REASON.REQUEST_DENIED
         try:
-            await self._node.transfer_leadership(max(candidates)[1])
+            await self._node.transfer_leadership(max(candidates)[1], self._change_timeout_s)
         except ConsensusError as error:
             log.warning("the leadership was not transferred", reason=str(error))
             return FAIL_REASON.REQUEST_DENIED
@@ -187,7 +191,7 @@ class SyncObjMember:
         """Write a snapshot that does not depend on the numbers of methods, which may change."""
         while self._node.status().applied_index <= 1:  # a new snapshot needs a new command
             with contextlib.suppress(ProposalDropped, OutcomeUnknown):
-                await self._node.propose(encode_command(0, 0, []))
+                await self._node.propose(encode_command(0, 0, []), self._propose_timeout_s)
         self._engine.compact()
         await self._engine.member.background.wait_compacted()
 

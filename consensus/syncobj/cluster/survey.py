@@ -16,7 +16,7 @@ from consensus.syncobj.cluster.engine import SyncObjEngine
 from consensus.syncobj.cluster.joining import LogState, covers_all_majorities
 from consensus.syncobj.config import SyncObjConf
 from consensus.syncobj.net.channel import MessageChannel
-from consensus.syncobj.net.network import HANDSHAKE_TIMEOUT_S, Network, Purpose
+from consensus.syncobj.net.network import Network, Purpose
 from consensus.transport.dialling import LogThrottle
 
 log = get_logger(__name__)
@@ -103,7 +103,7 @@ class LogSurvey:
         question = (own, self._engine.member.peers.directory_id(own))
         while True:
             with contextlib.suppress(OSError):
-                async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
+                async with asyncio.timeout(self._network.handshake_timeout_s):
                     answer = await self._network.request(address, Purpose.LOG_STATE, question)
                 answers.append(LogState(*answer))
                 return

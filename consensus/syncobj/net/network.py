@@ -22,7 +22,7 @@ from consensus.runtime.connections import open_socket
 from consensus.runtime.descriptors import Acceptor
 from consensus.runtime.resolver import resolve
 from consensus.runtime.sockets import listen
-from consensus.syncobj.config import SyncObjConf
+from consensus.syncobj.config import SyncObjConf, election_timeout_s
 from consensus.syncobj.dns_resolver import globalDnsResolver
 from consensus.syncobj.errors import InvalidSetting
 from consensus.syncobj.net.channel import MessageChannel
@@ -33,7 +33,8 @@ from consensus.transport.tls import tls_error_reason
 GREETING: Final = b"RYSYNC1"
 CONNECT_TIMEOUT_MAX_S: Final = 2.0
 HANDSHAKE_TIMEOUT_S: Final = 15.0
-"""A handshake takes several ticks of both nodes, which may be rare."""
+"""A handshake takes several ticks of both nodes, which may be rare. Both timeouts grow in
+proportion to an election timeout above one second."""
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 Accepted = Callable[[asyncio.StreamReader, asyncio.StreamWriter], None]
@@ -65,6 +66,9 @@ class Network:
         self.may_connect: Callable[[TCPNode], bool] = lambda node: True
         self.handlers: dict[bytes, Callable[[MessageChannel], Awaitable[None]]] = {}
         self._conf = conf
+        scale = max(1.0, election_timeout_s(conf))
+        self._connect_timeout_s = min(conf.connectionTimeout, CONNECT_TIMEOUT_MAX_S * scale)
+        self.handshake_timeout_s = max(conf.connectionTimeout, HANDSHAKE_TIMEOUT_S * scale)
         self._node_of = node_of
         self._socket: socket.socket | None = None
         self._server: Acceptor | None = None
@@ -128,9 +132,11 @@ class Network:
             raise
 
     async def _connect(self, node: TCPNode, addresses: list[str], purpose: Purpose) -> Streams:
-        timeout_s = min(self._conf.connectionTimeout, CONNECT_TIMEOUT_MAX_S)
+        # Nodes try again soon. A utility has one attempt, and its caller's timeout.
+        is_utility = purpose == Purpose.UTILITY
+        timeout_s = self._conf.connectionTimeout if is_utility else self._connect_timeout_s
         connected = await open_socket(addresses, node.port, timeout_s)
-        async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
+        async with asyncio.timeout(self.handshake_timeout_s):
             transport, _ = await asyncio.get_running_loop().create_connection(
                 lambda: _Paused(self._register), sock=connected
             )
@@ -180,6 +186,7 @@ class Network:
                 protocol,
                 context,
                 server_side=not server_name,
+                ssl_handshake_timeout=self.handshake_timeout_s,
                 server_hostname=server_name,
             )
             if transport is None:  # the connection ended right after the handshake
@@ -212,7 +219,7 @@ class Network:
             contextlib.ExitStack() as cleanup,
         ):
             cleanup.callback(transport.close)
-            async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
+            async with asyncio.timeout(self.handshake_timeout_s):
                 reader, writer = await self._secure(transport, None)
                 cleanup.callback(writer.close)
                 if await reader.readexactly(len(GREETING)) != GREETING:
