@@ -109,6 +109,13 @@ class EngineHost(Protocol):
         """
         return ""
 
+    def can_lead(self, index: int) -> bool:
+        """Return whether the machine has applied ``index``, and nothing keeps it from going on.
+
+        Only a member with a leader priority asks. The host of another one may omit this method.
+        """
+        return True
+
     def discard(self, reason: str) -> None:
         """Discard the state on disk, because it belongs to another log."""
 

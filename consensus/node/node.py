@@ -104,6 +104,12 @@ class Node(NodeLifecycle):
         status, problem = super().status(), self.queries.problem()
         return attrs.evolve(status, problems=(*status.problems, problem)) if problem else status
 
+    def can_lead(self, index: int) -> bool:
+        """Return whether the machine has applied ``index``, and nothing keeps it from going on."""
+        applied, resolver = self._applier.applied.index, self._resolver
+        pauses = resolver.paused_index or resolver.pause_at > applied
+        return self._running and applied >= index and not pauses and not self.queries.long_query()
+
     async def stop(self) -> None:
         """Stop the engine, fail all pending calls and close the machine. Safe to call twice.
 

@@ -2,12 +2,17 @@
 
 import contextlib
 import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from structlog.testing import capture_logs
 
 from consensus import MethodMachine, ReadFailed, Replica, command, context, query, with_options
+from consensus.engines.native import priority
 from consensus.hosting import stuck_leader
 from consensus.launcher.ports import free_addresses
+from tests.consensus.hosting.hosts import Hosts, addresses
 from tests.waiting import wait_until_sync
 
 WAIT_S = 60
@@ -64,6 +69,38 @@ def test_the_leader_transfers_its_leadership_so_that_timers_run(group, monkeypat
     wait_until_sync(lambda: reminders.count() == 1, WAIT_S)
     (problem,) = replicas["a"].health().problems
     assert "Reminders.report" in problem
+
+
+@pytest.mark.slow
+def test_a_query_whose_caller_still_waits_counts_as_stuck_later(tmp_path, monkeypatch):
+    monkeypatch.setattr(stuck_leader, "UNREADY_S", 0)
+    monkeypatch.setattr(stuck_leader, "AWAITED_S_MAX", 2)
+    monkeypatch.setattr(stuck_leader, "CHECK_S", 0.05)
+    monkeypatch.setattr(priority, "WAIT_TIMEOUTS", 1)
+    monkeypatch.setattr(priority, "WAIT_TIMEOUTS_MAX", 1)
+    MAY_END.clear()
+    with contextlib.ExitStack() as running:
+        hosts, peers = Hosts(tmp_path), addresses("abc")
+        running.callback(hosts.stop)
+        for name in peers:
+            hosts.start(name, peers, Reminders, leader_priority=int(name == "a"))
+        caller = running.enter_context(ThreadPoolExecutor(1))
+        running.callback(MAY_END.set)
+        wait_until_sync(lambda: hosts["a"].status().engine.leader == "a", WAIT_S)
+        began_s = time.monotonic()
+        with capture_logs() as logs:
+            answer = caller.submit(with_options(hosts.notes["a"], timeout_s=5 * WAIT_S).report)
+            wait_until_sync(
+                lambda: any("Reminders.report" in it.get("reason", "") for it in logs), WAIT_S
+            )
+        assert time.monotonic() - began_s >= stuck_leader.AWAITED_S_MAX
+        wait_until_sync(lambda: hosts["b"].status().engine.leader in ("b", "c"), WAIT_S)
+
+        # Its priority brings the leadership back when the query has ended, and not before.
+        assert hosts["a"]._started().runner.node.engine.member.driver.core.offered_priority == 0
+        MAY_END.set()
+        answer.result(WAIT_S)
+        wait_until_sync(lambda: hosts["a"].status().engine.leader == "a", WAIT_S)
 
 
 def test_another_member_can_take_the_leadership(group):
