@@ -11,17 +11,15 @@ import abc
 import asyncio
 import contextlib
 import time
-from collections.abc import AsyncGenerator, Collection, Sequence
-from pathlib import Path
+from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
-from consensus import backup, errors
+from consensus import errors
 from consensus.calls.callers import blocking
 from consensus.problems import Problem
 from consensus.runtime.addresses import check_address
-from consensus.runtime.threads import in_thread
 from consensus.runtime.timeouts import CHANGE_TIMEOUT_S
 from consensus.types import (
     AddMember,
@@ -35,7 +33,8 @@ from consensus.types import (
 
 if TYPE_CHECKING:
     from consensus.backup.entries import LogFilter, LoggedCommand
-    from consensus.backup.file import BackupInfo
+    from consensus.backup.saving import Destination
+from consensus.backup.file import BackupInfo
 
 TIMEOUT_S: Final = 30.0
 RETRY_S: Final = 0.05
@@ -99,7 +98,7 @@ class Operations(abc.ABC):
     @abc.abstractmethod
     async def backup(
         self,
-        path: Path | str,
+        path: Destination,
         *,
         consistency: Consistency = Consistency.LINEARIZABLE,
         timeout_s: float | None = None,
@@ -109,7 +108,7 @@ class Operations(abc.ABC):
         An existing file is replaced once the new one is complete, synced and verified.
 
         Args:
-            path: the file.
+            path: the file, or a buffered binary stream such as ``sys.stdout.buffer``.
             consistency: ``SERIALIZABLE`` saves the state of one member, also without a majority.
                 A member that a command has halted is started again, paused before that command.
             timeout_s: how long to wait for a majority; writing may take longer.
@@ -291,7 +290,8 @@ class Operations(abc.ABC):
                 if time.monotonic() + 2 * RETRY_S >= ends_s:
                     raise
             except errors.ChangeRefused as error:
-                if type(error) not in _ADVICE:
+                needs_new_name = isinstance(error, errors.MemberWasRemoved)
+                if type(error) not in _ADVICE or (needs_new_name and type(change) is not AddMember):
                     raise
                 raise type(error)(f"{error} ({_ADVICE[type(error)]})") from error
             await asyncio.sleep(RETRY_S)
@@ -314,15 +314,3 @@ class BlockingOperations:
     update_member = blocking(Operations.update_member)
     remove_member = blocking(Operations.remove_member)
     replace_member = blocking(Operations.replace_member)
-
-
-async def save_backup(path: Path | str, blocks: AsyncGenerator[bytes, None]) -> BackupInfo:
-    """Write the content of a backup to a file, without blocking the event loop."""
-    async with contextlib.aclosing(blocks):
-        writer = await in_thread(backup.BackupWriter, path)
-        try:
-            async for block in blocks:
-                await in_thread(writer.write, block)
-            return await in_thread(writer.finish)
-        finally:
-            await in_thread(writer.__exit__)

@@ -83,6 +83,12 @@ def encode_backup(info: BackupInfo, snapshot: Iterable[bytes]) -> Iterator[bytes
     yield checksum.digest()
 
 
+def decode_info(line: bytes) -> BackupInfo:
+    """Read the second line of a backup file. Fields of later releases are ignored."""
+    fields = json.loads(line)
+    return BackupInfo(**{key: fields[key] for key in attrs.fields_dict(BackupInfo)})
+
+
 class BackupReader:
     """A backup whose checksum is correct; ``name`` describes the file in errors.
 
@@ -107,8 +113,7 @@ class BackupReader:
             pass
         if magic != MAGIC:
             raise StorageError(f"{name} has a newer format: use the release that wrote it")
-        fields = json.loads(line)
-        self.info = BackupInfo(**{key: fields[key] for key in attrs.fields_dict(BackupInfo)})
+        self.info = decode_info(line)
 
     def chunks(self) -> Iterator[bytes]:
         """Yield the snapshot, and verify the checksum again at its end."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
@@ -19,6 +20,7 @@ Flags = Mapping[str, Any]
 
 MEMBER_FORM: Final = "name=http://host:port"
 PEER_SCHEMES: Final = ("http", "https")
+UNITS_S: Final = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
 NATIVE_LIMITS: Final = {
     "history-snapshots": "history_snapshots",
     "leader-priority": "leader_priority",
@@ -142,6 +144,15 @@ def _engine_options(flags: Flags, certificates: Certificates) -> dict[str, Any]:
         "tls_server": certificates.peers_in,
         "tls_client": certificates.peers_out,
     }
+
+
+def duration_s(text: str | None, flag: str) -> float | None:
+    """Return the seconds of a time such as "90", "90s" or "1.5h"; None if the flag is not given."""
+    if text is None:
+        return None
+    if not (found := re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)([smhd]?)", text)):
+        raise ConfigError(f"{flag}: {text!r} is not a time such as 90s, 15m, 6h or 1d")
+    return float(found[1]) * UNITS_S[found[2]]
 
 
 def parse_founders(text: str) -> dict[str, str]:

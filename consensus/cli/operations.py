@@ -27,14 +27,16 @@ def backup() -> None:
 
 
 @backup.command()
-@_file
+@click.argument("file")
 @click.option("--serializable", is_flag=True, help="Need no majority; the member may be behind.")
 @with_client
-def save(client: SyncClient, file: Path, serializable: bool) -> None:
-    """Write the state of a running group to FILE."""
+def save(client: SyncClient, file: str, serializable: bool) -> None:
+    """Write the state of a running group to FILE, or with - to standard output."""
+    if file == "-" and sys.stdout.isatty():
+        raise click.UsageError("A backup is binary: redirect the output to a file or a pipe.")
     consistency = Consistency.SERIALIZABLE if serializable else Consistency.LINEARIZABLE
-    info = client.backup(file, consistency=consistency)
-    click.echo(f"saved {_summary(file, info)}")
+    info = client.backup(sys.stdout.buffer if file == "-" else file, consistency=consistency)
+    click.echo(f"saved {_summary(Path(file), info)}", err=file == "-")
 
 
 @backup.command()

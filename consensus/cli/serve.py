@@ -12,11 +12,13 @@ import uvloop
 from consensus.cli.common import DEFAULT_CLIENT_URL, fail
 from consensus.cli.flags import (
     client_addresses,
+    duration_s,
     load_certificates,
     member_settings,
     metrics_addresses,
     read_secret,
 )
+from consensus.hosting.backups import create_schedule
 from consensus.hosting.loading import cluster_token, load_engine_factory, load_machine
 from consensus.hosting.port import ClientPort, MetricsPort
 from consensus.hosting.process import run_process
@@ -61,6 +63,13 @@ DEFAULT_PEER_URL: Final = "http://localhost:2380"
 @click.option(
     "--restore", type=click.Path(path_type=Path), help="Begin a new group with this backup."
 )
+@click.option("--backup-dir", metavar="PATH", help="Save backups there, at an interval.")
+@click.option(
+    "--backup-interval",
+    metavar="TIME",
+    help="Time between these backups, such as 90s, 15m, 6h or 1d.  [default: 1h]",
+)
+@click.option("--backup-keep", type=int, help="How many of these backups stay.  [default: 24]")
 @click.option(
     "--force-new-cluster",
     is_flag=True,
@@ -167,6 +176,8 @@ def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
     async def run() -> str:
         flags["secret"] = read_secret(flags["secret-file"])
         clients, certificates = client_addresses(flags), load_certificates(flags)
+        interval_s = duration_s(flags["backup-interval"], "--backup-interval")
+        backups = create_schedule(flags["backup-dir"], interval_s, flags["backup-keep"], directory)
         loaded = load_machine(machine, directory / "machine")
         settings = member_settings(flags, directory, certificates, cluster_token(machine, loaded))
         if flags["engine"] not in get_args(EngineName):
@@ -177,6 +188,7 @@ def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
             skip_calls=flags["skip-call"],
             pause_at=flags["pause-at"],
             checking=flags["checking"],
+            backups=backups,
         )
         tls = certificates.clients
         if tls is None and settings.secret is not None:

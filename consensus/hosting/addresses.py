@@ -13,6 +13,7 @@ from typing import Final
 from consensus import errors
 from consensus.engines.native import NativeEngine
 from consensus.node.node import Node
+from consensus.problems import Code, Problem
 from consensus.runtime.addresses import split_address
 from consensus.runtime.sockets import UNSPECIFIED
 from consensus.settings import MemberSettings
@@ -53,7 +54,7 @@ async def log_moves(
     engine: NativeEngine,
     moved: dict[str, str],
     save: Callable[[], None],
-    report: Callable[[str], None],
+    report: Callable[[Problem], None],
 ) -> None:
     """Log this member's address; remove committed addresses from ``moved`` until it is empty."""
     while moved:
@@ -75,12 +76,14 @@ async def log_moves(
                     engine.redirect(moved)
                     save()
             else:
-                report(f"the settings name {waits}, but no member has started there")
+                text = f"the settings name {waits}, but no member has started there"
+                report(Problem(Code.ADDRESS_UNUSED, text, pending))
         except (errors.Halted, errors.Stopped, errors.StorageError):
             raise
         except errors.ConsensusError as error:
             if pending:  # otherwise only the read has failed that confirms the addresses
-                report(f"the group has not stored the new addresses yet: {error}")
+                text = f"the group has not stored the new addresses yet: {error}"
+                report(Problem(Code.ADDRESSES_NOT_STORED, text, pending))
         await asyncio.sleep(RETRY_S)
 
 

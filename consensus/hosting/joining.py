@@ -15,6 +15,7 @@ from consensus.group.failures import messages
 from consensus.group.failures.resolver import QUESTION
 from consensus.hosting.engines import peer_tls
 from consensus.node.node import CHANGE_TIMEOUT_S, READ_TIMEOUT_S, Node
+from consensus.problems import Code, Problem
 from consensus.runtime.addresses import split_address
 from consensus.runtime.sockets import UNSPECIFIED
 from consensus.settings import MemberSettings
@@ -68,13 +69,9 @@ async def find_group(settings: MemberSettings, cluster: str) -> tuple[str, dict[
     while True:
         reason = f"{settings.join} has not joined it either"
         try:
-            members, directory_ids = await ask(settings, str(settings.join), cluster, settings.name)
+            members, directory_ids = await _ask_to_join(settings, str(settings.join), cluster)
             if members:
                 break
-        except errors.MemberWasRemoved as error:
-            raise errors.ConfigError(
-                f"cannot join the group: {error}. Use a new name and an empty directory"
-            ) from None
         except OtherCluster as error:
             if "cluster" in settings.options:
                 raise errors.ConfigError(f"cannot join the group: {error}") from None
@@ -93,14 +90,59 @@ async def find_group(settings: MemberSettings, cluster: str) -> tuple[str, dict[
                 f"cannot join the group: it has a member {member.id!r} at {member.address}. Use a "
                 "new name and address; an address is free again when its member is removed"
             )
+    _refuse_lost_data(settings, directory_ids)
+    store_directory_ids(settings.directory, cluster, settings.name, directory_ids)
+    return cluster, {member.id: member.address for member in members}
+
+
+async def check_added(settings: MemberSettings, cluster: str) -> None:
+    """Ask the other members before the first start of a member that they should have added.
+
+    If none of them answers, the member starts and waits for them.
+
+    Raises:
+        ConfigError: they would refuse this member for good.
+    """
+    others = set(settings.members.values()) - {settings.address}
+    questions = [asyncio.create_task(_ask_to_join(settings, at, cluster)) for at in others]
+    stranger = None
+    try:
+        for answer in asyncio.as_completed(questions):
+            try:
+                members, directory_ids = await answer
+            except OSError as error:
+                stranger = error if isinstance(error, OtherCluster) else stranger
+            else:
+                if members:
+                    _refuse_lost_data(settings, directory_ids)
+                    return
+    finally:
+        for question in questions:
+            question.cancel()
+        await asyncio.gather(*questions, return_exceptions=True)
+    if stranger is not None:
+        raise errors.ConfigError(
+            f"cannot join the group: {stranger}. Check the addresses, or set "
+            f"cluster={stranger.cluster!r} (--initial-cluster-token)"
+        )
+
+
+async def _ask_to_join(settings: MemberSettings, address: str, cluster: str) -> Description:
+    try:
+        return await ask(settings, address, cluster, settings.name)
+    except errors.MemberWasRemoved as error:
+        raise errors.ConfigError(
+            f"cannot join the group: {error}. Use a new name and an empty directory"
+        ) from None
+
+
+def _refuse_lost_data(settings: MemberSettings, directory_ids: Mapping[str, str]) -> None:
     if settings.name in directory_ids and stored_identity(settings.directory) is None:
         raise errors.ConfigError(
             f"cannot join the group: its member {settings.name!r} had data, and "
             f"{settings.directory} has none. Start it with its original data. If they are lost, "
             "remove it from the group, and join with a new name"
         )
-    store_directory_ids(settings.directory, cluster, settings.name, directory_ids)
-    return cluster, {member.id: member.address for member in members}
 
 
 async def follow_members(
@@ -133,7 +175,7 @@ async def follow_members(
 
 
 async def join(
-    node: Node, engine: NativeEngine, address: str, report: Callable[[str], None]
+    node: Node, engine: NativeEngine, address: str, report: Callable[[Problem], None]
 ) -> None:
     """Return when this member votes. ``report`` receives the reasons for which it has to wait."""
     name = engine.node_id
@@ -146,7 +188,8 @@ async def join(
                     step = AddMember(name, address, learner=True)
                     await engine.request_change([step], engine.scaled_timeout_s(ASK_TIMEOUT_S))
                 except errors.MemberExists:  # its log has not arrived yet
-                    report(f"{NOT_JOINED}: {await _why_without_state(engine)}")
+                    reason = await _why_without_state(engine)
+                    report(Problem(Code.NOT_JOINED, f"{NOT_JOINED}: {reason}"))
             else:
                 await node.read_index(engine.scaled_timeout_s(READ_TIMEOUT_S))
                 await node.change_membership(
@@ -158,7 +201,7 @@ async def join(
         except (errors.Halted, errors.Stopped):
             raise
         except errors.ConsensusError as error:
-            report(f"{NOT_JOINED}: {error}")
+            report(Problem(Code.NOT_JOINED, f"{NOT_JOINED}: {error}"))
         await asyncio.sleep(RETRY_S)
 
 

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from collections.abc import AsyncGenerator, Collection, Sequence
 from functools import partial
-from pathlib import Path
 from typing import Final
 
 from consensus.backup.entries import LogFilter, LoggedCommand
-from consensus.backup.file import BackupInfo, describe_backup, encode_backup
+from consensus.backup.file import BackupInfo
 from consensus.backup.history import read_history
+from consensus.backup.saving import Destination, save_backup
 from consensus.engine import REBUILD_REQUESTED
 from consensus.errors import (
     ConsensusError,
@@ -24,11 +25,11 @@ from consensus.errors import (
 )
 from consensus.group.failures import messages, notes
 from consensus.hosting import leader
+from consensus.hosting.backups import backup_blocks
 from consensus.hosting.runner import Runner
-from consensus.operations import TIMEOUT_S, Health, Operations, save_backup
+from consensus.operations import TIMEOUT_S, Health, Operations
 from consensus.runtime.extras import needs_extra
 from consensus.runtime.threads import in_thread
-from consensus.statemachine import releasing
 from consensus.types import Consistency, Member, MemberChange, NodeStatus, RemoveMember
 
 HEALTH_TIMEOUT_S: Final = 0.8
@@ -36,8 +37,6 @@ HEALTH_TIMEOUT_S: Final = 0.8
 
 READ_S: Final = 2.0
 """A check waits this much longer for each second of the election timeout above its default."""
-
-BLOCK_BYTES: Final = 512 * 1024
 
 
 class LocalOperations(Operations):
@@ -122,7 +121,7 @@ class LocalOperations(Operations):
 
     async def backup(
         self,
-        path: Path | str,
+        path: Destination,
         *,
         consistency: Consistency = Consistency.LINEARIZABLE,
         timeout_s: float | None = None,
@@ -140,18 +139,9 @@ class LocalOperations(Operations):
             await self._runner.reopen(pause_at=stopped_at[0])
         elif self._runner.is_catching_up or not self._runner.node.engine.has_state:
             raise ReadFailed("this member has not received the state yet: use another one")
-        node = self._runner.node
-        position, snapshot = await node.take_snapshot()
-        with releasing(snapshot):
-            block = bytearray()
-            info = describe_backup(position, node.engine.data_directory, await self.members())
-            for chunk in encode_backup(info, snapshot.chunks()):
-                block += chunk
-                if len(block) >= BLOCK_BYTES:
-                    yield bytes(block)
-                    block.clear()
-                await asyncio.sleep(0)
-            yield bytes(block)
+        async with contextlib.aclosing(backup_blocks(self._runner.node)) as blocks:
+            async for block in blocks:
+                yield block
 
     async def read_log(
         self, where: LogFilter | None = None, timeout_s: float | None = None

@@ -22,12 +22,14 @@ from consensus.hosting.engines import create_engine, native_engine
 from consensus.hosting.exposure import check_peer_port
 from consensus.hosting.runner import EngineProvider
 from consensus.node.node import Node
+from consensus.problems import Problem
 from consensus.runtime.logs import get_logger
 from consensus.runtime.supervisor import TaskSupervisor
 from consensus.settings import MemberSettings
 from consensus.storage.directory import IDENTITY, StoredGroup, stored_group
 from consensus.storage.durable import make_directory
 from consensus.storage.host_record import HostRecord
+from consensus.transport.listening import check_listening
 from consensus.types import UpdateMember
 
 log = get_logger(__name__)
@@ -74,6 +76,8 @@ class _NativeProvider(EngineProvider):
         record = self._record = HostRecord.read(settings.directory)
         # Hosts have different names for a new group. An existing group keeps its name.
         cluster = options.get("cluster", stored.cluster if stored else settings.default_cluster)
+        if not stored:
+            await _check_first_start(settings, cluster)
         asked = bool(options.get("force_new_cluster"))
         if asked and not stored:
             _record_first_start(settings.directory)
@@ -150,16 +154,16 @@ class _NativeProvider(EngineProvider):
             task.cancel()
 
     @contextlib.contextmanager
-    def _reporting(self, task: str) -> Iterator[Callable[[str], None]]:
-        """Yield a function that makes a text a problem of this member until the task ends."""
+    def _reporting(self, task: str) -> Iterator[Callable[[Problem], None]]:
+        """Yield a function that sets a problem of this member until the task ends."""
         due_s = time.monotonic() + QUIET_S
 
-        def report(text: str) -> None:
+        def report(problem: Problem) -> None:
             nonlocal due_s
-            self.problems[task] = text
+            self.problems[task] = problem
             if time.monotonic() >= due_s:
                 due_s = time.monotonic() + 60
-                log.warning("this member waits for its group", reason=text)
+                log.warning("this member waits for its group", reason=problem.text)
 
         try:
             with contextlib.suppress(Halted, Stopped):
@@ -196,6 +200,15 @@ def _refuse_founding(settings: MemberSettings) -> None:
         is_new = not (settings.directory / IDENTITY).exists()
     if is_new:
         raise StorageError(may_not_found_reason(settings.directory))
+
+
+async def _check_first_start(settings: MemberSettings, cluster: str) -> None:
+    """Refuse what the engine would refuse only after it has put its name into the directory."""
+    if settings.options.get("network") or settings.options.get("shared_port"):
+        return
+    await check_listening(settings.listen)
+    if settings.join and not isinstance(settings.join, str):
+        await joining.check_added(settings, cluster)
 
 
 def _record_first_start(directory: Path) -> None:

@@ -14,6 +14,7 @@ from consensus.calls.options import CallOptions
 from consensus.calls.proxies import Machine, member_proxy
 from consensus.engines.native.options import MemberOptions
 from consensus.errors import ConfigError, Stopped
+from consensus.hosting.backups import create_schedule
 from consensus.hosting.provider import create_provider
 from consensus.hosting.runner import Runner
 from consensus.hosting.threaded import RunnerThread, ThreadedMember
@@ -71,12 +72,15 @@ class Replica(ThreadedMember):
         client_tls: TLS of the client port, instead of the secret.
         metrics_address: "host:port" on which to serve only health and metrics, in plain HTTP.
         restore: a backup with which a new group begins. It is read only at the first start.
+        backup_directory: where this member saves backups by itself; by default it saves none.
+        backup_interval_s: the seconds between these backups; by default an hour.
+        backup_keep: how many of these backups stay; by default 24.
         engine: "native", "pysyncobj", "local" for one member in memory, or a function that
             creates an ``Engine`` from ``MemberSettings``.
         checking: report commands and queries that break the rules of replication. For tests.
         clock: the source of the commands' time. For tests.
         switch_interval_s: passed to ``sys.setswitchinterval`` while the member runs.
-        engine_options: see ``EngineOptions``: ``listen``, ``election_timeout_ms`` and others.
+        engine_options: see ``EngineOptions``: ``listen``, ``leader_priority`` and others.
 
     Raises:
         ConfigError: an argument is wrong.
@@ -97,6 +101,9 @@ class Replica(ThreadedMember):
         client_tls: ssl.SSLContext | None = None,
         metrics_address: str | None = None,
         restore: Path | str | None = None,
+        backup_directory: Path | str | None = None,
+        backup_interval_s: float | None = None,
+        backup_keep: int | None = None,
         engine: EngineName | EngineFactory = "native",
         checking: bool = False,
         clock: Clock | None = None,
@@ -127,6 +134,9 @@ class Replica(ThreadedMember):
             options=engine_options,
         )
         provider = create_provider(settings)
+        backups = create_schedule(
+            backup_directory, backup_interval_s, backup_keep, self.directory, clock
+        )
         if client_tls is None and secret is not None:
             client_tls = secret_contexts(secret).server
 
@@ -138,6 +148,7 @@ class Replica(ThreadedMember):
                 checking=checking,
                 clock=clock,
                 pause_at=pause_at,
+                backups=backups,
             )
             if client_address or metrics_address:
                 from consensus.hosting.port import ClientPort, MetricsPort

@@ -23,12 +23,14 @@ from consensus.group.durable import MACHINES_DIRECTORY
 from consensus.group.failures import messages
 from consensus.group.time.pending_calls import PendingCallWatch
 from consensus.group.time.timers import propose_due_commands
+from consensus.hosting.backups import BackupSchedule
 from consensus.hosting.compatibility import check_backup, check_start
 from consensus.hosting.leader import POLL_S, LeaderService
 from consensus.hosting.stuck_leader import leave_leadership_when_stuck
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_machine import MethodMachine
 from consensus.node.node import Node
+from consensus.problems import Code, Problem
 from consensus.runtime.clock import Clock
 from consensus.runtime.logs import get_logger
 from consensus.runtime.steps import wait_step
@@ -58,7 +60,7 @@ class EngineProvider:
 
     def __init__(self, engine: Engine, create: Callable[[], Engine] | None = None) -> None:
         self.engine = engine
-        self.problems: dict[str, str] = {}
+        self.problems: dict[str, Problem] = {}
         self.can_restart |= create is not None
         self._create = create
         self._is_used = False
@@ -102,6 +104,7 @@ class Runner:
         machine, skip_calls, checking, clock, pause_at: see ``Node``.
         provider: provides the engine.
         node: the first node, if the host has created it.
+        backups: saves backups while a node runs.
 
     Attributes:
         link: leads callers to the current node.
@@ -118,6 +121,7 @@ class Runner:
         clock: Clock | None = None,
         pause_at: int = 0,
         node: Node | None = None,
+        backups: BackupSchedule | None = None,
     ) -> None:
         self._machine = machine
         self._provider = provider
@@ -139,6 +143,7 @@ class Runner:
         self.background: dict[str, Work] = {}
         self.ports: list[Port] = []
         self.tasks = TaskSupervisor(self._task_failed)
+        self.backups = backups
         self.rebuilds = 0
         self._node_tasks = TaskSupervisor(self._task_failed)
         self._starting: asyncio.Task[None] | None = None
@@ -229,7 +234,8 @@ class Runner:
             *status.problems,
             *self._repair_problems(),
             *self._provider.problems.values(),
-            *(f"background task failing: {name}" for name in failing),
+            *(Problem(Code.TASK_FAILING, f"background task failing: {it}", [it]) for it in failing),
+            *(self.backups.problems() if self.backups else ()),
         )
         return attrs.evolve(status, problems=problems, halted=self._failure or status.halted)
 
@@ -306,6 +312,10 @@ class Runner:
             if not node.is_halted():
                 await self._provider.started(node, self._node_tasks)
                 self._node_tasks.start("timers", partial(propose_due_commands, node))
+                if self.backups is not None:
+                    self._node_tasks.start(
+                        "backups", partial(self.backups.run, node, self.wait_ready)
+                    )
                 if node.group.deduplicates:
                     watch = PendingCallWatch(node.group.machine, node.group.monitor)
                     self._node_tasks.start("pending calls", watch.run)

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import abc
 import atexit
+import os
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Self, TypeVar
+from typing import TYPE_CHECKING, Final, Self, TypeVar
 
 from consensus.calls.callers import blocking
 from consensus.calls.dispatcher import Dispatcher
-from consensus.errors import ConsensusError
+from consensus.errors import ConfigError, ConsensusError, StorageError
 from consensus.hosting.operations import LocalOperations, metrics_text
 from consensus.hosting.runner import Runner
 from consensus.operations import TIMEOUT_S, BlockingOperations, Health
@@ -26,6 +27,10 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
+_started: Final[set[RunnerThread]] = set()
+"""The members of this process that have not been stopped."""
+os.register_at_fork(after_in_child=_started.clear)
+
 
 class RunnerThread:
     """Starts and stops a runner from other threads. It takes no lock, for signal handlers."""
@@ -39,17 +44,31 @@ class RunnerThread:
     def start(self) -> None:
         """Start the member, which runs until ``stop`` or the end of the program."""
         atexit.register(self.stop)
+        _started.add(self)
         try:
             self.thread.run(self.runner.start())
-        except BaseException:
+        except BaseException as error:
             self.stop()
+            if type(error) in (ConfigError, StorageError):  # about a port, or the directory's lock
+                self._refuse_second_start()
             raise
+
+    def _refuse_second_start(self) -> None:
+        directory = self.runner.node.engine.data_directory
+        running = [each.runner for each in _started.copy() if each.runner.is_live]
+        if directory and any(each.node.engine.data_directory == directory for each in running):
+            raise StorageError(
+                f"data directory {directory} is in use by process {os.getpid()}, which is this "
+                "one: an earlier member still runs, for example from a notebook cell that was run "
+                "twice. Call Replica.stop_all() first, or use another directory"
+            ) from None
 
     def stop(self) -> None:
         """Stop the member and its thread. Safe to call twice."""
         self.thread.close(self._stop())
         if self.thread.closed:
             atexit.unregister(self.stop)
+            _started.discard(self)
 
     def read(self, function: Callable[[Runner], T]) -> T:
         """Call a function in the member's thread."""
@@ -94,6 +113,15 @@ class ThreadedMember(BlockingOperations, abc.ABC):
         """
         if self._host is not None:
             self._host.stop()
+
+    @staticmethod
+    def stop_all() -> None:
+        """Stop every ``Replica`` and ``SyncNode`` of this process.
+
+        Put it at the top of a notebook cell that starts members, so that the cell can run again.
+        """
+        for host in _started.copy():
+            host.stop()
 
     def __enter__(self) -> Self:
         self.start()

@@ -95,7 +95,9 @@ class _Draft:
         if node in self.voters or node in self.learners:
             return
         if node in self.removed:
-            raise errors.MemberWasRemoved(f"{node!r} was removed from this group before")
+            raise errors.MemberWasRemoved(
+                f"{node!r} was removed from this group before; nothing was changed"
+            )
         raise errors.UnknownMember(f"{node!r} is not a member of this group")
 
     def _check_address(self, address: str, node: NodeId) -> None:

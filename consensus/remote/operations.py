@@ -9,12 +9,12 @@ import ssl
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Sequence
 from http import HTTPStatus
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from consensus import backup, errors
+from consensus.backup.saving import Destination, save_backup
 from consensus.calls.retries import Retry
-from consensus.operations import Health, Operations, save_backup
+from consensus.operations import Health, Operations
 from consensus.remote.http import CONNECT_TIMEOUT_S, reason_of
 from consensus.remote.wire import (
     TIMEOUT_S_MAX,
@@ -85,7 +85,7 @@ class RemoteOperations(Operations):
 
     async def backup(
         self,
-        path: Path | str,
+        path: Destination,
         *,
         consistency: Consistency = Consistency.LINEARIZABLE,
         timeout_s: float | None = None,

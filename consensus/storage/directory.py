@@ -60,17 +60,19 @@ def stored_group(path: Path) -> StoredGroup | None:
 
 
 class StoredIdentity(NamedTuple):
-    """The member of a data directory; see ``DataDirectory.rebuild_reason``."""
+    """The member of a data directory; see the properties of ``DataDirectory``."""
 
     member: str
     rebuild_reason: str
+    directory_id: str = ""
 
 
 def stored_identity(path: Path) -> StoredIdentity | None:
     """Read a directory's member without its lock; None if it has none that can be read."""
     try:
         found = json.loads((path / IDENTITY).read_text())
-        return StoredIdentity(str(found["member"]), str(found.get(_REBUILD_REASON, "")))
+        member, ids = str(found["member"]), dict(found.get(_DIRECTORY_IDS, {}))
+        return StoredIdentity(member, str(found.get(_REBUILD_REASON, "")), ids.get(member, ""))
     except (OSError, ValueError, KeyError, TypeError):
         return None  # DataDirectory reports the reason
 

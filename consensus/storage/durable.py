@@ -127,7 +127,7 @@ def lock_file(path: Path, *, subject: str, advice: str) -> int:
             raise StorageError(
                 f"{subject} is in use by process {owner}, which is this one. An earlier member "
                 "still runs in it, for example from a notebook cell that was run twice: call "
-                "stop() on that member, or use another directory"
+                "stop() on that member, restart the process, or use another directory"
             ) from None
         raise StorageError(f"{subject} is in use by process {owner}; {advice}") from None
     except BaseException:

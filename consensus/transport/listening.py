@@ -27,14 +27,26 @@ async def listen_for_peers(address: str) -> list[socket.socket]:
     Raises:
         ConfigError: there are none, or the port cannot be used.
     """
+    found, sockets = await _listen(address)
+    warn_of_loopback(address, found)
+    return sockets
+
+
+async def check_listening(address: str) -> None:
+    """Raise the error that ``listen_for_peers`` would raise now."""
+    _, sockets = await _listen(address)
+    for each in sockets:
+        each.close()
+
+
+async def _listen(address: str) -> tuple[Sequence[str], list[socket.socket]]:
+    """Return the IP addresses of the host, and the sockets."""
     host, port = split_address(address, listen=True)
     try:
         found = [host] if host in UNSPECIFIED else await resolve(host)
-        sockets = _listen_on_each(found, port)
+        return found, _listen_on_each(found, port)
     except (OSError, UnicodeError, OverflowError) as error:
         raise listen_error(address, error) from error
-    warn_of_loopback(address, found)
-    return sockets
 
 
 def _listen_on_each(hosts: Sequence[str], port: int) -> list[socket.socket]:

@@ -1,0 +1,128 @@
+"""The backup files that one member has saved by its schedule, and their deletion.
+
+The member lists each file in ``backups.json`` in its data directory *before* it creates the file,
+and deletes only files of that list. So other members may share the directory of the backups, a
+crash leaves no file behind that nobody deletes, and the order of the files depends on no clock. A
+restore or a new founding begins with another data directory, and so with an empty list.
+
+All methods block.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import datetime
+import glob
+import json
+import re
+import secrets
+import shutil
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from consensus.errors import StorageError
+from consensus.runtime.logs import get_logger
+from consensus.storage.directory import stored_identity
+from consensus.storage.durable import make_directory, replace_text
+from consensus.storage.wal import SEGMENT_BYTES
+
+log = get_logger(__name__)
+
+FILE_NAME: Final = "backups.json"
+NAME_CHARS_MAX: Final = 50
+
+RESERVED_BYTES: Final = 2 * SEGMENT_BYTES
+"""The space for its log that a backup leaves to a member on the same disk."""
+
+
+class SavedFile(NamedTuple):
+    """A file of a series, and the wall clock at its beginning."""
+
+    name: str
+    began_ms: int
+
+
+class BackupSeries:
+    """The files of one member in ``directory``, the oldest first.
+
+    Args:
+        data_directory: the member's; None if it keeps its data in memory.
+        forced_term: see ``Engine.forced_term``. A forced new cluster begins a new series.
+    """
+
+    def __init__(
+        self, directory: Path, member: str, data_directory: Path | None, forced_term: int
+    ) -> None:
+        self._directory = directory
+        self._member = member
+        self._data_directory = data_directory
+        self._files: list[SavedFile] = []
+        if data_directory is None:
+            return
+        identity = stored_identity(data_directory)
+        self._owner = {
+            "directory": str(directory),
+            "member": member,
+            "directory_id": identity.directory_id if identity else "",
+            "forced_term": forced_term,
+        }
+        try:
+            stored = json.loads((data_directory / FILE_NAME).read_bytes())
+            if stored["owner"] == self._owner:
+                self._files = [SavedFile(Path(name).name, int(at)) for name, at in stored["files"]]
+        except FileNotFoundError:
+            pass
+        except (OSError, ValueError, KeyError, TypeError) as error:
+            log.warning(f"ignored {FILE_NAME}: earlier backups are not deleted", error=repr(error))
+
+    def latest(self) -> SavedFile | None:
+        """Return the latest file that exists."""
+        with contextlib.suppress(OSError):  # the next backup reports it
+            return next(filter(self._exists, reversed(self._files)), None)
+        return None
+
+    def begin(self, now_ms: int) -> Path:
+        """Remove what failed attempts have left, and return the path of the next file."""
+        make_directory(self._directory)
+        complete = []
+        for file in self._files:
+            if self._exists(file):
+                complete.append(file)
+            else:
+                for part in self._directory.glob(f"{glob.escape(file.name)}.*.part"):
+                    part.unlink()
+        member = re.sub(r"[^\w.-]", "_", self._member)[:NAME_CHARS_MAX]
+        now = datetime.datetime.fromtimestamp(now_ms // 1000, datetime.UTC)
+        name = f"{now:%Y%m%dT%H%M%SZ}-{member}-{secrets.token_hex(4)}.backup"
+        self._files = [*complete, SavedFile(name, now_ms)]
+        if self._data_directory is not None:
+            record = {"owner": self._owner, "files": self._files}
+            replace_text(self._data_directory / FILE_NAME, json.dumps(record, indent=1))
+        return self._directory / name
+
+    def check_space(self, size: int) -> None:
+        """Raise ``StorageError`` if a backup that has reached ``size`` endangers the member's disk.
+
+        The member needs space for its log, and for a snapshot, which is as large as a backup.
+        """
+        data = self._data_directory
+        if data is None or data.stat().st_dev != self._directory.stat().st_dev:
+            return
+        if (free := shutil.disk_usage(data).free) < RESERVED_BYTES + size:
+            raise StorageError(
+                f"{self._directory} is on the disk of the member's data, which needs the remaining "
+                f"{free >> 20} MiB. Make room, or use another disk"
+            )
+
+    def prune(self, keep: int) -> None:
+        """Delete all but the latest ``keep`` files. The file of ``begin`` must be complete."""
+        for file in self._files[:-keep]:
+            (self._directory / file.name).unlink(missing_ok=True)
+
+    def _exists(self, file: SavedFile) -> bool:
+        """Return whether a file is complete: it gets its name only after its verification."""
+        try:
+            (self._directory / file.name).stat()
+        except FileNotFoundError:
+            return False
+        return True

@@ -1,0 +1,213 @@
+"""Produces the backups of a member, and saves them at an interval."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import time
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import attrs
+
+from consensus.backup.file import describe_backup, encode_backup, storage_errors
+from consensus.backup.saving import on_disk, save_backup
+from consensus.backup.series import BackupSeries
+from consensus.errors import ConfigError, ReadFailed, StorageError
+from consensus.node.node import READ_TIMEOUT_S, Node
+from consensus.problems import Code, Problem
+from consensus.runtime.clock import Clock, SystemClock
+from consensus.runtime.logs import get_logger, without_message
+from consensus.runtime.threads import in_thread
+from consensus.statemachine import releasing
+
+log = get_logger(__name__)
+
+BLOCK_BYTES: Final = 512 * 1024
+
+INTERVAL_S: Final = 3600.0
+KEEP: Final = 24
+
+RETRY_S: Final = 1.0
+RETRY_S_MAX: Final = 300.0
+"""The pause after a failure, which doubles with each further one. It is at most the interval."""
+
+GRACE_S: Final = 10.0
+"""A backup is overdue when this time and half an interval have passed since it was due."""
+
+
+async def backup_blocks(node: Node) -> AsyncGenerator[bytes, None]:
+    """Yield a backup of the node's present state. The node applies commands meanwhile."""
+    position, snapshot = await node.take_snapshot()
+    with releasing(snapshot):
+        block = bytearray()
+        members = {member.id: member.address for member in node.engine.status().members}
+        info = describe_backup(position, node.engine.data_directory, members)
+        for chunk in encode_backup(info, snapshot.chunks()):
+            block += chunk
+            if len(block) >= BLOCK_BYTES:
+                yield bytes(block)
+                block.clear()
+            await asyncio.sleep(0)
+        yield bytes(block)
+
+
+@attrs.frozen(kw_only=True)
+class BackupStatus:
+    """The scheduled backups of one member.
+
+    Args:
+        directory, interval_s: its settings.
+        path: the latest backup; empty before the first.
+        age_s: the time since that backup began; None before the first.
+        failures: the failed attempts since the member's start.
+    """
+
+    directory: str
+    interval_s: float
+    path: str
+    age_s: float | None
+    failures: int
+
+
+class _Saved(NamedTuple):
+    path: Path
+    began_s: float
+    """On the monotonic clock."""
+
+
+class BackupSchedule:
+    """Saves a backup whenever the latest one is ``interval_s`` old, and keeps ``keep`` of them.
+
+    The wall clock only names the files, and gives the age of the latest backup after a restart.
+    """
+
+    def __init__(
+        self, directory: Path, interval_s: float, keep: int, clock: Clock | None = None
+    ) -> None:
+        self._directory = directory
+        self._interval_s = interval_s
+        self._keep = keep
+        self._clock = clock or SystemClock()
+        self._series: BackupSeries | None = None
+        self._latest: _Saved | None = None
+        self._due_s = math.inf
+        self._failure = ""
+        self._failures = 0
+
+    def status(self) -> BackupStatus:
+        """Return the settings and the latest backup."""
+        latest = self._latest
+        return BackupStatus(
+            directory=str(self._directory),
+            interval_s=self._interval_s,
+            path=str(latest.path) if latest else "",
+            age_s=time.monotonic() - latest.began_s if latest else None,
+            failures=self._failures,
+        )
+
+    def problems(self) -> list[Problem]:
+        """Return warnings if the last attempt has failed, and if a backup is overdue."""
+        found = []
+        if self._failure:
+            found.append(Problem(Code.BACKUP_FAILED, f"a scheduled backup failed: {self._failure}"))
+        if time.monotonic() - self._due_s > self._interval_s / 2 + GRACE_S:
+            latest = f"the latest is {self._latest.path.name}" if self._latest else "there is none"
+            text = f"a scheduled backup into {self._directory} is overdue: {latest}"
+            found.append(Problem(Code.BACKUP_OVERDUE, text))
+        return found
+
+    async def run(self, node: Node, wait_ready: Callable[[float], Awaitable[None]]) -> None:
+        """Save backups of a started node until the task is cancelled. No failure ends it.
+
+        Args:
+            wait_ready: returns when the node has applied all acknowledged commands.
+        """
+        series = self._series or await self._open(node)
+        retry_s, pause_s = -math.inf, RETRY_S
+        while True:
+            await asyncio.sleep(max(self._due_s, retry_s) - time.monotonic())
+            try:
+                await wait_ready(node.engine.scaled_timeout_s(READ_TIMEOUT_S))
+                await self._save(node, series)
+            except Exception as error:  # a ``StorageError`` of a task would halt the member
+                self._record_failure(error)
+                retry_s = time.monotonic() + min(pause_s, self._interval_s)
+                pause_s = min(2 * pause_s, RETRY_S_MAX)
+            else:
+                pause_s, self._failure = RETRY_S, ""
+
+    async def _open(self, node: Node) -> BackupSeries:
+        """Continue the series of earlier starts, so that restarts displace no backups."""
+        engine = node.engine
+        self._due_s = time.monotonic()
+        series = await in_thread(
+            BackupSeries, self._directory, engine.node_id, engine.data_directory, engine.forced_term
+        )
+        if latest := await in_thread(series.latest):
+            age_s = (self._clock.now_ms() - latest.began_ms) / 1000
+            if age_s >= 0:  # otherwise the clock was set back, and the age is unknown
+                self._set_latest(self._directory / latest.name, time.monotonic() - age_s)
+        self._series = series
+        return series
+
+    async def _save(self, node: Node, series: BackupSeries) -> None:
+        async def blocks() -> AsyncGenerator[bytes, None]:
+            size = 0
+            async with contextlib.aclosing(backup_blocks(node)) as produced:
+                async for block in produced:
+                    size += len(block)
+                    await in_thread(series.check_space, size)
+                    yield block
+
+        began_s = time.monotonic()
+        with storage_errors(f"cannot write into {self._directory}"):
+            path = await on_disk(series.begin, self._clock.now_ms())
+            info = await save_backup(path, blocks())
+        self._set_latest(path, began_s)
+        log.info("saved a backup", path=str(path), index=info.index)
+        with storage_errors(f"cannot delete an old backup in {self._directory}"):
+            await on_disk(series.prune, self._keep)
+
+    def _set_latest(self, path: Path, began_s: float) -> None:
+        self._latest = _Saved(path, began_s)
+        self._due_s = began_s + self._interval_s
+
+    def _record_failure(self, error: Exception) -> None:
+        self._failures += 1
+        # The messages of other errors may quote the state, which a problem and the log must not.
+        if isinstance(error, StorageError | ReadFailed):
+            self._failure = str(error)
+            log.warning("a scheduled backup failed", reason=self._failure)
+        else:
+            self._failure = f"{type(error).__name__}; `raftyard backup save` shows the reason"
+            log.warning("a scheduled backup failed", exc_info=without_message(error))
+
+
+def create_schedule(
+    directory: Path | str | None,
+    interval_s: float | None,
+    keep: int | None,
+    data_directory: Path,
+    clock: Clock | None = None,
+) -> BackupSchedule | None:
+    """Return the schedule that a member's arguments ask for; raise ``ConfigError`` if wrong."""
+    if not directory:
+        if interval_s is not None or keep is not None:
+            raise ConfigError("scheduled backups need backup_directory= (--backup-dir)")
+        return None
+    interval_s = INTERVAL_S if interval_s is None else interval_s
+    keep = KEEP if keep is None else keep
+    if not isinstance(interval_s, int | float) or not 0 < interval_s < math.inf:
+        raise ConfigError(f"the backup interval is {interval_s!r}; it must be seconds above 0")
+    if not isinstance(keep, int) or keep < 1:
+        raise ConfigError(f"the number of backups to keep is {keep!r}; it must be at least 1")
+    directory = Path(directory).absolute()
+    if directory.resolve().is_relative_to(data_directory.resolve()):
+        raise ConfigError(
+            f"the backups in {directory} would be lost with the data directory: use a directory "
+            "outside of it, if possible on another disk"
+        )
+    return BackupSchedule(directory, interval_s, keep, clock)
