@@ -10,14 +10,13 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from pathlib import Path
 from typing import Final, NamedTuple
 
-import attrs
-
 from consensus.backup.file import describe_backup, encode_backup, storage_errors
 from consensus.backup.saving import on_disk, save_backup
 from consensus.backup.series import BackupSeries
 from consensus.errors import ConfigError, ReadFailed, StorageError
 from consensus.node.node import READ_TIMEOUT_S, Node
 from consensus.problems import Code, Problem
+from consensus.report import BackupReport
 from consensus.runtime.clock import Clock, SystemClock
 from consensus.runtime.logs import get_logger, without_message
 from consensus.runtime.threads import in_thread
@@ -54,24 +53,6 @@ async def backup_blocks(node: Node) -> AsyncGenerator[bytes, None]:
         yield bytes(block)
 
 
-@attrs.frozen(kw_only=True)
-class BackupStatus:
-    """The scheduled backups of one member.
-
-    Args:
-        directory, interval_s: its settings.
-        path: the latest backup; empty before the first.
-        age_s: the time since that backup began; None before the first.
-        failures: the failed attempts since the member's start.
-    """
-
-    directory: str
-    interval_s: float
-    path: str
-    age_s: float | None
-    failures: int
-
-
 class _Saved(NamedTuple):
     path: Path
     began_s: float
@@ -97,10 +78,10 @@ class BackupSchedule:
         self._failure = ""
         self._failures = 0
 
-    def status(self) -> BackupStatus:
+    def status(self) -> BackupReport:
         """Return the settings and the latest backup."""
         latest = self._latest
-        return BackupStatus(
+        return BackupReport(
             directory=str(self._directory),
             interval_s=self._interval_s,
             path=str(latest.path) if latest else "",

@@ -18,6 +18,7 @@ from statemachines.sqlite import dbapi
 MODULES = (
     *("consensus", "consensus.context", "consensus.errors", "consensus.client", "consensus.sync"),
     *("consensus.handle", "consensus.localgroup", "consensus.plugins"),
+    *("consensus.problems", "consensus.report"),
     *("consensus.testing", "consensus.testing.lifecycle"),
     *("statemachines", "statemachines.sqlite", "statemachines.sqlite.dbapi"),
     *("statemachines.sqlite.django", "statemachines.sqlite.sqlalchemy"),
@@ -57,7 +58,7 @@ TOPICS = {
     "replica": Topic("Replica", "consensus.hosting.replica", "Replica"),
     "machines": Topic(
         "State machines",
-        "consensus.machines consensus.methods",
+        "consensus.machines consensus.codec consensus.methods",
         "MethodMachine command query migration Table MachineSet register_type",
     ),
     "context": Topic("The context of a command", "consensus.context"),
@@ -68,7 +69,7 @@ TOPICS = {
     ),
     "operations": Topic(
         "Backups, inspection and health",
-        "consensus.backup consensus.operations",
+        "consensus.backup consensus.operations consensus.problems consensus.report",
     ),
     "errors": Topic(
         "Errors", "consensus.errors", "ConsensusError Refused ProposalDropped OutcomeUnknown"
@@ -90,7 +91,8 @@ TOPICS = {
     "engines": Topic(
         "Engines and storage",
         "consensus.engine consensus.engines consensus.settings consensus.plugins consensus.runtime "
-        "consensus.storage consensus.group consensus.machines.durable consensus.machines.frames",
+        "consensus.storage consensus.group consensus.machines.durable_machine "
+        "consensus.machines.exceptions consensus.machines.frames",
         "NativeEngine Engine EngineHost MemberSettings DurableMethodMachine",
     ),
     "syncobj": Topic("PySyncObj's interface", "consensus.syncobj", "SyncObj SyncObjConf"),

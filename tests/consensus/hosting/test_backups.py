@@ -68,6 +68,7 @@ def test_the_latest_backups_stay_and_can_be_restored(hosts, saved):
         (saved / name).touch()
     hosts.start("a", addresses("a"), backup_directory=saved, **OFTEN).add("kept")
     next_backups(hosts["a"], 3)
+    assert hosts["a"].report().last_backup[0] == "a"
     hosts.stop()
     own = files(saved) - foreign
     assert files(saved) >= foreign and 2 <= len(own) <= 3  # the stop may come before a deletion
