@@ -13,12 +13,13 @@ if TYPE_CHECKING:
     from consensus.group.snapshots import machine_states
     from consensus.machines.call_sizes import command_bytes_max, in_utf8
     from consensus.machines.calls import encode_call
-    from consensus.machines.durable import DurableMethodMachine, RolledBack
-    from consensus.machines.exceptions import hidden_failure
+    from consensus.machines.durable_machine import DurableMethodMachine
+    from consensus.machines.exceptions import RolledBack, hidden_failure
     from consensus.machines.frames import FileSnapshot
     from consensus.machines.pages import StoredTable
     from consensus.machines.running import timer_savepoint
     from consensus.machines.versions import logged_migration
+    from consensus.runtime.forksafety import call_in_children
     from consensus.runtime.stats import Durations, EngineStats, PeerTraffic
     from consensus.runtime.threads import Flag, start_thread, unpatched
     from consensus.statemachine import SNAPSHOT_CHUNK_BYTES_MAX, Hashes, Step, Steps, run_steps
@@ -39,6 +40,7 @@ __all__ = [
     "Step",
     "Steps",
     "StoredTable",
+    "call_in_children",
     "channel_of",
     "command_bytes_max",
     "encode_backup",
@@ -65,12 +67,13 @@ export_lazily(
         "consensus.group.snapshots": ("machine_states",),
         "consensus.machines.call_sizes": ("command_bytes_max", "in_utf8"),
         "consensus.machines.calls": ("encode_call",),
-        "consensus.machines.durable": ("DurableMethodMachine", "RolledBack"),
-        "consensus.machines.exceptions": ("hidden_failure",),
+        "consensus.machines.durable_machine": ("DurableMethodMachine",),
+        "consensus.machines.exceptions": ("RolledBack", "hidden_failure"),
         "consensus.machines.frames": ("FileSnapshot",),
         "consensus.machines.pages": ("StoredTable",),
         "consensus.machines.running": ("timer_savepoint",),
         "consensus.machines.versions": ("logged_migration",),
+        "consensus.runtime.forksafety": ("call_in_children",),
         "consensus.runtime.stats": ("Durations", "EngineStats", "PeerTraffic"),
         "consensus.runtime.threads": ("Flag", "start_thread", "unpatched"),
         "consensus.statemachine": (

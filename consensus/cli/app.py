@@ -17,6 +17,7 @@ from consensus.cli.check import check
 from consensus.cli.common import EXIT_UNKNOWN, fail
 from consensus.cli.console import console, dev
 from consensus.cli.consumers import consumer
+from consensus.cli.credential import credential
 from consensus.cli.members import member
 from consensus.cli.serve import serve
 from consensus.errors import ChangeRefused, ConsensusError, OutcomeUnknown
@@ -76,6 +77,7 @@ for command in (
     check,
     member,
     consumer,
+    credential,
     inspection.show_log,
     inspection.state,
     *operations.COMMANDS,

@@ -12,20 +12,22 @@ import uvloop
 from consensus.cli.common import DEFAULT_CLIENT_URL, fail
 from consensus.cli.flags import (
     client_addresses,
+    duration_s,
     load_certificates,
     member_settings,
     metrics_addresses,
     read_secret,
 )
+from consensus.hosting.backups import create_schedule
 from consensus.hosting.loading import cluster_token, load_engine_factory, load_machine
 from consensus.hosting.port import ClientPort, MetricsPort
 from consensus.hosting.process import run_process
 from consensus.hosting.provider import create_provider
 from consensus.hosting.runner import Runner
 from consensus.runtime import descriptors
+from consensus.runtime.credentials import context_of_client_port
 from consensus.runtime.logoutput import open_standard_streams
 from consensus.runtime.logs import log_to_stdout
-from consensus.runtime.secret import secret_contexts
 from consensus.settings import EngineName, data_directory
 
 DEFAULT_PEER_URL: Final = "http://localhost:2380"
@@ -61,6 +63,13 @@ DEFAULT_PEER_URL: Final = "http://localhost:2380"
 @click.option(
     "--restore", type=click.Path(path_type=Path), help="Begin a new group with this backup."
 )
+@click.option("--backup-dir", metavar="PATH", help="Save backups there, at an interval.")
+@click.option(
+    "--backup-interval",
+    metavar="TIME",
+    help="Time between these backups, such as 90s, 15m, 6h or 1d.  [default: 1h]",
+)
+@click.option("--backup-keep", type=int, help="How many of these backups stay.  [default: 24]")
 @click.option(
     "--force-new-cluster",
     is_flag=True,
@@ -88,6 +97,11 @@ DEFAULT_PEER_URL: Final = "http://localhost:2380"
 )
 @click.option("--election-timeout", default=1000, show_default=True, help="Milliseconds.")
 @click.option("--heartbeat-interval", default=100, show_default=True, help="Milliseconds.")
+@click.option(
+    "--leader-priority",
+    type=int,
+    help="The leadership moves to the voter with the highest number, up to 1000.  [default: 0]",
+)
 @click.option(
     "--snapshot-count", default=10_000, show_default=True, help="Commands between snapshots."
 )
@@ -162,6 +176,8 @@ def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
     async def run() -> str:
         flags["secret"] = read_secret(flags["secret-file"])
         clients, certificates = client_addresses(flags), load_certificates(flags)
+        interval_s = duration_s(flags["backup-interval"], "--backup-interval")
+        backups = create_schedule(flags["backup-dir"], interval_s, flags["backup-keep"], directory)
         loaded = load_machine(machine, directory / "machine")
         settings = member_settings(flags, directory, certificates, cluster_token(machine, loaded))
         if flags["engine"] not in get_args(EngineName):
@@ -172,10 +188,11 @@ def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
             skip_calls=flags["skip-call"],
             pause_at=flags["pause-at"],
             checking=flags["checking"],
+            backups=backups,
         )
         tls = certificates.clients
         if tls is None and settings.secret is not None:
-            tls = secret_contexts(settings.secret).server
+            tls = context_of_client_port(settings.secret)
         runner.ports.append(ClientPort(runner, clients, tls))
         runner.ports.append(MetricsPort(runner, metrics_addresses(flags)))
         runner.background["certificate renewal"] = certificates.run

@@ -9,12 +9,11 @@ import ssl
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Sequence
 from http import HTTPStatus
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from consensus import backup, errors
 from consensus.calls.retries import Retry
-from consensus.operations import Health, Operations, check_page, save_backup
+from consensus.operations import Health, Operations, check_page
 from consensus.remote import reports
 from consensus.remote.http import CONNECT_TIMEOUT_S, reason_of
 from consensus.remote.wire import (
@@ -34,6 +33,7 @@ if TYPE_CHECKING:
 
     from consensus.backup.entries import LogFilter, LoggedCommand
     from consensus.backup.file import BackupInfo
+    from consensus.backup.saving import Destination
 
 T = TypeVar("T")
 Answer = dict[str, Any]
@@ -112,7 +112,7 @@ class RemoteOperations(Operations):
 
     async def backup(
         self,
-        path: Path | str,
+        path: Destination,
         *,
         consistency: Consistency = Consistency.LINEARIZABLE,
         timeout_s: float | None = None,
@@ -133,7 +133,7 @@ class RemoteOperations(Operations):
                         yield data
 
         return await self._on_any_member(
-            lambda endpoint, left_s: save_backup(path, download(endpoint, left_s)),
+            lambda endpoint, left_s: backup.save_backup(path, download(endpoint, left_s)),
             timeout_s,
             ready=consistency is Consistency.LINEARIZABLE,
         )
@@ -152,6 +152,9 @@ class RemoteOperations(Operations):
         requests = [self._post(each, "/skip", {"index": index}, None) for each in self._endpoints]
         answers = await asyncio.gather(*requests, return_exceptions=True)
         if all(isinstance(each, BaseException) for each in answers):
+            for answer in answers:
+                if isinstance(answer, errors.PermissionDenied):
+                    raise answer
             is_refused = any(isinstance(each, BadRequest) for each in answers)
             kind = errors.InvalidCommand if is_refused else errors.ReadFailed
             raise kind("; ".join(dict.fromkeys(map(str, answers))))

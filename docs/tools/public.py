@@ -58,13 +58,13 @@ TOPICS = {
     "replica": Topic("Replica", "consensus.hosting.replica", "Replica"),
     "machines": Topic(
         "State machines",
-        "consensus.machines consensus.methods",
+        "consensus.machines consensus.codec consensus.methods",
         "MethodMachine command query migration Table MachineSet register_type",
     ),
     "context": Topic("The context of a command", "consensus.context"),
     "calls": Topic(
         "Proxies, clients and events",
-        "consensus.calls consensus.remote consensus.handle",
+        "consensus.calls consensus.remote consensus.handle consensus.runtime.credentials",
         "proxy with_options SyncClient Client events Event observe Stream",
     ),
     "operations": Topic(
@@ -91,7 +91,8 @@ TOPICS = {
     "engines": Topic(
         "Engines and storage",
         "consensus.engine consensus.engines consensus.settings consensus.plugins consensus.runtime "
-        "consensus.storage consensus.group consensus.machines.durable consensus.machines.frames",
+        "consensus.storage consensus.group consensus.machines.durable_machine "
+        "consensus.machines.exceptions consensus.machines.frames",
         "NativeEngine Engine EngineHost MemberSettings DurableMethodMachine",
     ),
     "syncobj": Topic("PySyncObj's interface", "consensus.syncobj", "SyncObj SyncObjConf"),
