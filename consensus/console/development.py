@@ -87,14 +87,14 @@ class DevelopmentGroup:
             self._launch(member)
         for member in self._cluster.members:
             if failure := await self._wait_ready(member):
-                raise ConfigError(f"{member.name} did not start:\n{failure}")
+                raise ConfigError(f"the member {member.name} did not start:\n{failure}")
         self._release = {"state": "current", "text": "", "detail": ""}
 
     async def start_member(self, name: str) -> None:
         """Start a member with its data unless it runs; raise ``ConfigError`` if it fails."""
         self._launch(member := self._member(name))
         if failure := await self._wait_ready(member):
-            raise ConfigError(f"{name} did not start:\n{failure}")
+            raise ConfigError(f"the member {name} did not start:\n{failure}")
 
     async def kill(self, name: str) -> None:
         """Kill a member with SIGKILL."""

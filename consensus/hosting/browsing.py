@@ -60,8 +60,10 @@ class StateBrowser:
         if tables is not None:
             async with self._reading_disk:
                 return await in_thread(
-                    adapter.run_query, lambda: page(tables(), work_s=THREAD_WORK_S)
+                    adapter.queries.run, lambda: page(tables(), work_s=THREAD_WORK_S)
                 )
         # Commands run on the event loop too, so the state does not change during this call.
         state = {name: getattr(machine, name) for name in attributes_in_class(type(machine))}
-        return adapter.run_query(partial(page, state | attributes_of(machine), work_s=LOOP_WORK_S))
+        return adapter.queries.run(
+            partial(page, state | attributes_of(machine), work_s=LOOP_WORK_S)
+        )

@@ -72,7 +72,7 @@ def page_of(
     Args:
         start: the field ``next`` of the preceding page.
         reverse: begin with the last item.
-        work_s: the page ends early when its rows have taken so many seconds.
+        work_s: the page ends early when its rows have taken so many seconds of CPU time.
 
     Raises:
         InvalidCommand: there is no such value.
@@ -85,9 +85,9 @@ def page_of(
     if (contents := _contents(value)) is None:
         return {**page, "text": _text(value, VALUE_CHARACTERS)}
     rows: list[dict[str, Any]] = []
-    ends_s = time.monotonic() + work_s
+    ends_s = time.thread_time() + work_s
     for key, item, cursor in _items(contents, start, reverse, codec):
-        if len(rows) == ROWS_MAX or (rows and time.monotonic() > ends_s):
+        if len(rows) == ROWS_MAX or (rows and time.thread_time() > ends_s):
             return {**page, "rows": rows, "next": _step(cursor, codec)}
         row = {"key": _label(key), "step": _step(key, codec), "value": _preview(item)}
         rows.append({**row, "fields": _fields(item)})

@@ -54,7 +54,7 @@ export function problemList(problems) {
       badge(severity, { error: "bad", warning: "warn" }[severity]),
       h(
         "div",
-        h("strong", /^[a-z]+ /.test(text) ? sentence({ message: text }) : text),
+        h("strong", /^[a-z\d]+ /.test(text) ? sentence({ message: text }) : text),
         h("p.note", withCode(remedy), members.length > 0 && ` Reported by ${members.join(", ")}.`),
       ),
       h("code.note", code),

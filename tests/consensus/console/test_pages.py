@@ -1,0 +1,231 @@
+"""The console in Chromium."""
+
+from __future__ import annotations
+
+import signal
+import time
+from dataclasses import dataclass
+from decimal import Decimal
+from pathlib import Path
+
+import pytest
+
+from consensus import MethodMachine, Refused, Replica, Table, command, context, query
+from consensus.launcher.ports import free_addresses
+from consensus.runtime.credentials import create_credential
+from statemachines import subscribe
+from tests.chaos.report.browser import chromium
+from tests.consensus.console.programs import TIMEOUT_S, GroupTab, raftyard
+from tests.interop import require_program
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), pytest.mark.xdist_group("console")]
+
+SECRET = "a secret for this test only"
+MARKUP = "<img src=x onerror=alert(1)>"
+PAGES = {
+    "overview": "Needs attention",
+    "state?path=shop&path=orders": "Next page",
+    "log": "shop.fill",
+    "timers": "shop.remind",
+    "calls": "Applied commands",
+}
+
+
+@dataclass
+class Order:
+    note: str
+    price: Decimal
+
+
+class Shop(MethodMachine):
+    def __init__(self) -> None:
+        self.orders: Table[int, Order] = Table()
+
+    @command
+    def fill(self, note: str) -> None:
+        for number in range(120):
+            self.orders[number] = Order(note, Decimal(number))
+        context.schedule(self.remind, every=0.5, key=note)
+        context.emit(note)
+
+    @command
+    def remind(self) -> None:
+        raise ZeroDivisionError
+
+    @command
+    def add(self, number: int, price: Decimal, note: str = "none") -> Order:
+        if number in self.orders:
+            raise Refused(MARKUP)
+        self.orders[number] = Order(note, price)
+        return self.orders[number]
+
+    @query
+    def statistics(self) -> int:
+        time.sleep(0.6)
+        return 2**70
+
+
+@pytest.fixture(scope="module")
+def browser(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("browser")
+    with chromium(require_program("chromium"), directory) as page:
+        yield GroupTab(page, directory)
+
+
+@pytest.fixture
+def tab(browser):
+    """A tab that must neither raise exceptions nor load anything from another host."""
+    browser.page.events.clear()
+    browser.resize(1240, 900)
+    yield browser
+    browser.leave()
+    assert browser.errors() == []
+    requests = [url for url in browser.page.requests() if url.startswith("http")]
+    assert [url for url in requests if "://127.0.0.1:" not in url] == []
+
+
+@pytest.fixture(scope="module")
+def address(tmp_path_factory):
+    """A member with a secret, a failing timer, a consumer that has stopped, and no backups."""
+    peer, client = free_addresses(2)
+    directory = tmp_path_factory.mktemp("member")
+    replica = Replica(peer, [], directory, client_address=client, secret=SECRET)
+    shop = replica.replicate(Shop(), "shop")
+    with replica:
+        shop.fill(MARKUP)
+        for _ in subscribe(shop, name="billing"):
+            break
+        shop.statistics()
+        yield client
+
+
+@pytest.fixture(scope="module")
+def url(address, tmp_path_factory):
+    arguments = ("console", "--endpoints", address)
+    with raftyard(
+        tmp_path_factory.mktemp("console"), *arguments, RAFTYARD_SECRET=SECRET
+    ) as console:
+        yield console.url
+
+
+def test_the_overview_names_what_needs_attention(tab, url):
+    tab.open(url)
+    tab.see("shop.statistics took more than 0.5 s", ".problems")
+    tab.see("No member saves backups", ".problems")
+    tab.see("billing\nshop\n\t\nNot running", "tr")
+    tab.see("1 event", "td")
+    tab.wait("document.querySelector('.chart polyline')")
+
+
+def test_the_state_is_paged_with_the_keyboard(tab, url):
+    tab.open(url, "state")
+    tab.click("orders")
+    tab.see("Next page")
+    tab.page.evaluate("document.getElementById('next').focus()")
+    tab.press("Enter")
+    tab.wait("document.querySelector('td').textContent === '50'")
+    assert tab.focused() == "Next page"
+    tab.type("Key or position", "119")
+    tab.press("Enter")
+    tab.see_all(".breadcrumbs li", ["Machines", "shop", "orders", "119"])
+    tab.go("state?path=shop&path=orders&path=absent")
+    tab.see("has no item absent", "[role=alert]")
+
+
+def test_a_command_is_converted_confirmed_and_found_in_the_log(tab, url):
+    tab.open(url, "calls?method=shop.add")
+    tab.type("number", str(2**64 + 1))
+    tab.type("price", "cheap")
+    tab.press("Enter")
+    tab.confirm("Run")
+    tab.see("price", "[role=alert]")
+    tab.type("price", "0.10")
+    for shown in ('"price": "0.10"', "refused"):
+        tab.click("Run command")
+        tab.confirm("Run")
+        tab.see(shown, "[role=status]")
+    tab.see(MARKUP, "pre")
+    tab.click("shop.statistics")
+    tab.press("Enter")
+    tab.see(str(2**70), "pre")
+    tab.click("Log")
+    tab.type("Text in the arguments", str(2**64 + 1))
+    tab.press("Enter")
+    tab.see_all("td strong", ["shop.add", "shop.add"])
+    tab.see(str(2**64 + 1), "td")
+
+
+@pytest.mark.parametrize(("theme", "width"), [("light", 1240), ("dark", 375)])
+def test_pages_show_stored_text_as_text_and_fit_the_screen(tab, url, theme, width):
+    tab.resize(width, 800)
+    tab.open(url)
+    tab.choose("Theme", theme)
+    colour = "rgb(245, 246, 248)" if theme == "light" else "rgb(18, 21, 25)"
+    tab.wait(f"getComputedStyle(document.body).backgroundColor === '{colour}'")
+    for fragment, text in PAGES.items():
+        tab.go(fragment)
+        tab.see(text, "main")
+        if fragment != "calls":
+            tab.see(MARKUP, "main")
+        assert tab.page.evaluate("document.querySelectorAll('main img').length") == 0
+        assert tab.page.evaluate("document.documentElement.scrollWidth") <= width, fragment
+
+
+def test_a_credential_for_queries_shows_what_it_may_and_why_not_more(tab, address, tmp_path):
+    arguments, credential = (
+        ("console", "--endpoints", address),
+        create_credential(SECRET, "queries"),
+    )
+    with raftyard(tmp_path, *arguments, RAFTYARD_SECRET=credential) as console:
+        tab.open(console.url)
+        tab.see("1 of 1 member available")
+        for page in ("state", "log"):
+            tab.go(page)
+            tab.see(page.title(), "h1")
+            tab.see("credential", "[role=alert]")
+        assert "credential" in console.call("command", method="shop.remind")["message"]
+        assert console.call("query", method="shop.statistics")["status"] == "answered"
+        console.process.send_signal(signal.SIGINT)
+        assert console.process.wait(TIMEOUT_S) == 0
+        assert console.output.endswith("Ctrl-C stops it.\n")
+
+
+def test_percentiles_are_interpolated_within_a_bucket(tab, url):
+    tab.open(url)
+    cases = "[[[0, 4, 0], 0.5], [[2, 0, 0], 0.5], [[0, 0, 1], 0.99], [[0, 0, 0], 0.5]]"
+    assert tab.run("samples", f"{cases}.map((it) => m.percentile([1, 2], ...it))") == [
+        1.5,
+        0.5,
+        2,
+        None,
+    ]
+
+
+def test_a_user_kills_the_leader_and_sees_a_refused_source(tab, tmp_path: Path):
+    source = tmp_path / "shop.py"
+    source.write_text("from statemachines import Counter as Shop")
+    with raftyard(tmp_path, "dev", "shop:Shop") as console:
+        tab.open(console.url)
+        tab.see("Healthy", ".tiles")
+        leader = tab.texts(".tiles dd > span")[1]
+        tab.page.evaluate(f"document.getElementById('process-{leader}').focus()")
+        tab.press("Enter")
+        tab.see("was elected for term", ".changes")
+        tab.see(f"The member {leader} does not answer", ".problems")
+        tab.see("tolerates no further failure", ".problems")
+        tab.wait(
+            "document.activeElement.textContent === 'Start' && !document.activeElement.ariaBusy"
+        )
+        tab.press("Enter")
+        tab.see(f"{leader} is back", ".changes")
+        tab.see("Healthy", ".tiles")
+        tab.click(f"Output of {leader}")
+        tab.see("ready", "dialog pre")
+        tab.press("Escape")
+
+        source.write_text("Shop = = 1")
+        tab.see("SyntaxError", "#banner")
+        tab.see("3 of 3 members available")
+    assert console.process.returncode == 0
+    assert not list(tmp_path.glob("raftyard-dev-*"))
+    tab.see("The console's process does not answer", "#banner")
