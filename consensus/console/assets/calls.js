@@ -2,13 +2,26 @@
 
 import { call } from "./api.js";
 import { confirmDialog } from "./dialogs.js";
-import { actions, badge, empty, errorBox, field, fill, form, h, heading, href, table } from "./dom.js";
+import {
+  actions,
+  badge,
+  empty,
+  errorBox,
+  field,
+  fill,
+  form,
+  h,
+  heading,
+  href,
+  table,
+} from "./dom.js";
 import { number } from "./format.js";
 import { group, reportView } from "./group.js";
 import { slowCalls } from "./problems.js";
 import { latency } from "./units.js";
 
-const UNKNOWN = "The command may have been applied. Look at the log or the state before you repeat it.";
+const UNKNOWN =
+  "The command may have been applied. Look at the log or the state before you repeat it.";
 
 export function callsPage(parameters, signal) {
   const list = h("section.card.methods", empty("Loading…"));
@@ -18,8 +31,12 @@ export function callsPage(parameters, signal) {
 
   function show() {
     const method = methods.find((each) => each.method === chosen) ?? methods[0];
-    for (const link of list.querySelectorAll("a")) link.ariaCurrent = link.textContent === method.method ? "true" : null;
-    fill(detail, method ? callForm(method) : empty("The machine has no methods with @query or @command."));
+    for (const link of list.querySelectorAll("a"))
+      link.ariaCurrent = link.textContent === method.method ? "true" : null;
+    fill(
+      detail,
+      method ? callForm(method) : empty("The machine has no methods with @query or @command."),
+    );
   }
 
   async function load() {
@@ -31,7 +48,12 @@ export function callsPage(parameters, signal) {
     methods.sort((a, b) => b.kind.localeCompare(a.kind));
     const links = (title, kind) => {
       const found = methods.filter((each) => each.kind === kind);
-      return found.length > 0 && [h("h2.note", title), found.map(({ method }) => h("a.mono", { href: href("calls", { method }) }, method))];
+      return (
+        found.length > 0 && [
+          h("h2.note", title),
+          found.map(({ method }) => h("a.mono", { href: href("calls", { method }) }, method)),
+        ]
+      );
     };
     fill(list, links("Queries", "query"), links("Commands", "command"));
     show();
@@ -45,13 +67,17 @@ export function callsPage(parameters, signal) {
 
   const split = h("div.split", list, detail);
   load();
-  return { content: [heading(h("h1", "Calls")), split, reportView(signal, "div", counts)], navigate };
+  return {
+    content: [heading(h("h1", "Calls")), split, reportView(signal, "div", counts)],
+    navigate,
+  };
 }
 
 function argumentField({ name, type, required, default: fallback, choices }) {
   const hint = [type, !required && `optional, ${fallback} by default`].filter(Boolean).join(" · ");
   const texts = choices?.map((each) => (typeof each === "string" ? each : JSON.stringify(each)));
-  const options = texts && Object.fromEntries([...(required ? [] : [""]), ...texts].map((each) => [each, each]));
+  const options =
+    texts && Object.fromEntries([...(required ? [] : [""]), ...texts].map((each) => [each, each]));
   return field(name, { name, hint, options, required, className: "mono" });
 }
 
@@ -76,7 +102,9 @@ function callForm({ method, kind, doc, parameters }) {
   function run(values) {
     if (submit.ariaBusy) return;
     if (kind === "query" || group.development) return send(values);
-    confirmDialog(`Run ${method}?`, "It changes the state of the group.", "Run", () => send(values));
+    confirmDialog(`Run ${method}?`, "It changes the state of the group.", "Run", () =>
+      send(values),
+    );
   }
 
   return [
@@ -86,7 +114,11 @@ function callForm({ method, kind, doc, parameters }) {
       "stack",
       run,
       parameters.map(argumentField),
-      actions(submit, parameters.length > 0 && h("span.note", 'Type text as it is, and lists and records as JSON. "" is empty text.')),
+      actions(
+        submit,
+        parameters.length > 0 &&
+          h("span.note", 'Type text as it is, and lists and records as JSON. "" is empty text.'),
+      ),
     ),
     result,
   ];
@@ -117,6 +149,9 @@ function counts() {
   return h(
     "section.card",
     heading(h("h2", "Applied commands"), h("span.note", `Since the start of ${member.name}`)),
-    table(["Command", "Calls", "Refused", "Errors", "Mean time", "Slow"], member.details.commands.map(row)),
+    table(
+      ["Command", "Calls", "Refused", "Errors", "Mean time", "Slow"],
+      member.details.commands.map(row),
+    ),
   );
 }

@@ -2,15 +2,41 @@
 
 import { call } from "./api.js";
 import { formDialog } from "./dialogs.js";
-import { actions, badge, button, empty, errorBox, field, fill, form, h, heading, href, table } from "./dom.js";
+import {
+  actions,
+  badge,
+  button,
+  empty,
+  errorBox,
+  field,
+  fill,
+  form,
+  h,
+  heading,
+  href,
+  table,
+} from "./dom.js";
 import { indentJson, number } from "./format.js";
 
 const PAGE_ENTRIES = 50;
 const ARGUMENT_CHARACTERS = 160;
-const KINDS = { call: "Calls", timer: "Timers", version: "Versions", vote: "Votes", data: "Data", "": "All entries" };
+const KINDS = {
+  call: "Calls",
+  timer: "Timers",
+  version: "Versions",
+  vote: "Votes",
+  data: "Data",
+  "": "All entries",
+};
 
 export function logPage(parameters, signal) {
-  const where = { command: "", contains: "", kind: "call", end: "", ...Object.fromEntries(parameters) };
+  const where = {
+    command: "",
+    contains: "",
+    kind: "call",
+    end: "",
+    ...Object.fromEntries(parameters),
+  };
   const results = h("section.card", empty("Loading…"));
   let searches = 0;
 
@@ -29,7 +55,8 @@ export function logPage(parameters, signal) {
     if (started !== searches) return;
     const hadFocus = results.contains(document.activeElement);
     fill(results, content);
-    if (hadFocus) [...results.querySelectorAll(".pager button")].at(-1)?.focus({ preventScroll: true });
+    if (hadFocus)
+      [...results.querySelectorAll(".pager button")].at(-1)?.focus({ preventScroll: true });
   }
 
   function entryTable(entries) {
@@ -62,12 +89,29 @@ export function logPage(parameters, signal) {
   return { content: [heading(h("h1", "Log")), filter, results] };
 }
 
-function entryRow({ index, term, time, kind, machine, command, verdict, committed, arguments: text }) {
+function entryRow({
+  index,
+  term,
+  time,
+  kind,
+  machine,
+  command,
+  verdict,
+  committed,
+  arguments: text,
+}) {
   const show = () => {
-    const content = [h("p.note", `Term ${term}, ${time}`), h("pre", { tabIndex: 0 }, indentJson(text) ?? text)];
+    const content = [
+      h("p.note", `Term ${term}, ${time}`),
+      h("pre", { tabIndex: 0 }, indentJson(text) ?? text),
+    ];
     formDialog({ title: `Entry ${number(index)}`, content, action: "Close" });
   };
-  const marks = [kind !== "call" && badge(kind), verdict && badge(verdict, "warn"), !committed && badge("uncommitted", "warn")];
+  const marks = [
+    kind !== "call" && badge(kind),
+    verdict && badge(verdict, "warn"),
+    !committed && badge("uncommitted", "warn"),
+  ];
   const isLong = text.length > ARGUMENT_CHARACTERS;
   return [
     number(index),

@@ -37,7 +37,10 @@ function memberRow(member) {
   const versions = Object.entries(details?.versions ?? {}).filter(([, it]) => it.declared > 1);
   return [
     [h("strong", name), h("small.mono", address)],
-    badge(state.replace(/^./, (first) => first.toUpperCase()), TONES[state] ?? "warn"),
+    badge(
+      state.replace(/^./, (first) => first.toUpperCase()),
+      TONES[state] ?? "warn",
+    ),
     timeline(name),
     lag === null ? "–" : number(lag),
     state === "leader" || contact === null
@@ -49,7 +52,9 @@ function memberRow(member) {
 }
 
 function processButtons(name, running) {
-  const [text, operation, tone] = running ? ["Kill", "kill", "danger"] : ["Start", "start_member", "primary"];
+  const [text, operation, tone] = running
+    ? ["Kill", "kill", "danger"]
+    : ["Start", "start_member", "primary"];
   const toggle = button(text, () => call(operation, { name }), { tone, label: `${text} ${name}` });
   const output = button("Output", () => showOutput(name), { label: `Output of ${name}` });
   toggle.id = `process-${name}`;

@@ -50,13 +50,20 @@ function withoutReport() {
 function summary(report) {
   const { leader, term, members, tolerated_failures: tolerated } = report;
   const available = members.filter((each) => each.available).length;
-  const tile = (text, tone, detail) => [h(tone ? `span.${tone}` : "span", text), h("small", detail)];
+  const tile = (text, tone, detail) => [
+    h(tone ? `span.${tone}` : "span", text),
+    h("small", detail),
+  ];
   const voters = members.filter(({ role }) => role !== "learner").length;
   const versions = Object.entries(members.find(({ details }) => details)?.details.versions ?? {});
   const active = versions.map(([machine, { active }]) => `${machine} v${active}`).join(", ");
   const [health, tone] = healthOf(report);
   const tiles = facts("tiles", {
-    Status: tile([h("i"), health], tone, `${available} of ${plural(members.length, "member")} available`),
+    Status: tile(
+      [h("i"), health],
+      tone,
+      `${available} of ${plural(members.length, "member")} available`,
+    ),
     Leader: tile(leader ?? "None", !leader && "bad", `Term ${number(term)}`),
     "Tolerates failures": tile(
       tolerated === null ? "Unknown" : number(tolerated),
@@ -66,7 +73,10 @@ function summary(report) {
     "Active version": tile(
       versions.length > 1 ? plural(versions.length, "machine") : active || "–",
       null,
-      [versions.length > 1 && `${active}; `, report.active_release && `Raftyard ${report.active_release}`],
+      [
+        versions.length > 1 && `${active}; `,
+        report.active_release && `Raftyard ${report.active_release}`,
+      ],
     ),
     "Last backup": tile(...backupOf(report)),
   });

@@ -1,7 +1,19 @@
 // The page "State": one page of a value in a machine's state. Its address holds the path and the page.
 
 import { call } from "./api.js";
-import { actions, button, empty, errorBox, field, fill, form, h, heading, href, table } from "./dom.js";
+import {
+  actions,
+  button,
+  empty,
+  errorBox,
+  field,
+  fill,
+  form,
+  h,
+  heading,
+  href,
+  table,
+} from "./dom.js";
 
 const COLUMNS_MAX = 12;
 
@@ -16,21 +28,32 @@ export function statePage(parameters, signal) {
 
   async function load(current) {
     wanted = current;
-    const place = { path: current.getAll("path"), start: current.get("start"), reverse: current.get("reverse") };
+    const place = {
+      path: current.getAll("path"),
+      start: current.get("start"),
+      reverse: current.get("reverse"),
+    };
     let content;
     try {
       const page = await call("browse", place, signal);
       if (wanted !== current) return;
-      if (!place.path.length && page.rows.length === 1) return location.replace(addressOf([page.rows[0].step]));
-      content = [toolbar(place, page), page.rows ? rowTable(place.path, page.rows) : h("pre", page.text), pager(place, page)];
+      if (!place.path.length && page.rows.length === 1)
+        return location.replace(addressOf([page.rows[0].step]));
+      content = [
+        toolbar(place, page),
+        page.rows ? rowTable(place.path, page.rows) : h("pre", page.text),
+        pager(place, page),
+      ];
     } catch (error) {
-      const back = place.path.length > 0 && h("a", { href: addressOf(place.path.slice(0, -1)) }, "Back");
+      const back =
+        place.path.length > 0 && h("a", { href: addressOf(place.path.slice(0, -1)) }, "Back");
       content = [errorBox(error), back];
     }
     if (wanted !== current) return;
     const focused = card.contains(document.activeElement) && document.activeElement;
     fill(card, content);
-    if (focused) (document.getElementById(focused.id) ?? card).focus({ preventScroll: Boolean(focused.id) });
+    if (focused)
+      (document.getElementById(focused.id) ?? card).focus({ preventScroll: Boolean(focused.id) });
   }
 
   load(parameters);
@@ -40,14 +63,30 @@ export function statePage(parameters, signal) {
 
 function toolbar({ path, reverse }, { labels, summary, rows, next }) {
   const crumbs = ["Machines", ...labels].map((label, depth) =>
-    h("li", depth < labels.length ? h("a", { href: addressOf(path.slice(0, depth)) }, label) : h("strong", label)),
+    h(
+      "li",
+      depth < labels.length
+        ? h("a", { href: addressOf(path.slice(0, depth)) }, label)
+        : h("strong", label),
+    ),
   );
   const open = ({ key }) => (location.hash = addressOf([...path, key]));
   const isLong = rows && (next !== null || reverse);
-  const order = h("a.button", { id: "order", href: addressOf(path, { reverse: !reverse && "1" }) }, reverse ? "From the start" : "From the end");
+  const order = h(
+    "a.button",
+    { id: "order", href: addressOf(path, { reverse: !reverse && "1" }) },
+    reverse ? "From the start" : "From the end",
+  );
   return [
     heading(h("ol.breadcrumbs.mono", crumbs), path.length > 1 && h("span.note", summary)),
-    isLong && form("filter", open, field("Key or position", { name: "key", required: true }), h("button", "Open"), order),
+    isLong &&
+      form(
+        "filter",
+        open,
+        field("Key or position", { name: "key", required: true }),
+        h("button", "Open"),
+        order,
+      ),
   ];
 }
 
@@ -55,15 +94,25 @@ function toolbar({ path, reverse }, { labels, summary, rows, next }) {
 function rowTable(path, rows) {
   if (!rows.length) return empty("It is empty.");
   const names = [...new Set(rows.flatMap(({ fields }) => Object.keys(fields ?? {})))];
-  const hasColumns = path.length > 1 && rows.every(({ fields }) => fields) && names.length <= COLUMNS_MAX;
+  const hasColumns =
+    path.length > 1 && rows.every(({ fields }) => fields) && names.length <= COLUMNS_MAX;
   const row = ({ key, step, value, fields }) => [
     step === null ? key : h("a", { href: addressOf([...path, step]) }, key),
-    ...(hasColumns ? names.map((name) => (Object.hasOwn(fields, name) ? fields[name] : "")) : [value]),
+    ...(hasColumns
+      ? names.map((name) => (Object.hasOwn(fields, name) ? fields[name] : ""))
+      : [value]),
   ];
   return h("div.scrolled", table(["Key", ...(hasColumns ? names : ["Value"])], rows.map(row)));
 }
 
 function pager({ path, start, reverse }, { next = null }) {
-  const link = (id, text, from) => h("a.button", { id, href: addressOf(path, { start: from, reverse }) }, text);
-  return h("div.pager", actions(start && link("first", "First page", null), next !== null && link("next", "Next page", next)));
+  const link = (id, text, from) =>
+    h("a.button", { id, href: addressOf(path, { start: from, reverse }) }, text);
+  return h(
+    "div.pager",
+    actions(
+      start && link("first", "First page", null),
+      next !== null && link("next", "Next page", next),
+    ),
+  );
 }

@@ -26,7 +26,10 @@ export function failingTimers(timers) {
   const row = (timer) => [
     callOf(timer),
     keyOf(timer),
-    [badge(timer.error, "bad"), h("small", `${plural(timer.failures, "time")}, last ${when(timer.failed_ms)}`)],
+    [
+      badge(timer.error, "bad"),
+      h("small", `${plural(timer.failures, "time")}, last ${when(timer.failed_ms)}`),
+    ],
     timer.has_ended ? "Has ended" : "Runs again",
   ];
   return table(["Failing command", "Key", "Error", "State"], timers.map(row));
@@ -42,7 +45,11 @@ export function timersPage(_, signal) {
     const counts = Object.values(group.report?.timers_pending ?? {});
     const total = counts.reduce((sum, each) => sum + each, 0);
     const note = total > timers.length && `The next ${number(timers.length)} of ${number(total)}`;
-    return h("section.card", heading(h("h2", "Pending"), h("span.note", note)), pendingTimers(timers));
+    return h(
+      "section.card",
+      heading(h("h2", "Pending"), h("span.note", note)),
+      pendingTimers(timers),
+    );
   });
   return { content: [heading(h("h1", "Timers")), failing, pending.element] };
 }

@@ -2,18 +2,7 @@
 
 import { ApiError, call, change } from "./api.js";
 import { confirmDialog, formDialog } from "./dialogs.js";
-import {
-  actions,
-  button,
-  empty,
-  field,
-  form,
-  h,
-  heading,
-  href,
-  table,
-  toast,
-} from "./dom.js";
+import { actions, button, empty, field, form, h, heading, href, table, toast } from "./dom.js";
 import { duration, number, plural } from "./format.js";
 import { liveView } from "./live.js";
 import { hexId, keyLink, parseLeaseId } from "./names.js";
