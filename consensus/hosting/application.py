@@ -102,8 +102,10 @@ class MonitoringApplication(HttpRouter):
         health = await self._operations.health()
         is_healthy = health.healthy and not (strict and health.problems)
         fields = {"live": health.live, "ready": health.ready, "healthy": is_healthy}
-        problems = {"problems": health.problems} if self._shows_problems else {}
-        return json_response(_status(fields[verdict]), {**fields, **problems})
+        election_timeout_s = self._runner.node.engine.election_timeout_s
+        for_clients = {"problems": health.problems, "election_timeout_s": election_timeout_s}
+        details = for_clients if self._shows_problems else {}
+        return json_response(_status(fields[verdict]), {**fields, **details})
 
     async def _metrics(self, _: None) -> Response:
         return Response((await self._operations.metrics()).encode(), metrics.CONTENT_TYPE)
@@ -146,6 +148,7 @@ class ClientApplication(MonitoringApplication):
         node = self._runner.node
         return {
             **describe(self._runner.status(), node.engine.capabilities.notes),
+            "election_timeout_s": node.engine.election_timeout_s,
             "time_ms": node.date_ms(),
             "clock_deviation_s": node.clock_deviation_s(),
             "group_id": node.group.machine.time.group_id,

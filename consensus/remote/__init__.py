@@ -3,6 +3,7 @@
 - ``endpoints`` chooses the member that a client uses.
 - ``connection`` and ``server`` are the two ends of the protocol in ``frames``.
 - ``http`` makes calls where that protocol is not available.
+- ``operations`` administers a group over HTTP, and ``surveys`` asks all its members.
 - ``wire`` encodes results and errors for both protocols.
 - ``permissions`` finds the calls that a credential does not allow.
 """

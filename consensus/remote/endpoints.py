@@ -21,13 +21,15 @@ from consensus.errors import (
 )
 from consensus.remote.connection import ClientConnection
 from consensus.remote.frames import DEAD_HOST_S
-from consensus.remote.http import CONNECT_TIMEOUT_S, HttpLink, new_pool, reason_of
+from consensus.remote.http import HttpLink, new_pool, reason_of
 from consensus.runtime.connections import open_socket
 from consensus.runtime.resolver import resolve
 
 if TYPE_CHECKING:
     import httpx
 
+CONNECT_TIMEOUT_S: Final = 1.0
+"""Seconds that a call waits for a new connection before it tries another member."""
 DIAL_TIMEOUT_S: Final = 10.0
 """Seconds for the lookup and the handshakes, unless the call has a longer timeout. After
 ``CONNECT_TIMEOUT_S`` they continue while calls try another member."""
@@ -112,9 +114,10 @@ class Endpoints(Route):
 
     async def _dial(self, place: int, timeout_s: float) -> None:
         endpoint = self._config.endpoints[place]
+        timeout_s = min(max(DIAL_TIMEOUT_S, timeout_s), DEAD_HOST_S)
         try:
-            async with asyncio.timeout(min(max(DIAL_TIMEOUT_S, timeout_s), DEAD_HOST_S)):
-                self._links[place] = await self._connect(endpoint)
+            async with asyncio.timeout(timeout_s):
+                self._links[place] = await self._connect(endpoint, timeout_s)
             self._failures.pop(place, None)
         except ConnectionResetError:
             secure = endpoint.startswith("https:")
@@ -125,17 +128,21 @@ class Endpoints(Route):
         except (OSError, ValueError, ConsensusError) as error:
             self._failures[place] = f"cannot be reached: {reason_of(error)}"
 
-    async def _connect(self, endpoint: str) -> ClientConnection | HttpLink:
-        url = urlsplit(endpoint)
+    async def _connect(self, endpoint: str, timeout_s: float) -> ClientConnection | HttpLink:
+        url, began_s = urlsplit(endpoint), time.monotonic()
         connection = ClientConnection(endpoint, len(self._config.endpoints) > 1)
         tls = self._config.tls if url.scheme == "https" else None
         host = url.hostname or ""
-        connected = await open_socket(await resolve(host), url.port or 0, DIAL_TIMEOUT_S / 2)
+        # TCP's handshake is one of four round trips, and a new one notices a repaired link sooner.
+        tcp_timeout_s = max(DIAL_TIMEOUT_S / 2, timeout_s / 4)
+        connected = await open_socket(await resolve(host), url.port or 0, tcp_timeout_s)
         await connection.loop.create_connection(
             lambda: connection, sock=connected, ssl=tls, server_hostname=host if tls else None
         )
         try:
-            return connection if await connection.upgrade() else HttpLink(self.http, endpoint)
+            if await connection.upgrade():
+                return connection
+            return HttpLink(self.http, endpoint, CONNECT_TIMEOUT_S + time.monotonic() - began_s)
         except BaseException:
             connection.transport.abort()
             raise

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ssl
 import time
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from consensus.calls.links import CallerLink, Poll, PollResult
 from consensus.errors import NotLeader, OutcomeUnknown, ReadFailed
@@ -15,8 +15,6 @@ from consensus.types import Applied, Consistency
 
 if TYPE_CHECKING:
     import httpx
-
-CONNECT_TIMEOUT_S: Final = 1.0
 
 
 def new_pool(tls: ssl.SSLContext) -> httpx.AsyncClient:
@@ -32,12 +30,17 @@ def reason_of(error: Exception) -> str:
 
 
 class HttpLink(CallerLink):
-    """The link to a member that answers HTTP only."""
+    """The link to a member that answers HTTP only.
 
-    def __init__(self, pool: httpx.AsyncClient, endpoint: str) -> None:
+    Args:
+        connect_timeout_s: for a new connection, including the round trips to this member.
+    """
+
+    def __init__(self, pool: httpx.AsyncClient, endpoint: str, connect_timeout_s: float) -> None:
         super().__init__(self)
         self._pool = pool
         self._endpoint = endpoint
+        self._connect_timeout_s = connect_timeout_s
         self.created_s = time.monotonic()
 
     async def propose(self, command: bytes, timeout_s: float = PROPOSE_TIMEOUT_S) -> Applied:
@@ -68,7 +71,7 @@ class HttpLink(CallerLink):
                 self._endpoint + path,
                 json={**body, "timeout_s": min(timeout_s, wire.TIMEOUT_S_MAX)},
                 timeout=httpx.Timeout(
-                    timeout_s + wire.RESPONSE_MARGIN_S, connect=CONNECT_TIMEOUT_S
+                    timeout_s + wire.RESPONSE_MARGIN_S, connect=self._connect_timeout_s
                 ),
             )
             response = http_response.json()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import abc
 import asyncio
 import contextlib
+import math
 import ssl
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Sequence
@@ -15,7 +16,8 @@ from consensus import backup, errors
 from consensus.calls.retries import Retry
 from consensus.operations import Health, Operations, check_page
 from consensus.remote import reports
-from consensus.remote.http import CONNECT_TIMEOUT_S, reason_of
+from consensus.remote.http import reason_of
+from consensus.remote.surveys import PATIENCE_S, Answer, survey
 from consensus.remote.wire import (
     TIMEOUT_S_MAX,
     BadRequest,
@@ -36,10 +38,9 @@ if TYPE_CHECKING:
     from consensus.backup.saving import Destination
 
 T = TypeVar("T")
-Answer = dict[str, Any]
 
 CHECK_TIMEOUT_S: Final = 3.0
-"""Seconds for a connection or a health check, and for a response after its request's timeout."""
+"""The least result of ``_check_timeout_s``."""
 RETRY_S: Final = 0.1
 
 _REFUSALS: Final = (
@@ -59,19 +60,28 @@ class RemoteOperations(Operations):
     @abc.abstractmethod
     def _http(self) -> httpx.AsyncClient: ...
 
-    async def status(self, timeout_s: float = CONNECT_TIMEOUT_S) -> dict[str, dict[str, Any]]:
-        """Return the status of each endpoint, or ``{"error": reason}`` if it does not answer."""
+    async def status(self, timeout_s: float | None = None) -> dict[str, dict[str, Any]]:
+        """Return the status of each endpoint, or ``{"error": reason}`` if it does not answer.
+
+        Args:
+            timeout_s: how long to wait for each endpoint. By default the first answer may take a
+                quarter of ``operation_timeout_s``, and the others two election timeouts longer.
+        """
         return await self._ask_all("/status", "name", timeout_s)
 
-    async def health(self, timeout_s: float = CHECK_TIMEOUT_S) -> dict[str, Health]:
-        """Return the health of each endpoint. One that does not answer is not live."""
+    async def health(self, timeout_s: float | None = None) -> dict[str, Health]:
+        """Return the health of each endpoint. One that does not answer is not live.
+
+        Args:
+            timeout_s: see ``status``.
+        """
         found = await self._ask_all("/health", "live", timeout_s)
         return {endpoint: _health_of(answer) for endpoint, answer in found.items()}
 
     async def report(self, timeout_s: float | None = None) -> GroupReport:
         answers, statuses = await asyncio.gather(
-            self._ask_all("/report", "reporter", timeout_s or CHECK_TIMEOUT_S),
-            self.status(timeout_s or CHECK_TIMEOUT_S),
+            self._ask_all("/report", "reporter", timeout_s),
+            self.status(timeout_s),
         )
         return reports.combine(answers, statuses)
 
@@ -123,7 +133,7 @@ class RemoteOperations(Operations):
             url = f"{endpoint}/backup"
             body = {"consistency": consistency.value, "timeout_s": left_s}
             # A member may need minutes to copy a large state, and reports its own timeouts.
-            timeout = _timeouts(max(left_s, 600))
+            timeout = _timeouts(left_s, max(left_s, 600))
             with _unreachable(endpoint):
                 async with self._http.stream("POST", url, json=body, timeout=timeout) as response:
                     if not response.is_success:
@@ -206,7 +216,7 @@ class RemoteOperations(Operations):
 
     async def _statuses(self) -> list[Answer]:
         """Return the status of each member that answers, at least one."""
-        found = (await self.status(CHECK_TIMEOUT_S)).values()
+        found = (await self.status()).values()
         if statuses := [status for status in found if "error" not in status]:
             return statuses
         raise errors.ReadFailed(f"no member answers: {'; '.join(each['error'] for each in found)}")
@@ -216,11 +226,12 @@ class RemoteOperations(Operations):
             if len(self._endpoints) > 1:
                 raise errors.ConfigError("name the member: there are several endpoints")
             return self._endpoints[0]
-        seen = []
-        for endpoint, status in (await self.status(CHECK_TIMEOUT_S)).items():
-            if status.get("name") == member:
-                return endpoint
-            seen.append(status.get("error") or f"{endpoint} is {status['name']!r}")
+        for timeout_s in (None, _check_timeout_s(self._timeout_s)):  # it may be the slowest
+            seen = []
+            for endpoint, status in (await self.status(timeout_s)).items():
+                if status.get("name") == member:
+                    return endpoint
+                seen.append(status.get("error") or f"{endpoint} is {status['name']!r}")
         raise errors.UnknownMember(f"no endpoint is the member {member!r}: {'; '.join(seen)}")
 
     async def _post_to_any(
@@ -236,10 +247,14 @@ class RemoteOperations(Operations):
         self, call: Callable[[str, float], Awaitable[T]], timeout_s: float | None, *, ready: bool
     ) -> T:
         """Call the ready members, or all that answer, until one succeeds; healthy ones first."""
-        ends_s = time.monotonic() + (timeout_s or self._timeout_s)
+        began_s, timeout_s = time.monotonic(), timeout_s or self._timeout_s
+        ends_s = began_s + timeout_s
         while True:
             reasons: list[str] = []
-            answers = await self._ask_all("/health", "live", CHECK_TIMEOUT_S)
+            # The longer the near members have failed, the longer it waits for the distant ones.
+            spent_s = time.monotonic() - began_s
+            check_s = max(CHECK_TIMEOUT_S, min(timeout_s / 4 + spent_s, timeout_s - spent_s))
+            answers = await self._ask_all("/health", "live", check_s, PATIENCE_S + spent_s)
             found = {endpoint: _health_of(answer) for endpoint, answer in answers.items()}
             for endpoint in sorted(found, key=lambda at: (not found[at], not found[at].ready)):
                 if "error" in answers[endpoint] or (ready and not found[endpoint].ready):
@@ -253,9 +268,18 @@ class RemoteOperations(Operations):
                 raise errors.ReadFailed(f"no member is ready: {'; '.join(reasons)}")
             await asyncio.sleep(RETRY_S)
 
-    async def _ask_all(self, path: str, expected: str, timeout_s: float) -> dict[str, Answer]:
-        """Return each endpoint's answer, which has the field ``expected`` or else ``error``."""
+    async def _ask_all(
+        self, path: str, expected: str, timeout_s: float | None, patience_s: float = math.inf
+    ) -> dict[str, Answer]:
+        """Return each endpoint's answer, which has the field ``expected`` or else ``error``.
+
+        Args:
+            timeout_s: see ``status``.
+            patience_s: see ``survey``.
+        """
         http = self._http
+        if timeout_s is None:
+            timeout_s, patience_s = _check_timeout_s(self._timeout_s), PATIENCE_S
 
         async def ask(endpoint: str) -> Answer:
             try:
@@ -266,8 +290,7 @@ class RemoteOperations(Operations):
             answer = _json_of(response)
             return answer if expected in answer else {"error": str(_error_of(endpoint, response))}
 
-        found = await asyncio.gather(*map(ask, self._endpoints))
-        return dict(zip(self._endpoints, found, strict=True))
+        return await survey(ask, self._endpoints, patience_s)
 
     async def _post(
         self,
@@ -279,7 +302,7 @@ class RemoteOperations(Operations):
     ) -> Answer:
         """Return a successful answer; raise ``lost`` if the request was sent, but not answered."""
         body = {**body, "timeout_s": timeout_s or self._timeout_s}
-        timeout = _timeouts(body["timeout_s"] + 2 * CHECK_TIMEOUT_S)
+        timeout = _timeouts(body["timeout_s"], body["timeout_s"] + 2 * CHECK_TIMEOUT_S)
         with _unreachable(endpoint, lost):
             response = await self._http.post(endpoint + path, json=body, timeout=timeout)
         answer = _json_of(response)
@@ -296,9 +319,14 @@ def _health_of(answer: Answer) -> Health:
     return Health(answer["live"], answer["ready"], tuple(answer.get("problems", ())))
 
 
-def _timeouts(response_s: float) -> tuple[float, float, float, float]:
+def _check_timeout_s(operation_s: float) -> float:
+    """Return the part of an operation's timeout that a connection or a check may take."""
+    return max(CHECK_TIMEOUT_S, operation_s / 4)
+
+
+def _timeouts(operation_s: float, response_s: float) -> tuple[float, float, float, float]:
     """Return httpx's timeouts to connect, read, write, and get a pooled connection."""
-    return CHECK_TIMEOUT_S, response_s, response_s, response_s
+    return _check_timeout_s(operation_s), response_s, response_s, response_s
 
 
 @contextlib.contextmanager

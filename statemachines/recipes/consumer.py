@@ -18,12 +18,12 @@ from statemachines.checks import DELAY_MS_MAX, TTL_MS_MAX
 from statemachines.queue import Queue
 from statemachines.recipes.fallback import call_newest, is_checked
 from statemachines.recipes.leases import (
-    ANSWER_S,
     RETRY_S,
     TTL_S,
     UNAVAILABLE,
     Lease,
     LeaseLost,
+    answer_s,
     check_proxy,
     check_seconds,
     is_committed,
@@ -304,7 +304,7 @@ class Consumer:
         if self._unacked_max is not None:
             await until(self._closed.wait_async(), unacked.wait_for_room())
         if self._idle_s is not None:
-            queue = limited(queue, max(self._idle_s, ANSWER_S))
+            queue = limited(queue, max(self._idle_s, answer_s(queue, self._ttl_s)))
             ends_s = asyncio.get_running_loop().time() + self._idle_s
         while not self._closed:
             try:

@@ -34,7 +34,7 @@ WAITING_MAX: Final = 8
 RETRY_S: Final = 0.1
 TTL_S: Final = 10.0
 ANSWER_S: Final = 3.0
-"""Seconds that the group has to answer, even if a caller's timeout is shorter."""
+"""The least result of ``answer_s``."""
 
 
 class LeaseLost(ConsensusError):
@@ -162,7 +162,20 @@ def is_committed(error: BaseException) -> bool:
 
 def _now_s() -> float:
     """Return a monotonic time that includes a suspension of the host, where there is one."""
-    return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
+    if hasattr(time, "CLOCK_BOOTTIME"):
+        return time.clock_gettime(time.CLOCK_BOOTTIME)
+    if hasattr(time, "CLOCK_MONOTONIC"):  # unlike ``monotonic``, it counts the sleep of macOS
+        return time.clock_gettime(time.CLOCK_MONOTONIC)
+    return time.monotonic()
+
+
+def answer_s(proxy: object, ttl_s: float) -> float:
+    """Return the time that the group has to answer, even if a recipe is told to wait less.
+
+    A group works for a recipe if it answers within the proxy's timeout, and within half of the
+    time to live, because otherwise no grant could be renewed.
+    """
+    return max(ANSWER_S, min(ttl_s / 2, channel_of(proxy, "a recipe")[1].timeout_s))
 
 
 def limited(proxy: Machine, timeout_s: float) -> Machine:

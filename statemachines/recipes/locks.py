@@ -18,12 +18,12 @@ from consensus.types import Consistency
 from statemachines.lock import Locks
 from statemachines.recipes.fallback import call_newest, is_checked
 from statemachines.recipes.leases import (
-    ANSWER_S,
     RETRY_S,
     TTL_S,
     UNAVAILABLE,
     Lease,
     LeaseLost,
+    answer_s,
     check_proxy,
     check_seconds,
     limited,
@@ -35,8 +35,6 @@ from statemachines.semaphore import Semaphores
 
 PLACE_S: Final = 120.0
 """Seconds that a place in the queue of a lock lasts; a waiting process renews it after half."""
-RELEASE_TIMEOUT_S: Final = 5.0
-"""Seconds after which a grant that cannot be released is left to expire."""
 WITHDRAW_S: Final = 0.5
 """Seconds that a timeout waits for its owner to leave the queue, which goes on afterwards."""
 
@@ -65,7 +63,8 @@ def hold(
         name: of the lock, or of a semaphore that was configured. Locks are not reentrant.
         ttl_s: seconds after the last renewal until others can have it.
         timeout_s: how long to wait for other holders and for the group; 0 tries once, None waits
-            without a limit. A group that does not answer gets at least three seconds.
+            without a limit. A group that does not answer gets half of ``ttl_s``, at most the
+            proxy's timeout and at least three seconds.
         permits: how many permits of a semaphore to take.
 
     Raises:
@@ -148,6 +147,7 @@ class Request(abc.ABC):
         self._turn_key = self.portal, channel_of(proxy, "hold")[0].target, self.what, repr(permits)
         self._owner = new_owner()
         self._ttl_ms = math.ceil(ttl_s * 1000)
+        self._answer_s = answer_s(proxy, ttl_s)
         self._answered = False
         self._is_current = False
         """Whether the group has accepted the arguments that release 0.2.0 lacks."""
@@ -159,7 +159,7 @@ class Request(abc.ABC):
     async def acquire(self, timeout_s: float | None = None) -> Lease:
         """Wait for the grant, also through outages once the group has answered."""
         ends_s = math.inf if timeout_s is None else time.monotonic() + timeout_s
-        limit_s = None if timeout_s is None else max(timeout_s, ANSWER_S)
+        limit_s = None if timeout_s is None else max(timeout_s, self._answer_s)
         if limit_s is not None:  # a refusal of new arguments takes up to half of a call's timeout
             self._asking = limited(self._proxy, limit_s + 1)
         self._may_overtake = timeout_s == 0
@@ -246,8 +246,8 @@ class Request(abc.ABC):
 
     async def _release(self) -> None:
         self.lease._end()
-        try:
-            async with asyncio.timeout(min(RELEASE_TIMEOUT_S, max(self._ttl_ms / 1000, 1))):
+        try:  # after the time to live the grant has expired anyway
+            async with asyncio.timeout(max(self._ttl_ms / 1000, 1)):
                 token = self.lease.token if self.lease._renewing else await self._withdraw()
                 if token:
                     await self._call_with_owner("release", token, self._proxy)

@@ -27,10 +27,10 @@ from consensus.machines.results import raise_error
 from consensus.runtime.logs import get_logger
 from consensus.runtime.threads import Flag
 from statemachines.recipes.leases import (
-    ANSWER_S,
     TTL_S,
     UNAVAILABLE,
     Lease,
+    answer_s,
     check_proxy,
     check_seconds,
     is_committed,
@@ -126,7 +126,7 @@ def subscribe(
         raise ValueError(f'start must be "oldest" or "now", not {start!r}')
     if idle_s is not None:
         check_seconds("idle_s", idle_s, 0)
-        proxy = limited(proxy, max(idle_s, ANSWER_S))
+        proxy = limited(proxy, max(idle_s, answer_s(proxy, ttl_s)))
     return Subscriber(_Settings(proxy, kind, name, ttl_s, idle_s, skip_missed, start))
 
 
@@ -354,7 +354,12 @@ class _Reader:
             return
         self._stored_position = self._position
         proxy, name, ttl_s = self._settings.proxy, self._settings.name, self._settings.ttl_s
-        arguments = limited(proxy, max(ttl_s, ANSWER_S)), "advance", self._machine, name
+        arguments = (
+            limited(proxy, max(ttl_s, answer_s(proxy, ttl_s))),
+            "advance",
+            self._machine,
+            name,
+        )
         try:
             if await _propose(*arguments, owner=self._owner, position=self._position) is not None:
                 return
@@ -372,7 +377,7 @@ class _Reader:
 
     async def _release(self, owner: str) -> None:
         with contextlib.suppress(ConsensusError, TimeoutError):
-            async with asyncio.timeout(ANSWER_S):
+            async with asyncio.timeout(answer_s(self._settings.proxy, self._settings.ttl_s)):
                 await self._send("release", owner)
 
     async def _send(self, method: str, owner: str, **arguments: Any) -> Any:

@@ -160,6 +160,6 @@ def test_a_consumer_waits_until_all_members_are_upgraded(replica_group, monkeypa
 def test_idle_s_also_limits_the_wait_for_a_majority(replica_group, monkeypatch):
     group = replica_group(Shop, size=2, timeout_s=3600)
     group.stop("b")
-    monkeypatch.setattr("statemachines.recipes.subscribers.ANSWER_S", 0.05)
+    monkeypatch.setattr("statemachines.recipes.subscribers.answer_s", lambda *_: 0.05)
     with pytest.raises(ReadFailed):
         drain(group.proxy(Shop, member="a"))

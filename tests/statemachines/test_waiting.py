@@ -232,7 +232,7 @@ async def test_consumers_that_never_claim_do_not_keep_a_job_from_others(member, 
 
 
 def test_a_timeout_also_ends_the_wait_for_a_majority(replica_group, monkeypatch):
-    monkeypatch.setattr("statemachines.recipes.locks.ANSWER_S", 0.01)
+    monkeypatch.setattr("statemachines.recipes.locks.answer_s", lambda *_: 0.01)
     group = replica_group(Locks, size=2, timeout_s=3600)
     group.stop("b")
     with pytest.raises(TimeoutError, match="no answer"):
