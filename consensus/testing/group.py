@@ -106,6 +106,7 @@ class ReplicaGroup:
         self._disk: disks.SyncedDisk | None = None
         self._clients: dict[tuple[str, ...], SyncClient] = {}
         self._options: dict[str, Any] = {**DEFAULTS, **options}
+        self._options_of: Callable[[str], dict[str, Any]] = lambda name: {}
         self._timeout_s: float = options.get("timeout_s", TIMEOUT_S)
         self._network = LocalNetwork()
         self._dispatcher: Dispatcher | None = None
@@ -221,7 +222,7 @@ class ReplicaGroup:
             self.settle()
 
     def _start(self, name: str, member: _Member) -> None:
-        options = dict(self._options)
+        options = self._options | self._options_of(name)
         if self._ports is not None:
             options["client_address"] = self.client_address(name)
         if member.join:  # like the address of a service, it leads to a member that runs

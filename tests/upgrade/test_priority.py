@@ -14,7 +14,7 @@ WAIT_S = 120
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-def test_an_old_leader_ignores_priorities_and_a_new_one_follows_them(tmp_path):
+def test_a_preferred_member_follows_an_old_leader_and_transfers_to_it(tmp_path):
     present = Program.serve("statemachines:Counter")
     flags = "--election-timeout=400", "--heartbeat-interval=50"
     cluster = Cluster(present, tmp_path, names=("old", "plain", "fast"), flags=flags)

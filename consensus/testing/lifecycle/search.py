@@ -13,14 +13,21 @@ from typing import Any, Final
 import attrs
 
 from consensus.errors import ConfigError
-from consensus.testing.lifecycle import administration, calls, divergence, faults, reading
+from consensus.testing.lifecycle import (
+    administration,
+    calls,
+    divergence,
+    faults,
+    reading,
+    unattended,
+)
 from consensus.testing.lifecycle.history import History, Setup, Step, Violation
 from consensus.testing.lifecycle.invariants import check_invariants
 from consensus.testing.lifecycle.registry import OPERATIONS, Choices
 from consensus.testing.lifecycle.run import TIMEOUT_S, Run, Skip
 from consensus.testing.lifecycle.subject import Subject
 
-OPERATION_MODULES: Final = (calls, reading, faults, administration, divergence)
+OPERATION_MODULES: Final = (calls, reading, faults, administration, unattended, divergence)
 """Importing them fills ``OPERATIONS``."""
 
 PATIENCE_S: Final = 60.0
@@ -38,7 +45,7 @@ FAVOURED: Final = (
     ("join", "remove", "rebuild"),
     ("rebuild", "remove", "transfer_leadership"),
     ("snapshot", "lose_power", "crash"),
-    ("backup", "restore", "snapshot"),
+    ("backup", "schedule_backups", "restore", "snapshot"),
     ("upgrade_member", "roll_back", "watch", "subscribe"),
 )
 """Operations that are four times as frequent in some histories."""
