@@ -25,6 +25,7 @@ from consensus.launcher.ports import ReservedPorts
 from consensus.node.node import Node
 from consensus.problems import Code, Problem
 from consensus.runtime.loopthread import LoopThread
+from consensus.runtime.secret import secret_contexts
 from consensus.statemachine import StateMachine
 from consensus.testing import disks
 from consensus.testing.clock import ManualClock
@@ -108,7 +109,8 @@ class ReplicaGroup:
         self._options: dict[str, Any] = {**DEFAULTS, **options}
         self._options_of: Callable[[str], dict[str, Any]] = lambda name: {}
         self._timeout_s: float = options.get("timeout_s", TIMEOUT_S)
-        self._network = LocalNetwork()
+        secret = options.get("secret")
+        self._network = LocalNetwork(secret_contexts(secret).server if secret else None)
         self._dispatcher: Dispatcher | None = None
         self._problems: dict[str, str] = {}
         """The first text of each topic."""
@@ -167,7 +169,7 @@ class ReplicaGroup:
         """Return a client of these members, or of all. It is closed with the group."""
         endpoints = tuple(map(self.client_address, self._chosen(names)))
         if endpoints not in self._clients:
-            self._clients[endpoints] = SyncClient(endpoints)
+            self._clients[endpoints] = SyncClient(endpoints, secret=self._options.get("secret"))
         return self._clients[endpoints]
 
     def close_clients(self) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+import ssl
 import threading
 import time
 from collections.abc import Callable, Collection
@@ -22,10 +23,12 @@ _RELAY_BYTES: Final = 256 * 1024
 class LocalNetwork:
     """The connections between members, which run in different threads.
 
-    It opens no TCP port, unless a member is given one with ``listen``.
+    It opens no TCP port, unless a member is given one with ``listen``. Only these ports use
+    ``tls``.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, tls: ssl.SSLContext | None = None) -> None:
+        self._tls = tls
         self.separated: frozenset[str] = frozenset()
         """The members on one side of the partition."""
         self.delays_s: dict[str, float] = {}
@@ -61,7 +64,7 @@ class LocalNetwork:
             if (port := self._ports.get(self.address(name))) is None:
                 connection.close()
             else:
-                port.receive(connection)
+                port.receive(connection, self._tls)
 
     def separate(self, names: Collection[str]) -> None:
         """Allow no connections between these members and the others."""
@@ -147,11 +150,13 @@ class LocalPort:
     async def connect_peer(self, address: str) -> Streams:
         return await asyncio.open_connection(sock=self._network.connect(self.name, address))
 
-    def receive(self, connection: socket.socket) -> None:
+    def receive(self, connection: socket.socket, tls: ssl.SSLContext | None = None) -> None:
         """Accept a connection; called in another member's thread."""
 
         async def accept() -> None:
-            self._accepted(*await asyncio.open_connection(sock=connection))
+            protocol = asyncio.StreamReaderProtocol(asyncio.StreamReader(), self._accepted)
+            with contextlib.suppress(OSError):  # the handshake has failed
+                await self._loop.connect_accepted_socket(lambda: protocol, connection, ssl=tls)
 
         def start() -> None:
             task = asyncio.create_task(accept())

@@ -8,12 +8,19 @@ import contextlib
 import http.client
 import json
 from collections.abc import Callable
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 from consensus.calls.proxies import proxy, with_options
 from consensus.client import Client
-from consensus.errors import InvalidCommand, OutcomeUnknown, ProposalDropped, ReadFailed
+from consensus.errors import (
+    InvalidCommand,
+    OutcomeUnknown,
+    PermissionDenied,
+    ProposalDropped,
+    ReadFailed,
+)
 from consensus.handle import Handle
+from consensus.runtime.credentials import create_credential
 from consensus.testing.group import ReplicaGroup
 from consensus.testing.lifecycle.arguments import Arguments
 from consensus.testing.lifecycle.history import Violation
@@ -102,14 +109,29 @@ def sync_client(target: CallTarget) -> Caller:
 
 
 def client(target: CallTarget) -> Caller:
-    """A ``Client`` for one call."""
-    addresses = list(map(target.group.client_address, target.endpoints))
+    """A ``Client`` for one call. If the group has a secret, it has the least sufficient right.
 
-    async def call(method: str, arguments: Arguments) -> Answer:
-        async with Client(addresses) as connected:
+    A command is first sent with a credential for queries. The model knows nothing of that attempt,
+    so it also notices an effect that follows a refusal.
+    """
+    addresses = list(map(target.group.client_address, target.endpoints))
+    secret = target.group._options.get("secret")
+
+    async def call(method: str, arguments: Arguments, allow: Literal["calls", "queries"]) -> Answer:
+        credential = secret and create_credential(secret, allow)
+        async with Client(addresses, secret=credential) as connected:
             return Answer.of(await getattr(target.proxy(connected), method).aio(**arguments))
 
-    return lambda method, arguments: asyncio.run(call(method, arguments))
+    def call_with_right(method: str, arguments: Arguments) -> Answer:
+        if target.subject.kinds[method] != "command":
+            return asyncio.run(call(method, arguments, "queries"))
+        if secret:
+            with contextlib.suppress(PermissionDenied, ProposalDropped, OutcomeUnknown):
+                asyncio.run(call(method, arguments, "queries"))
+                raise Violation(1, "credential for queries writes", f"{method} was applied")
+        return asyncio.run(call(method, arguments, "calls"))
+
+    return call_with_right
 
 
 def handle(target: CallTarget) -> Caller:

@@ -90,6 +90,8 @@ def prepare(
     run: Run, target: CallTarget, method: str, arguments: Arguments, via: str
 ) -> tuple[Caller, Callable[[], RecordedCall]]:
     """Return the caller of a call, and a function that records the beginning of the call."""
+    if via == "http" and run.setup.secret:  # curl cannot use a secret
+        via = "client"
     _check_possible(run, target, method, arguments, via)
     subject, records = target.subject, run.records
     run.counts.update([f"caller {via}"])

@@ -46,6 +46,7 @@ class Setup:
         founders: how many of them found the group. The others join it.
         snapshot_entries: see ``Replica``; None for the default.
         earlier: whether it begins with the earlier releases of the machines.
+        secret: whether the members have a secret. The caller ``client`` then uses credentials.
     """
 
     machines: tuple[str, ...] = ()
@@ -53,6 +54,7 @@ class Setup:
     founders: int = 3
     snapshot_entries: int | None = None
     earlier: bool = False
+    secret: bool = False
 
     def __repr__(self) -> str:
         values = [(each, getattr(self, each.name)) for each in attrs.fields(Setup)]

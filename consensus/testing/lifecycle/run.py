@@ -156,6 +156,8 @@ class Run:
         setup, in_memory = self.setup, "TMPDIR" not in os.environ and os.access("/dev/shm", os.W_OK)
         if setup.snapshot_entries is not None:
             self._options["snapshot_entries"] = setup.snapshot_entries
+        if setup.secret:
+            self._options["secret"] = "the secret of a generated history"
         with contextlib.ExitStack() as cleanup:
             parent = "/dev/shm" if in_memory else None
             temporary = tempfile.TemporaryDirectory(prefix="raftyard-", dir=parent)

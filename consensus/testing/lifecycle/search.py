@@ -7,6 +7,7 @@ import itertools
 import time
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from importlib.util import find_spec
 from random import Random
 from typing import Any, Final
 
@@ -27,6 +28,8 @@ from consensus.testing.lifecycle.registry import OPERATIONS, Choices
 from consensus.testing.lifecycle.run import TIMEOUT_S, Run, Skip
 from consensus.testing.lifecycle.subject import Subject
 
+SECRET_EVERY: Final = 6
+"""The members have a secret in one of so many histories."""
 OPERATION_MODULES: Final = (calls, reading, faults, administration, unattended, divergence)
 """Importing them fills ``OPERATIONS``."""
 
@@ -106,6 +109,7 @@ class Lifecycle:
             founders,
             snapshot_entries=random.choice([None, None, 3, 10]),
             earlier=any(subject.earlier for subject in subjects) and random.random() < 0.8,
+            secret=seed % SECRET_EVERY == 1 and find_spec("cryptography") is not None,
         )
         choices = Choices(random, subjects, seed // SEEDS_PER_EXAMPLES)
         for examples in (each for subject in subjects for each in subject.examples.values()):
