@@ -13,10 +13,9 @@ from concurrent.futures import Executor
 from typing import Any, Final, TypeVar
 
 from consensus.runtime import forksafety
-from consensus.runtime.gil import wake_with_gil
 from consensus.runtime.portal import Portal
-from consensus.runtime.threads import Flag, in_thread, start_thread, under_gevent
-from consensus.runtime.turns import Turns
+from consensus.runtime.threads import Flag, in_thread, start_thread
+from consensus.runtime.turns import Turns, new_lending_loop
 
 T = TypeVar("T")
 
@@ -69,12 +68,9 @@ class LoopThread(Portal):
 
     def _run_thread(self, started: Flag) -> None:
         try:
-            # gevent's selector belongs to the thread that creates it, and uvloop would not let
-            # the greenlets of this thread run.
-            loop = asyncio.SelectorEventLoop() if under_gevent() else asyncio.new_event_loop()
+            self.turns = Turns()
+            loop = new_lending_loop(self.turns)
             super().__init__(loop)
-            self.turns = Turns(loop)
-            close_wakeups = wake_with_gil(loop)
             forksafety.detach_children(loop)
             self._run_in_pool = loop.run_in_executor
             vars(loop)["run_in_executor"] = self._run_in_executor
@@ -87,7 +83,6 @@ class LoopThread(Portal):
                 loop.run_until_complete(self._cancel_tasks())
                 self.turns.close()
                 loop.close()
-                close_wakeups()
         except BaseException as error:
             self._errors.append(error)
         finally:

@@ -30,13 +30,13 @@ _OTHER_SIGNALS: Final = tuple(sorted(_signal.valid_signals() - {_signal.SIGINT})
 class Turns:
     """The right to use the objects of an event loop. Create it in the thread of that loop.
 
-    Only asyncio's own loop gives up its turn.
+    The loop gives up its turn only if it waits in a ``LendingSelector``.
     """
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._lock = unpatched("_thread", "RLock")()
-        self._lock.acquire()
-        self.is_own: Callable[[], bool] = self._lock._is_owned
+    def __init__(self) -> None:
+        self.lock = unpatched("_thread", "RLock")()
+        self.lock.acquire()
+        self.is_own: Callable[[], bool] = self.lock._is_owned
         """Whether the calling thread has the turn."""
         self.keeps_gil = False
         """Whether the loop runs its next callbacks without looking for events. That would give up
@@ -44,11 +44,6 @@ class Turns:
         self.lent_s = 0.0
         """The time that other threads have used since the loop last ran. Each borrower adds its
         own, including the work that it has only begun during its turn."""
-        self._poll_s = self._poll_cpu_s = 0.0
-        selector = getattr(loop, "_selector", None)
-        if isinstance(selector, selectors.BaseSelector) and not under_gevent():
-            self._select = selector.select
-            vars(selector)["select"] = self._wait_for_events
 
     def borrow(self, lent_s_max: float, function: Callable[..., T], /, *args: Any) -> T | None:
         """Return the result of a function that runs in place of the loop; None if it cannot now.
@@ -60,31 +55,53 @@ class Turns:
         if self.lent_s > lent_s_max or self.is_own() or _may_be_suspended():
             return None
         try:  # a KeyboardInterrupt can follow any call, also that of ``acquire``
-            if not self._lock.acquire(False):
+            if not self.lock.acquire(False):
                 return None
             return function(*args)
         finally:
             try:  # noqa: SIM105
-                self._lock.release()
+                self.lock.release()
             except RuntimeError:
                 pass
 
     def close(self) -> None:
         """Give up the turn of a loop that has ended: a new thread may get its identifier."""
         self.lent_s = math.inf
-        self._lock.release()
+        self.lock.release()
 
-    def _wait_for_events(self, timeout: float | None = None) -> Any:
-        cpu_s, now_s = thread_time(), perf_counter()
-        if timeout == 0 and self.keeps_gil and cpu_s < self._poll_cpu_s and now_s < self._poll_s:
-            return ()
-        self._lock.release()
+
+class LendingSelector(selectors.DefaultSelector):
+    """The selector of an event loop that gives up its turn while it waits for events."""
+
+    def __init__(self, turns: Turns) -> None:
+        super().__init__()
+        self._turns = turns
+        self._poll_s = self._poll_cpu_s = 0.0
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        turns, cpu_s, now_s = self._turns, thread_time(), perf_counter()
+        if timeout == 0 and turns.keeps_gil and cpu_s < self._poll_cpu_s and now_s < self._poll_s:
+            return []
+        turns.lock.release()
         try:
-            return self._select(timeout)
+            return super().select(timeout)
         finally:
-            self._lock.acquire()
-            self.lent_s = 0.0
+            turns.lock.acquire()
+            turns.lent_s = 0.0
             self._poll_cpu_s, self._poll_s = cpu_s + POLL_CPU_S, perf_counter() + POLL_S
+
+
+def new_lending_loop(turns: Turns) -> asyncio.AbstractEventLoop:
+    """Return an event loop that lends its turn, unless the program has chosen another kind."""
+    if under_gevent():
+        # gevent's selector belongs to the thread that creates it, and uvloop would not let the
+        # greenlets of this thread run.
+        return asyncio.SelectorEventLoop()
+    chosen = asyncio.new_event_loop()
+    if type(chosen) is not asyncio.SelectorEventLoop:
+        return chosen
+    chosen.close()
+    return asyncio.SelectorEventLoop(LendingSelector(turns))
 
 
 def _may_be_suspended() -> bool:

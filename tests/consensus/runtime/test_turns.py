@@ -1,12 +1,11 @@
 """An event loop that keeps the GIL still wakes up, and still receives its events."""
 
 import asyncio
-import os
 import socket
-import sys
 from queue import SimpleQueue
 
 import pytest
+import uvloop
 
 from consensus.runtime.loopthread import LoopThread
 from consensus.runtime.portal import GATHERED_THREADS_MIN, Job
@@ -38,12 +37,15 @@ def test_a_loop_that_always_has_callbacks_receives_data(thread):
     assert thread.turns.keeps_gil
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="other systems have no eventfd")
-def test_a_closed_thread_keeps_no_descriptor(thread):
-    descriptor = thread.loop._write_to_self.args[0]._as_parameter_
-    assert "eventfd" in os.readlink(f"/proc/self/fd/{descriptor}")
-    thread.close()
-    assert not os.path.lexists(f"/proc/self/fd/{descriptor}")
+def test_a_loop_of_the_programs_choice_is_used_and_keeps_its_turn(monkeypatch):
+    monkeypatch.setattr(asyncio, "new_event_loop", uvloop.new_event_loop)
+    thread = LoopThread("test")
+    try:
+        assert isinstance(thread.loop, uvloop.Loop)
+        assert thread.run(asyncio.sleep(0, "awake")) == "awake"
+        assert thread.turns.borrow(1, lambda: "borrowed") is None
+    finally:
+        thread.close()
 
 
 def test_woken_threads_that_do_not_run_keep_no_job_from_starting(thread):
