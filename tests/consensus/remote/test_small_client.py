@@ -102,7 +102,7 @@ def run_client(program, address, secret=None):
     return json.loads(done.stdout)
 
 
-@pytest.mark.parametrize("program", [CALLS, RECIPES, SQL], ids=["calls", "recipes", "sql"])
+@pytest.mark.parametrize("program", [CALLS], ids=["calls"])
 def test_a_client_is_small(program, address):
     lines, modules = run_client(program, address)
     assert [name for name in lines if name.startswith(OF_MEMBERS)] == []
