@@ -89,6 +89,7 @@ nav:
           - VERSIONS.md
           - HOSTING.md
           - SERVICE.md
+          - MONITORING.md
           - BACKUP.md
           - INSPECTION.md
           - FAILURES.md

@@ -42,7 +42,6 @@ class Code(enum.StrEnum):
     NO_LEADER = "no-leader", _ERROR, "Start a majority of the voters, and check their network."
     MEMBER_UNREACHABLE = "member-unreachable", _WARNING, "Start the member, or replace it."
     MEMBER_HALTED = "member-halted", _ERROR, "Remove the cause, and start the member again."
-    MEMBER_NOT_READY = "member-not-ready", _ERROR, "Wait, or start a majority of the voters."
     REDUNDANCY_LOST = (
         "redundancy-lost",
         _WARNING,

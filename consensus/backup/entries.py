@@ -19,6 +19,7 @@ from consensus.backup.times import LogTimes
 from consensus.backup.untagged import loads_untagged
 from consensus.errors import ConfigError, InvalidCommand
 from consensus.group.calls import headers
+from consensus.group.events.consumers import CONSUMERS
 from consensus.group.time.schedule import TIME
 from consensus.group.versions.activation import split_header
 from consensus.machines.calls import decode_call
@@ -90,6 +91,11 @@ class LoggedCommand:
         """``machine.command``, or as much of it as the entry has."""
         return ".".join(filter(None, (self.machine, self.command)))
 
+    @property
+    def is_renewal(self) -> bool:
+        """Whether a running consumer only renews its claim with this entry."""
+        return self.name == f"{CONSUMERS}.advance" and self.arguments.get("position") == 0
+
     def __str__(self) -> str:
         remarks = (
             f"repeats {self.repeats}" if self.repeats else "",
@@ -104,7 +110,9 @@ class LoggedCommand:
 def _optional(kind: type) -> Any:
     def check(_: object, field: attrs.Attribute[Any], value: object) -> None:
         if value is not None and (type(value) is not kind or (type(value) is int and value < 0)):
-            expected = "text" if kind is str else "a whole number of at least 0"
+            expected = {str: "text", bool: "true or false"}.get(
+                kind, "a whole number of at least 0"
+            )
             raise ConfigError(f"{field.name} must be {expected}, not {value!r}")
 
     return attrs.field(default=None, validator=check)
@@ -126,6 +134,7 @@ class LogFilter:
         kind: see ``LoggedCommand``.
         contains: text in the JSON of the arguments.
         last: only so many of the last entries that meet the other conditions.
+        omit_renewals: leave out the entries with which running consumers renew their claims.
     """
 
     start_index: int | None = _optional(int)
@@ -136,6 +145,7 @@ class LogFilter:
     kind: str | None = _optional(str)
     contains: str | None = _optional(str)
     last: int | None = _optional(int)
+    omit_renewals: bool | None = _optional(bool)
 
     def to_json(self) -> dict[str, Any]:
         """Return the arguments that create an equal filter, as JSON values."""
@@ -152,6 +162,7 @@ class LogFilter:
             if (
                 self.command in (None, each.machine, each.command, each.name)
                 and self.kind in (None, each.kind)
+                and not (self.omit_renewals and each.is_renewal)
                 and (self.contains is None or self.contains in _text(each.arguments))
             ):
                 found.appendleft(each)

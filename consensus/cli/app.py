@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 import functools
-import io
-import sys
 from importlib.metadata import entry_points
 from typing import Any, Final, cast
 
 import click
 
 from consensus import __version__
-from consensus.cli import inspection, operations
+from consensus.cli import inspection, operations, status
 from consensus.cli.calls import call, query
 from consensus.cli.check import check
 from consensus.cli.common import EXIT_UNKNOWN, fail
 from consensus.cli.consumers import consumer
 from consensus.cli.credential import credential
 from consensus.cli.members import member
+from consensus.cli.output import protect_streams
 from consensus.cli.serve import serve
 from consensus.errors import ChangeRefused, ConsensusError, OutcomeUnknown
 
@@ -62,8 +61,7 @@ class _Commands(click.Group):
 @click.version_option(__version__)
 def main() -> None:
     """Serve a replicated state machine and call it."""
-    if isinstance(sys.stdout, io.TextIOWrapper):  # results and problems can contain any text
-        sys.stdout.reconfigure(errors="backslashreplace")
+    protect_streams()
 
 
 operations.backup.add_command(inspection.extract)
@@ -78,6 +76,7 @@ for command in (
     inspection.show_log,
     inspection.state,
     *operations.COMMANDS,
+    *status.COMMANDS,
 ):
     main.add_command(command)
 

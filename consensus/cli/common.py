@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import functools
 import sys
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable
 from typing import Any, Final, NoReturn
 
 import click
-import rich.box
-import rich.console
-import rich.table
 
 from consensus.cli.flags import read_secret
 from consensus.errors import ConsensusError
@@ -33,16 +30,6 @@ def fail(error: ConsensusError | str, code: int = EXIT_FAILED) -> NoReturn:
     """Print an error in one line and exit."""
     click.echo(f"raftyard: {error}", err=True)
     sys.exit(code)
-
-
-def print_table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
-    """Print a table in which only the last column is wrapped."""
-    table = rich.table.Table(box=rich.box.SIMPLE)
-    for column in columns:
-        table.add_column(column, no_wrap=column != columns[-1], overflow="fold")
-    for row in rows:
-        table.add_row(*row)
-    rich.console.Console(markup=False, emoji=False).print(table)
 
 
 def timeout_s() -> float:

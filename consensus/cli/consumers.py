@@ -10,7 +10,8 @@ import click
 from consensus.calls.dispatcher import Target
 from consensus.calls.links import Poll
 from consensus.calls.options import CallOptions
-from consensus.cli.common import fail, print_table, timeout_s, with_client
+from consensus.cli.common import fail, timeout_s, with_client
+from consensus.cli.output import print_table
 from consensus.errors import Refused
 from consensus.group.events.consumers import encode_command, logged_position
 from consensus.group.events.requests import explaining_release

@@ -75,8 +75,11 @@ def _state_options(command: Callable[..., None]) -> Callable[..., None]:
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object in each line.")
 @with_client
 def show_log(client: SyncClient, data_dir: Path | None, as_json: bool, **conditions: Any) -> None:
-    """List the commands in a member's log: index, time, command and arguments."""
-    where = LogFilter(**conditions)
+    """List the commands in a member's log: index, time, command and arguments.
+
+    The renewals of running consumers are listed only with --json or --kind consumers.
+    """
+    where = LogFilter(**conditions, omit_renewals=not (as_json or conditions["kind"]))
     read = client.read_log if data_dir is None else partial(_select, _history(data_dir))
     if not (found := read(where)) and where.command is not None:
         others = read(attrs.evolve(where, command=None, kind="call", last=NAMED_CALLS_MAX))

@@ -8,8 +8,10 @@ from urllib.parse import urlsplit
 import attrs
 import click
 
-from consensus.cli.common import print_table, with_client
+from consensus.cli.common import timeout_s, with_client
 from consensus.cli.flags import parse_member
+from consensus.cli.output import print_table
+from consensus.cli.status import member_state
 from consensus.remote.client import SyncClient
 from consensus.remote.wire import encode_result
 
@@ -32,8 +34,12 @@ def list_members(client: SyncClient, as_json: bool) -> None:
         fields = [attrs.asdict(each) | {"context": encode_result(each.context)} for each in members]
         click.echo(json.dumps(fields, indent=1))
     else:
-        rows = [(each.id, each.address, "learner" if each.learner else "voter") for each in members]
-        print_table(("name", "peer address", "role"), rows)
+        states = {each.name: member_state(each) for each in client.report(timeout_s()).members}
+        rows = [
+            (each.id, each.address, "learner" if each.learner else "voter", states.get(each.id, ""))
+            for each in members
+        ]
+        print_table(("name", "peer address", "role", "state"), rows)
 
 
 @member.command()

@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import json
 import sys
 from pathlib import Path
-from typing import Any
 
 import click
 
 from consensus.backup.file import BackupInfo, open_backup
 from consensus.backup.restore import restore_backup
 from consensus.backup.show import write_backup_json
-from consensus.cli.common import EXIT_FAILED, print_table, timeout_s, with_client
+from consensus.cli.common import with_client
 from consensus.cli.flags import parse_founders
 from consensus.group.failures import notes
 from consensus.remote.client import SyncClient
@@ -148,45 +146,4 @@ def correct_time(client: SyncClient) -> None:
     click.echo(f"the time of the group was set back by {abs(client.correct_time()):.3f} s")
 
 
-@click.command()
-@with_client
-def health(client: SyncClient) -> None:
-    """Check each member. Exits with 1 unless all are ready and have no problems."""
-    found = client.health(timeout_s())
-    for endpoint, each in found.items():
-        texts = ("healthy", *each.problems) if each else each.problems
-        click.echo(f"{endpoint}: {'; '.join(texts) or 'not ready'}")
-    if not all(found.values()):
-        sys.exit(EXIT_FAILED)
-
-
-@click.command()
-@click.option("--json", "as_json", is_flag=True, help="Print all fields as JSON.")
-@with_client
-def status(client: SyncClient, as_json: bool) -> None:
-    """Show the status of each member. Exits with 1 if one does not answer."""
-    found = client.status(timeout_s())
-    if as_json:
-        click.echo(json.dumps(found, indent=1))
-    else:
-        columns = ("endpoint", "name", "role", "term", "leader", "applied", "state")
-        print_table(columns, (_status_row(*item) for item in found.items()))
-    if any("error" in fields for fields in found.values()):
-        sys.exit(EXIT_FAILED)
-
-
-def _status_row(endpoint: str, fields: dict[str, Any]) -> list[str]:
-    row = [str(fields.get(key, "")) for key in ("name", "role", "term", "leader", "applied_index")]
-    state = fields.get("error") or fields.get("halted") or "; ".join(fields.get("problems", ()))
-    versions = [
-        f"{name} {each['active']}"
-        + (f" (has {each['declared']})" if each["declared"] > each["active"] else "")
-        for name, each in fields.get("versions", {}).items()
-        if each["declared"] > 1
-    ]
-    state = state.removeprefix(f"{endpoint} ") or "ok"
-    state += f"; versions: {', '.join(versions)}" if versions else ""
-    return [endpoint.removeprefix("http://"), *row, state]
-
-
-COMMANDS = (status, backup, snapshot, skip, activate, transfer_leadership, correct_time, health)
+COMMANDS = (backup, snapshot, skip, activate, transfer_leadership, correct_time)

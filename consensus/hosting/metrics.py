@@ -5,10 +5,12 @@ from __future__ import annotations
 import contextlib
 import os
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate
+from operator import attrgetter
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from prometheus_client import CollectorRegistry, Metric, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
@@ -16,8 +18,8 @@ from prometheus_client.registry import Collector
 
 from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY
 from consensus.hosting.runner import Runner
-from consensus.machines.adapter import adapter_of
 from consensus.machines.slow_calls import SLOW_CALL_S
+from consensus.report import GroupReport, Histogram, MemberDetails
 from consensus.runtime.stats import Durations, EngineStats
 from consensus.types import Role
 
@@ -50,29 +52,22 @@ def read_metrics(runner: Runner | None) -> list[Metric]:
     up = GaugeMetricFamily("raftyard_up", "1 unless the member has halted or stopped.", is_up)
     if runner is None:
         return [up]
-    engine, calls = runner.node.engine, runner.link.stats
+    engine, report, own = runner.node.engine, runner.reporter.report(), runner.reporter.details()
+    deviation = "This member's wall clock minus the time of the group."
     return [
         up,
         *_member(runner),
-        *_commands(runner),
-        *_time(runner),
-        _histogram("call_seconds", "Commands that this member has received.", calls.commands),
-        _histogram("query_seconds", "Queries that this member has received.", calls.queries),
+        *_calls(own),
+        *_group(report, own),
+        _family("clock_deviation_seconds", deviation, [(runner.node.clock_deviation_s(),)]),
+        _histogram("call_seconds", "Commands that this member has received.", own.call_seconds),
+        _histogram("query_seconds", "Queries that this member has received.", own.query_seconds),
         *(_files(engine.data_directory) if engine.data_directory else ()),
         *_engine(engine.stats()),
     ]
 
 
-def _time(runner: Runner) -> Iterator[Metric]:
-    node, text = runner.node, "This member's wall clock minus the time of the group."
-    yield GaugeMetricFamily("raftyard_clock_deviation_seconds", text, node.clock_deviation_s())
-    pending = GaugeMetricFamily("raftyard_timers_pending", "Timers that wait.", labels=["machine"])
-    for machine, timers in sorted(node.group.machine.schedule.timers.items()):
-        pending.add_metric([machine], len(timers.pending))
-    yield pending
-
-
-def _histogram(name: str, text: str, durations: Durations) -> Metric:
+def _histogram(name: str, text: str, durations: Durations | Histogram) -> Metric:
     bounds = [*map(str, durations.bounds_s), "+Inf"]
     buckets = list(zip(bounds, accumulate(durations.counts), strict=True))
     return HistogramMetricFamily(f"raftyard_{name}", text, buckets, durations.sum_s)
@@ -126,43 +121,93 @@ def _member(runner: Runner) -> Iterator[Metric]:
         ("active", "The version that the group has activated."),
         ("declared", "The version of this member's class."),
     ):
-        family = GaugeMetricFamily(f"raftyard_machine_{kind}_version", text, labels=["machine"])
-        for machine, versions in status.versions.items():
-            family.add_metric([machine], getattr(versions, kind))
-        yield family
+        samples = ((machine, getattr(each, kind)) for machine, each in status.versions.items())
+        yield _family(f"machine_{kind}_version", text, samples, "machine")
     yield CounterMetricFamily("raftyard_rebuilds", "Rebuilds from other members.", runner.rebuilds)
 
 
-def _commands(runner: Runner) -> Iterator[Metric]:
-    stats = runner.node.group.command_stats()
-    only_name = adapter_of(runner.node.machine).default_name
-    for column, (name, text) in enumerate(
+def _family(name: str, text: str, samples: Iterable[tuple[Any, ...]], labels: str = "") -> Metric:
+    """Return a gauge, or a counter for a name with ``_total``.
+
+    Each sample has the values of the labels, and then its own. It is omitted if that is None.
+    """
+    kind = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
+    family = kind(f"raftyard_{name}", text, labels=labels.split())
+    for *values, value in samples:
+        if value is not None:
+            family.add_metric(values, value)
+    return family
+
+
+def _fields(
+    records: Sequence[object], labels: Mapping[str, str], *metrics: tuple[str, str, str]
+) -> Iterator[Metric]:
+    """Yield a metric for each name, field and text; ``labels`` has the field of each label."""
+    for name, field, text in metrics:
+        samples = map(attrgetter(*labels.values(), field), records)
+        yield _family(name, text, samples, " ".join(labels))
+
+
+def _calls(own: MemberDetails) -> Iterator[Metric]:
+    yield from _fields(
+        own.commands,
+        {"machine": "machine", "command": "command"},
+        ("commands_total", "calls", "Commands that this member has applied."),
+        ("command_failures_total", "failures", "Applied commands that raised an exception."),
+        ("command_errors_total", "errors", "The failures other than Refused."),
+        ("command_seconds_total", "seconds", "Time spent in commands."),
+    )
+    yield from _fields(
+        own.slow_calls,
+        {"machine": "machine", "kind": "kind", "method": "method"},
+        ("slow_calls_total", "count", f"Commands and queries of more than {SLOW_CALL_S:g} s."),
+    )
+
+
+def _group(report: GroupReport, own: MemberDetails) -> Iterator[Metric]:
+    yield from _fields(
+        report.members,
+        {"member": "name"},
+        ("member_reachable", "reachable", "1 if the member answers its peers."),
+        ("member_lag", "lag", "Committed commands that the member has not applied."),
+    )
+    yield from _fields(
+        report.consumers,
+        {"machine": "machine", "consumer": "name"},
+        ("consumer_lag", "lag", "Events that the consumer has not handled."),
+        ("consumer_stalled_seconds", "stalled_s", "How long it has had events and handled none."),
+        ("consumer_missed_events", "missed", "Events that were dropped before it handled them."),
+    )
+    yield _family("timers_pending", "Timers that wait.", report.timers_pending.items(), "machine")
+    problems = Counter(
+        (it.code.value, it.severity.value) for it in (*own.problems, *report.group_warnings())
+    )
+    samples = ((*labels, count) for labels, count in problems.items())
+    yield _family("problem", "Problems of this member and of its group.", samples, "code severity")
+    intervals_s = [each.backup.interval_s for each in report.details.values() if each.backup]
+    for name, text, value in (
+        ("tolerated_failures", "Further voters that may fail.", report.tolerated_failures),
+        ("timers_failing", "Timers whose last run has failed.", len(report.failing_timers)),
+        ("leader_priority", "This member's priority.", own.leader_priority),
         (
-            ("commands", "Commands that this member has applied."),
-            ("command_failures", "Applied commands that raised an exception."),
-            ("command_seconds", "Time spent in commands."),
-        )
+            "backup_age_seconds",
+            "Of the group's newest scheduled backup.",
+            report.last_backup and report.last_backup[1],
+        ),
+        ("backup_interval_seconds", "The group's shortest.", min(intervals_s, default=None)),
+        ("backup_failures_total", "Of this member's schedule.", own.backup and own.backup.failures),
     ):
-        family = CounterMetricFamily(f"raftyard_{name}", text, labels=["machine", "command"])
-        for (machine, command), values in sorted(stats.items()):
-            family.add_metric([machine or only_name, command], values[column])
-        yield family
-    text = f"Commands and queries that took more than {SLOW_CALL_S:g} s."
-    slow = CounterMetricFamily("raftyard_slow_calls", text, labels=["machine", "kind", "method"])
-    for (machine, kind, method), count in sorted(runner.node.group.slow_calls().items()):
-        slow.add_metric([machine or only_name, kind, method], count)
-    yield slow
+        yield _family(name, text, [(value,)])
 
 
 def _engine(stats: EngineStats) -> Iterator[Metric]:
     if (syncs := stats.log_syncs) is not None:
         yield _histogram("log_sync_seconds", "Log syncs.", syncs)
-    for kind, name, text in (
-        (GaugeMetricFamily, "connected", "1 while this member is connected to the peer."),
-        (CounterMetricFamily, "sent_bytes", "Bytes sent to the peer."),
-        (CounterMetricFamily, "received_bytes", "Bytes received from the peer."),
+    for name, text in (
+        ("connected", "1 while this member is connected to the peer."),
+        ("sent_bytes_total", "Bytes sent to the peer."),
+        ("received_bytes_total", "Bytes received from the peer."),
     ):
-        family = kind(f"raftyard_peer_{name}", text, labels=["peer"])
-        for peer, traffic in stats.peers.items():
-            family.add_metric([peer], getattr(traffic, name))
-        yield family
+        value = attrgetter(name.removesuffix("_total"))
+        samples = ((peer, value(traffic)) for peer, traffic in stats.peers.items())
+        yield _family(f"peer_{name}", text, samples, "peer")

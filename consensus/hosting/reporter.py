@@ -78,7 +78,7 @@ class Reporter:
             return
         engine = self._runner.node.engine
         with contextlib.suppress(ConsensusError):
-            request = engine.node_id, to_json(self._details())
+            request = engine.node_id, to_json(self.details())
             timeout_s = timeout_s or engine.scaled_timeout_s(ASK_TIMEOUT_S)
             answer = await REQUEST.ask(engine, request, timeout_s)
             now_s, members = monotonic(), from_json(tuple[MemberReport, ...], answer)
@@ -172,13 +172,14 @@ class Reporter:
 
     def _details_of(self, name: NodeId) -> MemberDetails | None:
         if name == self._runner.node.engine.node_id:
-            return self._details()
+            return self.details()
         if name not in self._heard:
             return None
         taken_s, details = self._heard[name]
         return attrs.evolve(details, age_s=monotonic() - taken_s)
 
-    def _details(self) -> MemberDetails:
+    def details(self) -> MemberDetails:
+        """Return what this member says about itself."""
         runner, node = self._runner, self._runner.node
         status, query = runner.status(), node.queries.long_query()
         return MemberDetails(

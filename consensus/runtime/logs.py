@@ -11,13 +11,14 @@ import asyncio
 import logging
 import os
 import sys
-from typing import Any, Final
+from typing import Any, Final, TextIO
 
 from consensus.runtime.logoutput import stream_output
 
 _STANDARD_FRAMES: Final = 3
 """Number of frames between the caller and ``logging``, so that records have the caller's line."""
-
+_PRIORITIES: Final = {"debug": 7, "info": 6, "warn": 4, "warning": 4, "error": 3, "critical": 2}
+"""Those of syslog, by level."""
 
 _structlog_defaults: Final[dict[str, Any]] = {}
 
@@ -105,6 +106,26 @@ def log_loop_error(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> Non
         log.error("a callback of the event loop failed", exc_info=error)
 
 
+def is_journal(stream: TextIO | None) -> bool:
+    """Return whether a stream is the one that systemd has connected to its journal."""
+    try:
+        status = os.fstat(stream.fileno())  # type: ignore[union-attr]
+    except (AttributeError, OSError, ValueError):
+        return False
+    return os.environ.get("JOURNAL_STREAM") == f"{status.st_dev}:{status.st_ino}"
+
+
+def with_priority(_: object, level: str, text: Any) -> str:
+    """Begin each line with the priority that the journal reads; a last processor for structlog."""
+    prefix = f"<{_PRIORITIES.get(level, _PRIORITIES['error'])}>"
+    return prefix + str(text).replace("\n", f"\n{prefix}")
+
+
+class _JournalFormatter(logging.Formatter):
+    def format(self, record: logging.LogRecord) -> str:
+        return with_priority(None, record.levelname.lower(), super().format(record))
+
+
 def log_to_stdout() -> None:
     """Configure structlog for a server that logs to standard output.
 
@@ -118,8 +139,12 @@ def log_to_stdout() -> None:
         exception_formatter=structlog.dev.plain_traceback,
     )
     processors = [*structlog.get_config()["processors"][:-1], renderer]
+    if is_journal(sys.stdout):
+        processors.append(with_priority)
     output: Any = stream_output(sys.stdout)
     structlog.configure(processors, logger_factory=structlog.WriteLoggerFactory(output))
     # Libraries use ``logging``: warnings on standard error, as by default, but without blocking.
     errors: Any = stream_output(sys.stderr)
-    logging.basicConfig(level=logging.WARNING, stream=errors, format="%(message)s")
+    handler = logging.StreamHandler(errors)
+    handler.setFormatter(_JournalFormatter() if is_journal(sys.stderr) else logging.Formatter())
+    logging.basicConfig(level=logging.WARNING, handlers=[handler])

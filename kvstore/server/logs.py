@@ -15,6 +15,7 @@ import structlog
 
 from consensus.errors import ConfigError
 from consensus.runtime.logoutput import LogOutput, Writer, loss_notice, owning_writer, stream_output
+from consensus.runtime.logs import is_journal, with_priority
 from kvstore.server.logrotation import RotatingFile, Rotation
 
 LEVELS: Final = {
@@ -128,6 +129,8 @@ def configure_logs(
                 timestamp_key="ts",
             )
         )
+    if {*outputs} <= STDERR and is_journal(sys.stderr):
+        chain.append(with_priority)
 
     def notice(lines: int) -> str:
         event: Any = {

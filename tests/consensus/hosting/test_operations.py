@@ -35,6 +35,7 @@ from consensus.launcher.cluster import Cluster, Program
 from consensus.launcher.ports import free_addresses
 from consensus.operations import Operations
 from consensus.remote.wire import BadRequest
+from consensus.report import GroupReport, from_json
 from consensus.sync import SyncNode
 from statemachines import Counter
 from tests.consensus.hosting.hosts import TIMING, addresses
@@ -107,6 +108,13 @@ class Command:
     def status(self):
         (status,) = json.loads(self.run("status", "--json", endpoints=self.endpoints[1:2])).values()
         return status["name"], status["leader"]
+
+    def report(self):
+        status, *_ = json.loads(self.run("status", "--json", endpoints=self.endpoints[1:])).values()
+        return from_json(GroupReport, status["report"])
+
+    def list_timers(self):
+        return tuple(json.loads(self.run("timers", "--json"))["pending"])
 
     def health(self):
         with contextlib.suppress(ConsensusError):
@@ -242,6 +250,8 @@ def test_each_operation_through_each_host(operated, hosts, tmp_path):
         group.skip_entry(1)
 
     assert group.activate_versions() == {"Notes": 1}
+    assert {each.name: each.address for each in group.report().members} == members
+    assert group.list_timers() == ()
 
     group.rebuild()
     wait_until_sync(group.health, 30, "a is healthy")

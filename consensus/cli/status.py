@@ -1,0 +1,254 @@
+"""``raftyard`` commands that show the report of a group."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sys
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Any, Final
+
+import click
+
+from consensus.cli.common import EXIT_FAILED, fail, timeout_s, with_client
+from consensus.cli.output import duration, print_table, print_wrapped
+from consensus.errors import ReadFailed
+from consensus.operations import LISTED_TIMERS_MAX
+from consensus.remote.client import SyncClient
+from consensus.report import GroupReport, MemberReport, to_json
+
+NAMED_CONSUMERS_MAX: Final = 5
+
+_NEEDS_UPGRADE: Final = "not reported by a member of release 0.3.0"
+_json = click.option("--json", "as_json", is_flag=True, help="Print all fields as JSON.")
+
+
+@click.command()
+@_json
+@with_client
+def status(client: SyncClient, as_json: bool) -> None:
+    """Show the members, problems, backups, timers and consumers of the group.
+
+    One endpoint is enough. Exits with 1 if an endpoint does not answer. With --json, each endpoint
+    has its member's status, and the group's as "report".
+    """
+    statuses, report = asyncio.run(_read(client, timeout_s()))
+    errors = [fields["error"] for fields in statuses.values() if "error" in fields]
+    if as_json:
+        more = {"report": report.to_json()} if report else {}
+        answers = {at: each if "error" in each else each | more for at, each in statuses.items()}
+        click.echo(json.dumps(answers, indent=1))
+    else:
+        if report:
+            _print_report(report)
+        for error in errors:
+            print_wrapped(error, "endpoint".ljust(14))
+    if errors:
+        sys.exit(EXIT_FAILED)
+
+
+async def _read(client: SyncClient, timeout_s: float) -> tuple[dict[str, Any], GroupReport | None]:
+    """Return the status of each endpoint and the report, and wait for a silent endpoint once."""
+    statuses = asyncio.ensure_future(client.status.aio(timeout_s))
+    try:
+        report = await client.report.aio(timeout_s)
+    except ReadFailed:
+        report = None
+    return await statuses, report
+
+
+def _print_report(report: GroupReport) -> None:
+    print_wrapped(_headline(report))
+    click.echo()
+    columns = "member", "role", "release", "contact", "lag", "applied", "state"
+    print_table(columns, map(_member_row, report.members))
+    click.echo()
+    for problem, members in report.problems.items():
+        place = f" on {', '.join(members)}" if members else ""
+        print_wrapped(f"{problem.severity} {problem.code}{place}")
+        print_wrapped(problem.text, "  ")
+        print_wrapped(problem.remedy, "  remedy: ")
+        click.echo()
+    for label, text in _facts(report):
+        print_wrapped(text, label.ljust(14))
+
+
+def _headline(report: GroupReport) -> str:
+    if report.leader is None:
+        return f"There is no leader in term {report.term}."
+    text = f"{report.leader} leads in term {report.term}."
+    if (count := report.tolerated_failures) is not None:
+        text += f" The group tolerates {count or 'no'} further failure{'s' * (count > 1)}."
+    if not report.from_leader:
+        text += f" The leader sent no report, so this is only what {report.reporter} knows."
+    return text
+
+
+def _member_row(member: MemberReport) -> list[object]:
+    contact = "-" if member.last_contact_s is None else duration(member.last_contact_s)
+    lag = "-" if member.lag is None else member.lag
+    applied = member.details.applied_index if member.details else "-"
+    release = member.release or "-"
+    return [member.name, member.role, release, contact, lag, applied, member_state(member)]
+
+
+def member_state(member: MemberReport) -> str:
+    """Return a member's condition in a word or two."""
+    details = member.details
+    if details and details.halted:
+        return "halted"
+    if not member.reachable:
+        return "unknown" if member.reachable is None else "DOWN"
+    if details and details.paused_index:
+        return "paused"
+    if not member.available:
+        return "catching up"
+    problems = details.problems if details else ()
+    return min((each.severity.value for each in problems), default="ok")
+
+
+def _facts(report: GroupReport) -> Iterator[tuple[str, str]]:
+    """Yield the label and the text of each line after the problems."""
+    yield "backup", _backup(report)
+    if not _has_state(report):
+        yield "timers", _NEEDS_UPGRADE
+    if (pending := sum(report.timers_pending.values())) or report.failing_timers:
+        text = f"{pending} pending, {len(report.failing_timers)} failing"
+        yield "timers", f"{text}; see `raftyard timers`"
+    if consumers := sorted(report.consumers, key=lambda each: -each.lag):
+        lags = [f"{each.name} {each.lag} behind" for each in consumers[:NAMED_CONSUMERS_MAX]]
+        yield "consumers", f"{', '.join(lags)}; see `raftyard consumers`"
+    slow, versions, priorities = defaultdict(list), defaultdict(list), []
+    for name, details in report.details.items():
+        if details.running_query:
+            seconds = duration(details.running_query_s)
+            yield "slow query", f"{details.running_query} has been running on {name} for {seconds}"
+        for call in details.slow_calls:
+            slow[call.kind, f"{call.machine}.{call.method}"].append(f"{call.count} on {name}")
+        for machine, each in details.versions.items():
+            if each.declared > 1:
+                has = f" (has {each.declared})" if each.declared > each.active else ""
+                versions[f"{machine} {each.active}{has}"].append(name)
+        if details.leader_priority:
+            priorities.append(f"{details.leader_priority} on {name}")
+    for (kind, method), counts in slow.items():
+        yield f"slow {kind}", f"{method}, calls since the start: {', '.join(counts)}"
+    for version, names in versions.items():
+        yield "version", f"{version} on {', '.join(names)}"
+    if priorities:
+        yield "priority", ", ".join(priorities)
+
+
+def _backup(report: GroupReport) -> str:
+    if report.last_backup:
+        name, age_s = report.last_backup
+        backup = report.details[name].backup
+        return f"{duration(age_s)} ago on {name}: {backup and backup.path}"
+    if scheduled := [name for name, each in report.details.items() if each.backup]:
+        return f"NONE yet; scheduled on {', '.join(scheduled)}"
+    return "NONE scheduled; see --backup-dir of `raftyard serve`"
+
+
+def _has_state(report: GroupReport) -> bool:
+    """Return whether the reporter has told its timers and consumers."""
+    return all(each.release for each in report.members if each.name == report.reporter)
+
+
+@click.command()
+@click.option(
+    "--strict", is_flag=True, help="Also fail for warnings, such as a voter that is down."
+)
+@with_client
+def health(client: SyncClient, strict: bool) -> None:
+    """Check each member. Exits with 1 unless all are ready and have no problems but warnings."""
+    found = client.health(timeout_s())
+    for endpoint, each in found.items():
+        texts = ("healthy", *each.problems) if each else each.problems
+        click.echo(f"{endpoint}: {'; '.join(texts) or 'not ready'}")
+    if not all(found.values()) or (strict and any(each.problems for each in found.values())):
+        sys.exit(EXIT_FAILED)
+
+
+@click.command()
+@click.option(
+    "-n",
+    "--limit",
+    type=click.IntRange(0, LISTED_TIMERS_MAX),
+    default=20,
+    show_default=True,
+    help="List so many pending timers.",
+)
+@click.option("--offset", type=click.IntRange(0), default=0, help="Omit so many of the first ones.")
+@_json
+@with_client
+def timers(client: SyncClient, limit: int, offset: int, as_json: bool) -> None:
+    """List the failing timers, and the pending ones in the order of their next runs."""
+    report = client.report(timeout_s())
+    if not _has_state(report):
+        fail(f"timers are {_NEEDS_UPGRADE}: use the endpoint of an upgraded member")
+    pending, failing = client.list_timers(offset, limit), report.failing_timers
+    if as_json:
+        fields = {"counts": report.timers_pending, "pending": pending, "failing": failing}
+        click.echo(json.dumps(to_json(fields), indent=1))
+        return
+    if failing:
+        rows = [
+            (
+                f"{each.machine}.{each.command}",
+                _relative(each.failed_ms - report.time_ms),
+                each.failures,
+                each.error,
+                "no" if each.has_ended else "yes",
+                each.key,
+            )
+            for each in failing
+        ]
+        print_table(("failing", "last run", "failures", "error", "repeats", "key"), rows)
+        click.echo()
+    if pending:
+        print_table(
+            ("pending", "due", "period", "key"),
+            (
+                (
+                    f"{each.machine}.{each.command}",
+                    _relative(each.due_ms - report.time_ms),
+                    duration(each.every_s) if each.every_s else "-",
+                    each.key,
+                )
+                for each in pending
+            ),
+        )
+    click.echo(f"{len(pending)} of {sum(report.timers_pending.values())} pending timers")
+
+
+def _relative(ms: int) -> str:
+    return f"in {duration(ms / 1000)}" if ms > 0 else f"{duration(-ms / 1000)} ago"
+
+
+@click.command()
+@_json
+@with_client
+def consumers(client: SyncClient, as_json: bool) -> None:
+    """List the named consumers of all machines, with the events that they have not handled."""
+    report = client.report(timeout_s())
+    if not _has_state(report):
+        fail(f"consumers are {_NEEDS_UPGRADE}: run `raftyard consumer list`")
+    if as_json:
+        click.echo(json.dumps(to_json(report.consumers), indent=1))
+        return
+    rows = [
+        (
+            each.name,
+            each.machine,
+            each.lag,
+            duration(each.stalled_s) if each.lag else "-",
+            each.missed,
+            each.owner or "not running",
+        )
+        for each in report.consumers
+    ]
+    print_table(("consumer", "machine", "lag", "stalled", "missed", "owner"), rows)
+
+
+COMMANDS = (status, health, timers, consumers)

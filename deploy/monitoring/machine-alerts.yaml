@@ -1,0 +1,134 @@
+# Alert rules for Prometheus. Each group of members is one job whose name starts with "raftyard".
+groups:
+  - name: raftyard
+    rules:
+      - alert: RaftyardMemberDown
+        expr: up{job=~"raftyard.*"} == 0 or raftyard_up{job=~"raftyard.*"} == 0
+        for: 3m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not answer, or has halted"
+          description: Check its process and log. Replace the member if its data are lost.
+
+      - alert: RaftyardNoLeader
+        expr: raftyard_has_leader{job=~"raftyard.*"} == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has no leader"
+          description: Check that a majority runs, and that the members reach each other.
+
+      - alert: RaftyardGroupDown
+        expr: max by (job) (up{job=~"raftyard.*"}) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No member of {{ $labels.job }} answers"
+          description: Start the members.
+
+      - alert: RaftyardRedundancyLost
+        expr: max by (job) (raftyard_problem{job=~"raftyard.*", code="redundancy-lost"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} tolerates fewer failures than it should"
+          description: "`raftyard status` names the missing voters. Repair or replace them."
+
+      - alert: RaftyardProblem
+        expr: |
+          max by (job, instance, code) (raftyard_problem{job=~"raftyard.*", severity="error"}) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has the problem {{ $labels.code }}"
+          description: "`raftyard status` shows its text and its remedy."
+
+      - alert: RaftyardWarning
+        expr: |
+          max by (job, code) (raftyard_problem{job=~"raftyard.*", severity="warning",
+            code!~"member-unreachable|redundancy-lost|timer-failing|consumer-stuck|backup-overdue"}) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has the warning {{ $labels.code }}"
+          description: "`raftyard status` shows its text and its remedy."
+
+      - alert: RaftyardFrequentElections
+        expr: max by (job) (delta(raftyard_term{job=~"raftyard.*"}[15m])) > 4
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The leader of {{ $labels.job }} changes often"
+          description: Remove CPU limits, check the network, or raise the election timeout.
+
+      - alert: RaftyardMemberBehind
+        expr: min by (job, member) (raftyard_member_lag{job=~"raftyard.*"}) > 10000
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.member }} of {{ $labels.job }} is far behind"
+          description: Check its CPU, disk and network, and look for slow queries.
+
+      - alert: RaftyardCommandErrors
+        expr: |
+          max by (job, machine, command) (
+            increase(raftyard_command_errors_total{job=~"raftyard.*"}[10m])
+          ) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.machine }}.{{ $labels.command }} raises exceptions"
+          description: A member's log has the traceback. Raise Refused for an expected failure.
+
+      - alert: RaftyardSlowCalls
+        expr: |
+          max by (job, machine, method) (increase(raftyard_slow_calls_total{job=~"raftyard.*"}[10m])) > 5
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.machine }}.{{ $labels.method }} is often slow"
+          description: Other calls wait meanwhile. Shorten the method, or divide its work.
+
+      - alert: RaftyardSlowDisk
+        expr: |
+          histogram_quantile(0.99, rate(raftyard_log_sync_seconds_bucket{job=~"raftyard.*"}[5m])) > 0.5
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is slow"
+          description: Give the data directory a faster disk, or one that nothing else uses.
+
+      - alert: RaftyardTimerFailing
+        expr: max by (job) (raftyard_timers_failing{job=~"raftyard.*"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A timer of {{ $labels.job }} has failed"
+          description: "`raftyard timers` names it, and a member's log has the error."
+
+      - alert: RaftyardConsumerStuck
+        expr: |
+          max by (job, machine, consumer) (raftyard_consumer_stalled_seconds{job=~"raftyard.*"}) > 300
+        labels: { severity: warning }
+        annotations:
+          summary: "The consumer {{ $labels.consumer }} of {{ $labels.job }} handles no events"
+          description: Start the consumer, or read its log. `raftyard consumers` shows its lag.
+
+      - alert: RaftyardBackupOverdue
+        expr: |
+          min by (job) (raftyard_backup_age_seconds{job=~"raftyard.*"})
+            > 2 * min by (job) (raftyard_backup_interval_seconds{job=~"raftyard.*"})
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The last backup of {{ $labels.job }} is too old"
+          description: Read the log of the member that saves backups, and check its directory.
+
+      - alert: RaftyardNoBackup
+        expr: |
+          max by (job) (raftyard_up{job=~"raftyard.*"})
+            unless on (job) raftyard_backup_age_seconds
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has no scheduled backup"
+          description: Start a member with --backup-dir. Remove this rule if you save backups yourself.

@@ -1,0 +1,37 @@
+"""The journal of systemd learns the level of each line."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+PROGRAM = """
+import logging
+from consensus.runtime.logs import get_logger, log_to_stdout
+from kvstore.server.logs import configure_logs
+
+{}
+log = get_logger("test")
+log.info("one")
+log.warning("two")
+log.error("three", exc_info=ValueError("x"))
+"""
+
+
+def logged(path, setup, *, is_journal):
+    with path.open("w") as file:
+        status = os.fstat(file.fileno())
+        stream = f"{status.st_dev}:{status.st_ino if is_journal else 0}"
+        command, env = [sys.executable, "-c", PROGRAM.format(setup)], {"JOURNAL_STREAM": stream}
+        subprocess.run(command, stdout=file, stderr=file, env=os.environ | env, check=True)
+    return [line[:3] for line in path.read_text().splitlines()]
+
+
+@pytest.mark.slow
+def test_each_line_has_its_priority_only_in_the_journal(tmp_path):
+    path, library = tmp_path / "log", "log_to_stdout(); logging.warning('zero')"
+    assert logged(path, library, is_journal=True) == ["<4>", "<6>", "<4>", "<3>", "<3>"]
+    assert not any(line.startswith("<") for line in logged(path, library, is_journal=False))
+    kvstore = "configure_logs('info', 'json', ['default'])"
+    assert logged(path, kvstore, is_journal=True) == ["<6>", "<4>", "<3>"]
