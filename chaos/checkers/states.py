@@ -16,7 +16,7 @@ from consensus.codec.columns import contents_of
 from consensus.codec.conversions import CONVERSIONS
 from consensus.codec.levels import TRAILERS
 from consensus.group.snapshots import machine_states
-from statemachines.sqlite.directory import MAGIC
+from statemachines.sqlite.store.directory import MAGIC
 
 _BUILT_IN = {kind.__name__: conversion.value_of for kind, conversion in CONVERSIONS.items()}
 

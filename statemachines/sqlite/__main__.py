@@ -10,7 +10,7 @@ import warnings
 from consensus.errors import StorageError
 from statemachines.sqlite.database import Database
 from statemachines.sqlite.machine import SqliteMachine
-from statemachines.sqlite.transfer import export_database, import_database
+from statemachines.sqlite.transfer.backups import export_database, import_database
 
 
 def _machine(name: str) -> type[SqliteMachine]:

@@ -5,19 +5,26 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
-from typing import Any, ClassVar, Final, TypedDict, cast
+from typing import TYPE_CHECKING, Any, ClassVar, Final, TypedDict, cast
 
 from consensus import command
 from consensus import query as _query
 from consensus.plugins import command_bytes_max
-from statemachines.sqlite import leases, parts, transactions
-from statemachines.sqlite.connection import Cursor, Parameters, bound, in_order
+from statemachines.sqlite import protocol, transactions
 from statemachines.sqlite.definitions import uses
 from statemachines.sqlite.json_values import JsonResult, decode_parameters, encode_result
 from statemachines.sqlite.machine import SqliteMachine, scope_of, store_without_functions
-from statemachines.sqlite.scopes import CommandScope
+from statemachines.sqlite.parameters import Parameters, bound, in_order
+
+if TYPE_CHECKING:
+    from statemachines.sqlite.store.connection import Cursor
+    from statemachines.sqlite.store.scopes import CommandScope
+
+# A machine's description lists the records and enumerations that its module has by name. Those of
+# ``protocol`` are never values of a call, so this module does not import their names.
 
 _TRANSACTION_TIMEOUT_S: Final = 600.0
+_decode: Final = protocol.Statement.decode
 
 
 class Result(TypedDict):
@@ -51,6 +58,8 @@ class Database(SqliteMachine):
 
     transaction_timeout_s: ClassVar[float] = _TRANSACTION_TIMEOUT_S
     """For how long a transaction can renew its lease, from the time when it began to wait."""
+
+    _raftyard_writing_queries = frozenset({"transaction_execute", "transaction_execute_part"})
 
     def environment(self) -> str:
         is_default = self.transaction_timeout_s == _TRANSACTION_TIMEOUT_S
@@ -129,62 +138,70 @@ class Database(SqliteMachine):
     @command
     def vacuum(self) -> None:
         """Rewrite the database without its free pages, on all members."""
-        transactions.vacuum(_command(self))
+        transactions.commands.vacuum(_command(self))
 
     # -- The protocol of the driver; see ``transactions`` ----------------------------------------
 
     @command
     def transaction_lock(self, ticket: str, lease_ms: int, shared: bool) -> dict[str, Any]:
         """Join the queue of writers."""
-        limit_s = self.transaction_timeout_s
-        return transactions.lock(_command(self), ticket, lease_ms, shared, limit_s)
+        scope, limit_s = _command(self), self.transaction_timeout_s
+        return transactions.commands.lock(scope, ticket, lease_ms, shared, limit_s).encode()
 
     @command
     def transaction_renew(self, ticket: str, lease_ms: int) -> dict[str, Any]:
         """Extend a lease, or a place in the queue."""
-        return transactions.renew(_command(self), ticket, lease_ms)
+        return transactions.commands.renew(_command(self), ticket, lease_ms).encode()
 
     @command
     def transaction_unlock(self, ticket: str) -> None:
         """Leave the queue without a write."""
-        scope = _command(self)
-        scope.leases = leases.without(scope.leases, ticket)
+        transactions.commands.unlock(_command(self), ticket)
 
     @command
     def transaction_commit(
         self, ticket: str, writes: list[Any], time_ms: int, foreign_keys: bool | None
     ) -> dict[str, Any]:
         """Run the writes of the transaction that has the lease."""
-        return transactions.commit(_command(self), ticket, writes, time_ms, foreign_keys)
+        scope, decoded = _command(self), map(protocol.Statement.decode_write, writes)
+        return transactions.commands.commit(scope, ticket, decoded, time_ms, foreign_keys).encode()
 
     @command
     def transaction_autocommit(
         self, ticket: str | None, statement: list[Any], foreign_keys: bool | None, types: bool
     ) -> dict[str, Any]:
         """Run one statement, unless another transaction has the lease."""
-        return transactions.autocommit(_command(self), ticket, statement, foreign_keys, types)
+        return transactions.commands.autocommit(
+            _command(self), ticket, statement, foreign_keys, types
+        ).encode()
 
     @_query
     def transaction_turn(self, ticket: str) -> str:
         """Return whether a ticket has the lease. Waiting clients watch this query."""
-        return transactions.turn(scope_of(self).store.batches.leases, ticket)
+        return transactions.queries.turn(scope_of(self).store, ticket).value
 
     @_query
     def transaction_read_once(self, statement: list[Any], types: bool) -> dict[str, Any]:
         """Run a read outside a transaction."""
-        return transactions.read_once(scope_of(self), statement, types)
+        return transactions.queries.read_once(scope_of(self), _decode(statement), types).encode()
 
     @_query
     def transaction_read(
         self, snapshot: str | None, earlier: list[Any], statement: list[Any] | None, types: bool
     ) -> dict[str, Any]:
         """Run a read in the snapshot of a transaction."""
-        return transactions.read(scope_of(self).store, snapshot, earlier, statement, types)
+        return transactions.queries.read(
+            scope_of(self).store,
+            snapshot,
+            [(_decode(each), digest) for each, digest in earlier],
+            None if statement is None else _decode(statement),
+            types,
+        ).encode()
 
     @_query
     def transaction_end_read(self, snapshot: str) -> None:
         """Close the snapshot of a transaction."""
-        transactions.end_read(scope_of(self).store, snapshot)
+        transactions.queries.end_read(scope_of(self).store, snapshot)
 
     @_query
     def transaction_execute(
@@ -200,29 +217,39 @@ class Database(SqliteMachine):
         types: bool,
     ) -> dict[str, Any]:
         """Run a statement of the transaction that has the lease, without committing it."""
-        answer = transactions.execute(
-            *(scope_of(self).store, ticket, snapshot, offset, writes, statement),
-            *(is_write, time_ms, foreign_keys, types),
+        answer = transactions.queries.execute(
+            scope_of(self).store,
+            ticket,
+            snapshot,
+            offset,
+            list(map(protocol.Statement.decode_write, writes)),
+            _decode(statement),
+            is_write,
+            time_ms,
+            foreign_keys,
+            types,
         )
-        if answer["status"] == "done":
-            answer["bytes_max"] = command_bytes_max(self)
-        return answer
+        if answer.status is protocol.Status.DONE:
+            answer.bytes_max = command_bytes_max(self)
+        return answer.encode()
 
     @_query
     def transaction_part(
-        self,
-        snapshot: str | None,
-        ticket: str | None,
-        count: int,
-        statement: list[Any],
-        position: str,
-        types: bool,
+        self, snapshot: str | None, statement: list[Any], position: str, types: bool
     ) -> dict[str, Any]:
-        """Return a part of a large result, from a snapshot or under the lease of a ticket."""
-        store = scope_of(self).store
-        if ticket is None:
-            return parts.from_snapshot(store, snapshot, statement, position, types)
-        return parts.from_transaction(store, ticket, count, statement, position, types)
+        """Return a part of a large result from a snapshot."""
+        return transactions.queries.read_part(
+            scope_of(self).store, snapshot, _decode(statement), position, types
+        ).encode()
+
+    @_query
+    def transaction_execute_part(
+        self, ticket: str, count: int, statement: list[Any], position: str, types: bool
+    ) -> dict[str, Any]:
+        """Return a part of a large result from the transaction that has the lease."""
+        return transactions.queries.execute_part(
+            scope_of(self).store, ticket, count, _decode(statement), position, types
+        ).encode()
 
     @_query
     def transaction_foreign_keys(self) -> bool:
@@ -231,4 +258,4 @@ class Database(SqliteMachine):
 
 
 def _command(database: Database) -> CommandScope:
-    return cast(CommandScope, scope_of(database))
+    return cast("CommandScope", scope_of(database))

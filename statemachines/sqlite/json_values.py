@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import base64
-from typing import Any, TypedDict
+from typing import TYPE_CHECKING, Any, TypedDict
 
-from statemachines.sqlite.connection import Cursor, Parameters
+from statemachines.sqlite.parameters import Parameters
+
+if TYPE_CHECKING:
+    from statemachines.sqlite.store.connection import Cursor
 
 
 class JsonResult(TypedDict):

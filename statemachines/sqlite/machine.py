@@ -10,20 +10,18 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from contextvars import Context
 from pathlib import Path
-from typing import Any, ClassVar, Final, Self, cast
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, cast
 
-from consensus import Position, StateSnapshot, command
+from consensus import Position, StateSnapshot, command, problems
 from consensus.errors import StorageError
 from consensus.plugins import DurableMethodMachine, Hashes, RolledBack, Step, Steps, run_steps
-from statemachines.sqlite.connection import Connection
+from statemachines.sqlite import store
 from statemachines.sqlite.definitions import Functions, defined_names, describe
-from statemachines.sqlite.directory import Directory
-from statemachines.sqlite.errors import is_statement_error
-from statemachines.sqlite.hashing import combined
-from statemachines.sqlite.migrations import Migrations, command_name
-from statemachines.sqlite.scopes import CURRENT, CommandScope, QueryScope, Scope
-from statemachines.sqlite.session import SessionSettings
-from statemachines.sqlite.store import Store
+
+if TYPE_CHECKING:
+    from statemachines.sqlite.store.connection import Connection
+    from statemachines.sqlite.store.scopes import Scope
+    from statemachines.sqlite.store.store import Store
 
 SQLITE_VERSION_MIN: Final = (3, 37)
 _LIMITS: Final = ("query_timeout_s", "query_threads", "result_bytes_max", "statement_steps_max")
@@ -33,8 +31,8 @@ class _Parts:
     """The attributes of a machine, in one place so that they reserve no names."""
 
     def __init__(self, kind: type) -> None:
-        self.directory: Directory | None = None
-        self.migrations = Migrations(kind)
+        self.directory: store.Directory | None = None
+        self.migrations = store.Migrations(kind)
         self.sizes: dict[str, int] = {}
 
 
@@ -89,7 +87,7 @@ class SqliteMachine(DurableMethodMachine):
             if value is None or (isinstance(value, int | float) and not value > 0):
                 raise ValueError(f"{cls.__name__}.{name} must be a positive number, not {value!r}")
         for number in range(1, len(scripts) + 1):
-            setattr(cls, command_name(number), _migration_command(number))
+            setattr(cls, store.command_name(number), _migration_command(number))
         super().__init_subclass__(**options)
 
     def __new__(cls, /, *args: Any, **options: Any) -> Self:
@@ -98,8 +96,8 @@ class SqliteMachine(DurableMethodMachine):
         return machine
 
     def __setattr__(self, name: str, value: Any) -> None:
-        scope = CURRENT.get()
-        if isinstance(scope, CommandScope) and scope.machine is self:
+        scope = store.CURRENT.get()
+        if isinstance(scope, store.CommandScope) and scope.machine is self:
             raise TypeError(_not_stored(self, name))
         if name == "migrations":
             raise TypeError("migrations must be a class attribute, not a field")
@@ -127,23 +125,23 @@ class SqliteMachine(DurableMethodMachine):
     # -- DurableMethodMachine ------------------------------------------------------------------
 
     def begin_batch(self) -> None:
-        store = _store(self)
-        if store.failure:
-            raise store.failure
+        opened = _store(self)
+        if opened.failure:
+            raise opened.failure
         self._raftyard_sqlite.migrations.running = None
-        store.batches.begin()
+        opened.batches.begin()
 
     def command_scope(self) -> AbstractContextManager[Any]:
-        store = _store(self)
-        scope = CommandScope(self, store, self._raftyard_sqlite.migrations)
-        return scope if store.batches.is_running else scope.without_batch()
+        opened = _store(self)
+        scope = store.CommandScope(self, opened, self._raftyard_sqlite.migrations)
+        return scope if opened.batches.is_running else scope.without_batch()
 
     def ends_batch(self) -> bool:
         return _store(self).batches.must_end or bool(self._raftyard_sqlite.migrations.running)
 
     def commit_batch(self, position: Position, outcomes: bytes, obsolete_index: int) -> None:
-        store, migrations = _store(self), self._raftyard_sqlite.migrations
-        batches, writer = store.batches, store.writer
+        opened, migrations = _store(self), self._raftyard_sqlite.migrations
+        batches, writer = opened.batches, opened.writer
         if batches.has_writer and not writer.in_transaction:
             raise RolledBack
         with writer.storage_errors():
@@ -153,12 +151,12 @@ class SqliteMachine(DurableMethodMachine):
             except sqlite3.Error as error:
                 if not can_fail:
                     raise
-                if not is_statement_error(error):
+                if not store.is_statement_error(error):
                     writer.fail(error)
                 migrations.failed(error)
                 raise RolledBack(error) from None
             if migrations.running:
-                store.read_migrations()
+                opened.read_migrations()
         batches.end()
 
     def abort_batch(self) -> None:
@@ -174,11 +172,13 @@ class SqliteMachine(DurableMethodMachine):
         _store(self).sync()
 
     def query_scope(self) -> AbstractContextManager[Any]:
-        return QueryScope(self, _store(self), self._raftyard_sqlite.migrations)
+        return store.QueryScope(self, _store(self), self._raftyard_sqlite.migrations)
 
     def setup_commands(self) -> list[bytes]:
-        store = _opened_store(self)
-        return self._raftyard_sqlite.migrations.pending_commands(store.migrations) if store else []
+        opened = _opened_store(self)
+        return (
+            self._raftyard_sqlite.migrations.pending_commands(opened.migrations) if opened else []
+        )
 
     def environment(self) -> str:
         release = ".".join(map(str, sqlite3.sqlite_version_info[:2]))
@@ -191,15 +191,18 @@ class SqliteMachine(DurableMethodMachine):
         return defined_names(self.define_functions)
 
     def problems(self) -> list[str]:
-        parts, store = self._raftyard_sqlite, _opened_store(self)
-        if store is None:
+        parts, opened = self._raftyard_sqlite, _opened_store(self)
+        if opened is None:
             return []
         changed = [
             name for name, size in _sizes(self).items() if size != parts.sizes.get(name, size)
         ]
         return [
-            *parts.migrations.problems(store.migrations),
-            *(_not_stored(self, name) for name in changed),
+            *parts.migrations.problems(opened.migrations),
+            *(
+                problems.Problem(problems.Code.ATTRIBUTE_NOT_STORED, _not_stored(self, it))
+                for it in changed
+            ),
         ]
 
     # -- StateMachine --------------------------------------------------------------------------
@@ -208,8 +211,8 @@ class SqliteMachine(DurableMethodMachine):
         _open(self, directory, temporary=False)
 
     def position(self) -> Position:
-        store = _opened_store(self)
-        return store.batches.position if store else Position()
+        opened = _opened_store(self)
+        return opened.batches.position if opened else Position()
 
     def snapshot(self) -> StateSnapshot:
         """Return the database as an SQLite file. Its bytes differ between members."""
@@ -231,7 +234,7 @@ class SqliteMachine(DurableMethodMachine):
 
     def state_hash(self) -> bytes:
         """Return a hash of the content. It blocks while the whole database is read."""
-        return combined(_store(self).hashes().result())
+        return store.combined(_store(self).hashes().result())
 
     def close(self) -> None:
         if directory := self._raftyard_sqlite.directory:
@@ -243,7 +246,7 @@ _NO_FUNCTIONS: Final = vars(SqliteMachine)["define_functions"].__func__
 
 def scope_of(machine: SqliteMachine) -> Scope:
     """Return the running command or query of a machine."""
-    scope = CURRENT.get()
+    scope = store.CURRENT.get()
     if scope is None or scope.machine is not machine:
         raise AttributeError(
             "self.db exists only in methods with @command or @query; create tables in the "
@@ -264,11 +267,11 @@ def _migration_command(number: int) -> Any:
         """Apply a migration. Members call this themselves."""
         self._raftyard_sqlite.migrations.apply(number, script, self.db, _store(self).writer)
 
-    migrate.__name__ = command_name(number)
+    migrate.__name__ = store.command_name(number)
     return command(migrate)
 
 
-def _open(machine: SqliteMachine, path: Path, *, temporary: bool) -> Directory:
+def _open(machine: SqliteMachine, path: Path, *, temporary: bool) -> store.Directory:
     needed = max(machine.sqlite_version_min, SQLITE_VERSION_MIN)
     if sqlite3.sqlite_version_info < needed:
         raise StorageError(
@@ -277,14 +280,14 @@ def _open(machine: SqliteMachine, path: Path, *, temporary: bool) -> Directory:
         )
     SqliteMachine.close(machine)
     parts = machine._raftyard_sqlite
-    settings = SessionSettings(machine)
-    parts.migrations, parts.sizes = Migrations(type(machine)), _sizes(machine)
-    parts.directory = Directory(path, settings, context_time=temporary)
+    settings = store.SessionSettings(machine)
+    parts.migrations, parts.sizes = store.Migrations(type(machine)), _sizes(machine)
+    parts.directory = store.Directory(path, settings, context_time=temporary)
     parts.directory.open()
     return parts.directory
 
 
-def _directory(machine: SqliteMachine) -> Directory:
+def _directory(machine: SqliteMachine) -> store.Directory:
     """Return the machine's directory, or create a temporary one with all migrations applied."""
     directory = machine._raftyard_sqlite.directory
     if directory is None:
@@ -292,11 +295,11 @@ def _directory(machine: SqliteMachine) -> Directory:
         directory = _open(machine, path, temporary=True)
         weakref.finalize(machine, _remove_temporary, directory, path)
         for number, script in enumerate(machine.migrations, 1):
-            Context().run(getattr(machine, command_name(number)), script)
+            Context().run(getattr(machine, store.command_name(number)), script)
     return directory
 
 
-def _remove_temporary(directory: Directory, path: Path) -> None:
+def _remove_temporary(directory: store.Directory, path: Path) -> None:
     if directory.store:
         directory.store.retire()
     shutil.rmtree(path, ignore_errors=True)
@@ -308,10 +311,10 @@ def _opened_store(machine: SqliteMachine) -> Store | None:
 
 
 def _store(machine: SqliteMachine) -> Store:
-    store = _directory(machine).store
-    if store is None:
+    opened = _directory(machine).store
+    if opened is None:
         raise StorageError(f"the database of {type(machine).__name__} could not be opened")
-    return store
+    return opened
 
 
 def _sizes(machine: SqliteMachine) -> dict[str, int]:

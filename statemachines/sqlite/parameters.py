@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import functools
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
+
+Parameters = Sequence[Any] | Mapping[str, Any]
 
 _CACHED_CHARACTERS_MAX: Final = 2_000
 _LETTER: Final = r"[0-9A-Za-z_$\x80-\U0010ffff]"
@@ -100,3 +102,21 @@ def by_name(sql: str, rows: Iterable[Any]) -> tuple[str, Iterable[Any]]:
     if any(map(is_complete_sequence, rows)):
         sql = _PLACEHOLDER.sub(lambda it: f"?{numbers[it[0]]} " if it["name"] else it[0], sql)
     return sql, rows
+
+
+def bound(parameters: Any) -> Parameters:
+    """Return the parameters that a caller has sent, if they have a type for parameters."""
+    if parameters is None:
+        return ()
+    if not isinstance(parameters, list | tuple | dict):
+        raise TypeError(
+            f"parameters must be a list, tuple or dictionary, not {type(parameters).__name__}"
+        )
+    return parameters
+
+
+def in_order(items: Any, name: str) -> Sequence[Any]:
+    """Refuse text, and sets, whose order differs between members."""
+    if not isinstance(items, list | tuple):
+        raise TypeError(f"{name} must be a list or tuple, not {type(items).__name__}")
+    return items

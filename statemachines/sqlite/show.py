@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from consensus.errors import StorageError
-from statemachines.sqlite.directory import MAGIC
+from statemachines.sqlite.store.directory import MAGIC
 
 
 def database_json(start: bytes, chunks: Iterable[bytes]) -> Iterable[str] | None:

@@ -138,3 +138,9 @@ def as_view(sql: str) -> str | None:
     at += 2 * (words[at + 1] == ".")
     columns = text[tokens[words.index("returning")].end() :].strip().rstrip(";")
     return f"SELECT {columns} FROM {tokens[at][0]}"
+
+
+def rowid_name(columns: list[str]) -> str | None:
+    """Return a name of the rowid that no column hides."""
+    taken = {column.lower() for column in columns}
+    return next((name for name in ("_rowid_", "rowid", "oid") if name not in taken), None)

@@ -49,7 +49,7 @@ from statemachines.sqlite.dbapi.errors import (
 )
 from statemachines.sqlite.dbapi.options import LEGACY_TRANSACTION_CONTROL
 from statemachines.sqlite.dbapi.values import BINARY, DATETIME, NUMBER, ROWID, STRING, Row
-from statemachines.sqlite.rules import RESERVED_PREFIX
+from statemachines.sqlite.protocol import RESERVED_PREFIX
 
 apilevel = "2.0"
 """The version of the DB-API that the driver implements."""

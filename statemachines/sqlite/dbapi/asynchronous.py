@@ -6,10 +6,10 @@ import sqlite3
 from collections.abc import Generator, Iterable
 from typing import Any, Self, Unpack
 
-from statemachines.sqlite.connection import Parameters
 from statemachines.sqlite.dbapi.base import BaseConnection, BaseCursor
 from statemachines.sqlite.dbapi.functions import require_definition
 from statemachines.sqlite.dbapi.options import Keywords, checked_autocommit, checked_level
+from statemachines.sqlite.parameters import Parameters
 
 
 def connect_async(target: Any, **options: Unpack[Keywords]) -> AsyncConnection:
@@ -23,24 +23,24 @@ class AsyncConnection(BaseConnection):
     @property
     def isolation_level(self) -> str | None:
         """See ``connect``. It cannot change within a transaction."""
-        return self._session.isolation_level
+        return self._state.isolation_level
 
     @isolation_level.setter
     def isolation_level(self, level: str | None) -> None:
         if self.in_transaction and checked_level(level) != self.isolation_level:
             raise sqlite3.ProgrammingError("isolation_level cannot change within a transaction")
-        self._session.isolation_level = checked_level(level)
+        self._state.isolation_level = checked_level(level)
 
     @property
     def autocommit(self) -> bool | int:
         """See ``connect``. It cannot become True within a transaction."""
-        return self._session.autocommit
+        return self._state.autocommit
 
     @autocommit.setter
     def autocommit(self, value: bool | int) -> None:
         if self.in_transaction and checked_autocommit(value) is True and self.autocommit != 1:
             raise sqlite3.ProgrammingError("autocommit cannot be turned on within a transaction")
-        self._session.autocommit = checked_autocommit(value)
+        self._state.autocommit = checked_autocommit(value)
 
     def cursor(self) -> AsyncCursor:
         """Return a new cursor."""
@@ -60,39 +60,39 @@ class AsyncConnection(BaseConnection):
 
     async def commit(self) -> None:
         """See ``Connection.commit``. If it is cancelled, the outcome is unknown."""
-        await self._calls.run_async(self._session.commit())
+        await self._calls.run_async(self._state.commit())
 
     async def rollback(self) -> None:
         """See ``Connection.rollback``."""
-        await self._calls.run_async(self._session.rollback())
+        await self._calls.run_async(self._state.rollback())
 
     async def close(self) -> None:
         """See ``Connection.close``."""
-        await self._calls.run_async(self._session.close())
+        await self._calls.run_async(self._state.close())
 
     async def create_function(self, name: str = "", *definition: Any, **options: Any) -> None:
         """See ``Connection.create_function``."""
-        self._session.check_open()
-        await self._calls.run_async(require_definition("function", name, self._session.options))
+        self._state.check_open()
+        await self._calls.run_async(require_definition("function", name, self._state.options))
 
     create_aggregate = create_window_function = create_function
     """Like ``create_function``."""
 
     async def create_collation(self, name: str = "", *definition: Any, **options: Any) -> None:
         """See ``Connection.create_collation``."""
-        self._session.check_open()
-        await self._calls.run_async(require_definition("collation", name, self._session.options))
+        self._state.check_open()
+        await self._calls.run_async(require_definition("collation", name, self._state.options))
 
     def __await__(self) -> Generator[Any, None, Self]:
         return self.__aenter__().__await__()
 
     async def __aenter__(self) -> Self:
         """Begin a block that commits at its end, or rolls back if it raises."""
-        self._session.check_open()
+        self._state.check_open()
         return self
 
     async def __aexit__(self, kind: type | None, *_: object) -> None:
-        await self._calls.run_async(self._session.end_block(has_raised=kind is not None))
+        await self._calls.run_async(self._state.end_block(has_raised=kind is not None))
 
 
 class AsyncCursor(BaseCursor):
@@ -104,18 +104,18 @@ class AsyncCursor(BaseCursor):
 
     async def execute(self, sql: str, parameters: Parameters = ()) -> Self:
         self._reset()
-        steps = self._session.execute(sql, parameters, in_parts=True)
+        steps = self._state.execute(sql, parameters, in_parts=True)
         self._receive(await self._calls.run_async(steps))
         return self
 
     async def executemany(self, sql: str, parameters: Iterable[Parameters]) -> Self:
         self._reset()
-        self._receive(await self._calls.run_async(self._session.executemany(sql, parameters)))
+        self._receive(await self._calls.run_async(self._state.executemany(sql, parameters)))
         return self
 
     async def executescript(self, script: str) -> Self:
         self._reset()
-        await self._calls.run_async(self._session.executescript(script))
+        await self._calls.run_async(self._state.executescript(script))
         return self
 
     async def fetchone(self) -> Any:

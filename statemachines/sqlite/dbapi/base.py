@@ -5,16 +5,15 @@ from __future__ import annotations
 import sqlite3
 import sys
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from statemachines.sqlite.dbapi.calls import Calls
 from statemachines.sqlite.dbapi.options import Keywords, resolve
-from statemachines.sqlite.dbapi.parts import LargeResult
-from statemachines.sqlite.dbapi.session import Session
+from statemachines.sqlite.dbapi.parts import FirstPart, LargeResult
+from statemachines.sqlite.dbapi.state import ConnectionState
 from statemachines.sqlite.dbapi.values import Description, Row, converted, description_of
-from statemachines.sqlite.session import LIMITS
-from statemachines.sqlite.transactions import Answer
+from statemachines.sqlite.protocol import LIMITS, Answer
 
 RowFactory = Callable[[Any, Any], Any]
 
@@ -37,34 +36,34 @@ class BaseConnection:
         database, options = resolve(target, keywords, self)
         self.row_factory: RowFactory | None = None
         self.text_factory: Callable[[bytes], Any] = str
-        self._session = Session(options)
-        self._calls = Calls(database, options.name, self._session)
+        self._state = ConnectionState(options)
+        self._calls = Calls(database, options.name, self._state)
 
     def __del__(self) -> None:
         """Roll the transaction back, without waiting for the group."""
         if hasattr(self, "_calls") and not sys.is_finalizing():
-            self._calls.send_later(self._session.release("its connection was garbage collected"))
+            self._calls.send_later(self._state.release("its connection was garbage collected"))
 
     @property
     def in_transaction(self) -> bool:
         """Whether a transaction has begun, and has not ended with a commit or a rollback."""
-        return self._session.transaction is not None
+        return self._state.transaction is not None
 
     @property
     def foreign_keys(self) -> bool | None:
         """Whether later transactions enforce foreign keys; None for the machine's setting."""
-        return self._session.foreign_keys
+        return self._state.foreign_keys
 
     @foreign_keys.setter
     def foreign_keys(self, value: bool | None) -> None:
         if self.in_transaction:
             raise sqlite3.ProgrammingError("foreign_keys cannot change within a transaction")
-        self._session.foreign_keys = None if value is None else bool(value)
+        self._state.foreign_keys = None if value is None else bool(value)
 
     def set_trace_callback(self, trace_callback: Callable[[str], object] | None) -> None:
         """Report each statement before it runs, without its parameters; None ends that."""
-        self._session.check_open()
-        self._session.trace_callback = trace_callback
+        self._state.check_open()
+        self._state.trace_callback = trace_callback
 
     def getlimit(self, category: int) -> int:
         """Return a limit of the members, such as ``sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER``."""
@@ -94,9 +93,9 @@ class BaseCursor:
     """How many rows ``fetchmany`` returns by default."""
 
     def __init__(self, connection: BaseConnection) -> None:
-        connection._session.check_open()
+        connection._state.check_open()
         self.row_factory = connection.row_factory
-        self._calls, self._session = connection._calls, connection._session
+        self._calls, self._state = connection._calls, connection._state
         self._connection = connection
         self._rows: deque[Any] = deque()
         self._rest: LargeResult | None = None
@@ -111,7 +110,7 @@ class BaseCursor:
     def _check_open(self) -> None:
         if self._is_closed:
             raise sqlite3.ProgrammingError("Cannot operate on a closed cursor.")
-        self._session.check_open()
+        self._state.check_open()
 
     def _reset(self) -> None:
         self._check_open()
@@ -121,14 +120,14 @@ class BaseCursor:
         self._is_closed, self._rows, self._rest = True, deque(), None
 
     def _receive(self, answer: Answer) -> None:
-        detect_types = self._session.options.detect_types
-        if "columns" in answer:
-            self.description = description_of(answer["columns"], detect_types)
-        self._rows, self.rowcount = deque(self._converted(answer)), answer["rowcount"]
-        if answer.get("lastrowid") is not None:
-            self.lastrowid = answer["lastrowid"]
-        if (rest := answer.get("rest")) is not None:
-            self._rest, rest.send_later = rest, self._calls.send_later
+        detect_types = self._state.options.detect_types
+        if answer.columns is not None:
+            self.description = description_of(answer.columns, detect_types)
+        self._rows, self.rowcount = deque(self._converted(answer)), answer.rowcount
+        if answer.lastrowid is not None:
+            self.lastrowid = answer.lastrowid
+        if isinstance(answer, FirstPart):
+            self._rest, answer.rest.send_later = answer.rest, self._calls.send_later
 
     def _rest_for(self, count: int | None) -> LargeResult | None:
         """Return the source of further parts, if ``_take`` would find too few rows."""
@@ -146,16 +145,16 @@ class BaseCursor:
             rest.fail(sqlite3.OperationalError, "some rows could not be converted: run it again")
             raise
 
-    def _converted(self, answer: Answer) -> list[tuple[Any, ...]]:
+    def _converted(self, answer: Answer) -> Sequence[tuple[Any, ...]]:
         """Return the rows after the converters, and ``text_factory`` for the remaining text."""
-        rows = converted(answer, self._session.options.detect_types)
+        rows = converted(answer, self._state.options.detect_types)
         if (factory := self._connection.text_factory) is str:
             return rows
 
         def text(stored: Any, value: Any) -> Any:
             return factory(value.encode()) if value is stored and type(value) is str else value
 
-        return [tuple(map(text, *pair)) for pair in zip(answer["rows"], rows, strict=True)]
+        return [tuple(map(text, *pair)) for pair in zip(answer.rows, rows, strict=True)]
 
     def _take(self, count: int | None) -> list[Any]:
         self._check_open()

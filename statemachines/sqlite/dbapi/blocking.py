@@ -6,13 +6,13 @@ import sqlite3
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Self, Unpack
 
-from statemachines.sqlite.connection import Parameters
 from statemachines.sqlite.dbapi.base import BaseConnection, BaseCursor
 from statemachines.sqlite.dbapi.blobs import Blob
 from statemachines.sqlite.dbapi.functions import require_definition
 from statemachines.sqlite.dbapi.options import Keywords, checked_autocommit, checked_level
-from statemachines.sqlite.dumps import dump
+from statemachines.sqlite.parameters import Parameters
 from statemachines.sqlite.syntax import quoted
+from statemachines.sqlite.transfer.dumps import dump
 
 
 def connect(target: Any, **options: Unpack[Keywords]) -> Connection:
@@ -49,24 +49,24 @@ class Connection(BaseConnection):
     @property
     def isolation_level(self) -> str | None:
         """See ``connect``. Assigning None commits the open transaction."""
-        return self._session.isolation_level
+        return self._state.isolation_level
 
     @isolation_level.setter
     def isolation_level(self, level: str | None) -> None:
         if checked_level(level) is None:
             self.commit()
-        self._session.isolation_level = checked_level(level)
+        self._state.isolation_level = checked_level(level)
 
     @property
     def autocommit(self) -> bool | int:
         """See ``connect``. Assigning True commits the open transaction."""
-        return self._session.autocommit
+        return self._state.autocommit
 
     @autocommit.setter
     def autocommit(self, value: bool | int) -> None:
         if checked_autocommit(value) is True:
             self.commit()
-        self._session.autocommit = checked_autocommit(value)
+        self._state.autocommit = checked_autocommit(value)
 
     def cursor(self, factory: Callable[[Connection], Cursor] | None = None) -> Cursor:
         """Return a new cursor."""
@@ -89,15 +89,15 @@ class Connection(BaseConnection):
 
         With ``transactions="sqlite3"`` it stays open if a deferred foreign key is violated.
         """
-        self._calls.run(self._session.commit())
+        self._calls.run(self._state.commit())
 
     def rollback(self) -> None:
         """Roll the transaction back. This succeeds even if the group cannot be reached."""
-        self._calls.run(self._session.rollback())
+        self._calls.run(self._state.rollback())
 
     def close(self) -> None:
         """Roll the transaction back, and refuse further statements."""
-        self._calls.run(self._session.close())
+        self._calls.run(self._state.close())
 
     def create_function(self, name: str = "", *definition: Any, **options: Any) -> None:
         """Confirm that the members define a function. Statements use the members' definition.
@@ -107,16 +107,16 @@ class Connection(BaseConnection):
                 ``transactions="sqlite3"``, only a name that SQLite has built in raises here; any
                 other raises in the statement that uses it.
         """
-        self._session.check_open()
-        self._calls.run(require_definition("function", name, self._session.options))
+        self._state.check_open()
+        self._calls.run(require_definition("function", name, self._state.options))
 
     create_aggregate = create_window_function = create_function
     """Like ``create_function``."""
 
     def create_collation(self, name: str = "", *definition: Any, **options: Any) -> None:
         """Like ``create_function``, for a collation."""
-        self._session.check_open()
-        self._calls.run(require_definition("collation", name, self._session.options))
+        self._state.check_open()
+        self._calls.run(require_definition("collation", name, self._state.options))
 
     def blobopen(
         self, table: str, column: str, row: int, /, *, readonly: bool = False, name: str = "main"
@@ -124,8 +124,8 @@ class Connection(BaseConnection):
         """Open the BLOB in the row with a rowid. Each write is an UPDATE of the whole value."""
 
         def run(sql: str, parameters: Parameters) -> list[Any]:
-            steps = self._session.execute(sql, parameters, is_dml=False)
-            return list(self._calls.run(steps)["rows"])
+            steps = self._state.execute(sql, parameters, is_dml=False)
+            return list(self._calls.run(steps).rows)
 
         if name.lower() != "main":
             raise sqlite3.OperationalError(f"no such table: {name}.{table}")
@@ -135,7 +135,7 @@ class Connection(BaseConnection):
         """Yield the statements that create the database again. One transaction reads it."""
 
         def run(sql: str, parameters: Parameters = ()) -> list[Any]:
-            return list(self._calls.run(self._session.execute(sql, parameters))["rows"])
+            return list(self._calls.run(self._state.execute(sql, parameters)).rows)
 
         is_own = not self.in_transaction
         if is_own:
@@ -143,16 +143,16 @@ class Connection(BaseConnection):
         try:
             yield from dump(run)
         finally:
-            if is_own and not self._session.is_closed:
+            if is_own and not self._state.is_closed:
                 self.rollback()
 
     def __enter__(self) -> Self:
         """Begin a block that commits at its end, or rolls back if it raises."""
-        self._session.check_open()
+        self._state.check_open()
         return self
 
     def __exit__(self, kind: type | None, *_: object) -> None:
-        self._calls.run(self._session.end_block(has_raised=kind is not None))
+        self._calls.run(self._state.end_block(has_raised=kind is not None))
 
 
 class Cursor(BaseCursor):
@@ -166,7 +166,7 @@ class Cursor(BaseCursor):
     def execute(self, sql: str, parameters: Parameters = ()) -> Self:
         """Run one statement and return this cursor, from which its rows can be fetched."""
         self._reset()
-        self._receive(self._calls.run(self._session.execute(sql, parameters, in_parts=True)))
+        self._receive(self._calls.run(self._state.execute(sql, parameters, in_parts=True)))
         return self
 
     def executemany(self, sql: str, parameters: Iterable[Parameters]) -> Self:
@@ -176,7 +176,7 @@ class Cursor(BaseCursor):
         Otherwise the items before a failing one remain in the transaction.
         """
         self._reset()
-        self._receive(self._calls.run(self._session.executemany(sql, parameters)))
+        self._receive(self._calls.run(self._state.executemany(sql, parameters)))
         return self
 
     def executescript(self, script: str) -> Self:
@@ -186,7 +186,7 @@ class Cursor(BaseCursor):
         statement outside BEGIN and COMMIT. Otherwise it runs each as ``execute`` would.
         """
         self._reset()
-        self._calls.run(self._session.executescript(script))
+        self._calls.run(self._state.executescript(script))
         return self
 
     def fetchone(self) -> Any:

@@ -8,34 +8,38 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import sqlite3
 import threading
 import time
 import traceback
-from collections.abc import Generator, Iterable
+from collections.abc import Callable, Generator, Iterable
 from concurrent import futures
-from typing import Any, Final, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol, TypeVar, cast
 
 from consensus import with_options
 from consensus.errors import ConsensusError, Refused
 from statemachines.sqlite.database import Database
 from statemachines.sqlite.dbapi.cleanup import Cleanup, cleanup_of
 from statemachines.sqlite.dbapi.errors import translated
+from statemachines.sqlite.dbapi.options import CALL_TIMEOUT_S_MIN
+from statemachines.sqlite.protocol import Answer, Statement, Status
 
 T = TypeVar("T")
 
-_RELEASES: Final = ("unlock", "end_read")
+_RELEASES: Final = (Database.transaction_unlock, Database.transaction_end_read)
 """These calls have no answer and can be repeated, so they can be made in the background."""
+_COMMITS: Final = (Database.transaction_commit, Database.transaction_autocommit)
 
 
 class Call(NamedTuple):
-    """Calls ``Database.transaction_<method>``.
+    """Calls a method of ``Database`` through a proxy; the answer is its result.
 
     Args:
         is_local: the query may be answered without asking a majority.
         timeout_s: if it is not that of the connection.
     """
 
-    method: str
+    method: Callable[..., Any]
     arguments: tuple[Any, ...]
     is_local: bool = False
     timeout_s: float | None = None
@@ -57,8 +61,20 @@ class Wait(NamedTuple):
 Steps = Generator[Call | Wait, Any, T]
 
 
+def read_once(statement: Statement, types: bool = False) -> Steps[Answer]:
+    """Run a read that is a transaction of its own."""
+    return Answer.decode((yield Call(Database.transaction_read_once, (statement.encode(), types))))
+
+
+def end_read(snapshot: str | None) -> Steps[None]:
+    """Close a snapshot, if there is one. If its member cannot be reached, it expires."""
+    if snapshot is not None:
+        with contextlib.suppress(sqlite3.Error):
+            yield Call(Database.transaction_end_read, (snapshot,), True, CALL_TIMEOUT_S_MIN)
+
+
 class State(Protocol):
-    """What a connection holds on the members; see ``Session``."""
+    """What a connection holds on the members; see ``ConnectionState``."""
 
     @property
     def ticket(self) -> str | None: ...
@@ -86,27 +102,12 @@ class Calls:
     def run(self, steps: Steps[T]) -> T:
         """Return the result of the steps."""
         self._check_process()
-        with self._thread_lock, contextlib.closing(steps):
-            resume: Any = steps.send
-            value: Any = None
-            while True:
-                try:
-                    request = resume(value)
-                except StopIteration as end:
-                    result: T = end.value
-                    return result
-                finally:
-                    value = None  # an exception in a cycle would keep a dropped connection
-                try:
-                    if isinstance(request, Wait):
-                        resume, value = steps.send, self._wait(request)
-                    else:
-                        resume, value = steps.send, self._call(request)
-                except (ConsensusError, Refused) as error:
-                    resume, value = steps.throw, self._translated(error, request)
-                except BaseException:
-                    self._note_interrupt(request)
-                    raise
+        with self._thread_lock:
+            try:
+                self._run(steps, blocks=True).send(None)
+            except StopIteration as end:
+                return cast(T, end.value)
+        raise AssertionError("a blocking call has awaited something")
 
     async def run_async(self, steps: Steps[T]) -> T:
         """Like ``run``, without blocking the event loop."""
@@ -114,8 +115,7 @@ class Calls:
         if (loop := asyncio.get_running_loop()) is not self._loop:
             self._loop, self._task_lock = loop, asyncio.Lock()
         async with self._task_lock:
-            with contextlib.closing(steps):
-                return await self._run_async(steps)
+            return await self._run(steps, blocks=False)
 
     def send_later(self, steps: Iterable[Call | Wait]) -> None:
         """Make calls that need no answer in the background. Any thread and finalizer may do so."""
@@ -127,51 +127,63 @@ class Calls:
     async def leave_queue(self) -> None:
         """Free the other writers. The transaction finds out at its next call."""
         if (ticket := self._state.ticket) is not None:
-            await self._send([Call("unlock", (ticket,))])
+            await self._send([Call(Database.transaction_unlock, (ticket,))])
 
-    async def _run_async(self, steps: Steps[T]) -> T:
+    async def _run(self, steps: Steps[T], *, blocks: bool) -> T:
+        """Answer each request. With ``blocks`` this never suspends, and needs no event loop."""
         resume: Any = steps.send
         value: Any = None
-        while True:
-            try:
-                request = resume(value)
-            except StopIteration as end:
-                result: T = end.value
-                return result
-            finally:
-                value = None
-            try:
-                if isinstance(request, Wait):
-                    resume, value = steps.send, await self._wait_async(request)
-                else:
-                    self._prepare_cleanup(request)
-                    method = self._method(request).aio
-                    resume, value = steps.send, await method(*request.arguments)
-            except (ConsensusError, Refused) as error:
-                resume, value = steps.throw, self._translated(error, request)
-            except BaseException:
-                self._note_interrupt(request)
-                raise
+        with contextlib.closing(steps):
+            while True:
+                try:
+                    request = resume(value)
+                except StopIteration as end:
+                    return cast(T, end.value)
+                finally:
+                    value = None  # an exception in a cycle would keep a dropped connection
+                try:
+                    answer: Any = self._wait if isinstance(request, Wait) else self._call
+                    resume, value = steps.send, await answer(request, blocks)
+                except (ConsensusError, Refused) as error:
+                    resume, value = steps.throw, self._translated(error, request)
+                except BaseException:
+                    self._note_interrupt(request)
+                    raise
 
-    def _call(self, call: Call) -> Any:
-        self._prepare_cleanup(call)
+    async def _call(self, call: Call, blocks: bool) -> Any:
+        if self._cleanup is None or call.method is Database.transaction_lock:
+            self._cleanup = cleanup_of(self._proxies[False, None])  # a client may have a new loop
+            self._cleanup.add(self)
+        method = self._method(call)
         try:
-            return self._method(call)(*call.arguments)
+            return method(*call.arguments) if blocks else await method.aio(*call.arguments)
         except RuntimeError:
             # The garbage collector makes a pool roll back in any thread, also in one of Raftyard's.
             if call.method not in _RELEASES:
                 raise
             return self.send_later([call])
 
+    async def _wait(self, wait: Wait, blocks: bool) -> Status:
+        status, ends_s = Status.WAITING, time.monotonic() + wait.timeout_s
+        if wait.after is not None:
+            if blocks:
+                futures.wait([wait.after], wait.timeout_s)
+            else:
+                await asyncio.wait([asyncio.wrap_future(wait.after)], timeout=wait.timeout_s)
+            if not wait.after.done():
+                return status
+            if wait.after.result() == wait.ticket:
+                return Status.GRANTED
+        with contextlib.closing(self._watch(wait)) as stream, contextlib.suppress(TimeoutError):
+            while status is Status.WAITING:
+                left_s = max(0.0, ends_s - time.monotonic())
+                status = Status(stream.get(left_s) if blocks else await stream.get_async(left_s))
+        return status
+
     async def _send(self, calls: list[Call]) -> None:
         for call in calls:
             with contextlib.suppress(ConsensusError, Refused):  # leases and snapshots expire
                 await self._method(call).aio(*call.arguments)
-
-    def _prepare_cleanup(self, call: Call) -> None:
-        if self._cleanup is None or call.method == "lock":  # a client may have a new event loop
-            self._cleanup = cleanup_of(self._proxies[False, None])
-            self._cleanup.add(self)
 
     def _note_interrupt(self, request: Call | Wait) -> None:
         if isinstance(request, Call) and request.method in _RELEASES:
@@ -190,36 +202,12 @@ class Calls:
                 consistency="serializable" if call.is_local else None,
                 timeout_s=call.timeout_s,
             )
-        return getattr(self._proxies[kind], f"transaction_{call.method}")
+        return getattr(self._proxies[kind], call.method.__name__)
 
     def _watch(self, wait: Wait) -> Any:
-        return contextlib.closing(self._method(Call("turn", (), is_local=True)).watch(wait.ticket))
-
-    def _wait(self, wait: Wait) -> str:
-        status, ends_s = "waiting", time.monotonic() + wait.timeout_s
-        if wait.after and not futures.wait([wait.after], wait.timeout_s).done:
-            return status
-        if wait.after and wait.after.result() == wait.ticket:
-            return "granted"
-        with self._watch(wait) as stream, contextlib.suppress(TimeoutError):
-            while status == "waiting":
-                status = stream.get(max(0.0, ends_s - time.monotonic()))
-        return status
-
-    async def _wait_async(self, wait: Wait) -> str:
-        status, ends_s = "waiting", time.monotonic() + wait.timeout_s
-        if wait.after:
-            done, _ = await asyncio.wait([asyncio.wrap_future(wait.after)], timeout=wait.timeout_s)
-            if not done:
-                return status
-        if wait.after and wait.after.result() == wait.ticket:
-            return "granted"
-        with self._watch(wait) as stream, contextlib.suppress(TimeoutError):
-            while status == "waiting":
-                status = await stream.get_async(max(0.0, ends_s - time.monotonic()))
-        return status
+        return self._method(Call(Database.transaction_turn, (), is_local=True)).watch(wait.ticket)
 
     def _translated(self, error: ConsensusError | Refused, request: Call | Wait) -> Exception:
         traceback.clear_frames(error.__traceback__)  # their cycles would keep a dropped connection
-        commits = isinstance(request, Call) and request.method in ("commit", "autocommit")
+        commits = isinstance(request, Call) and request.method in _COMMITS
         return translated(error, self._name, commits=commits)

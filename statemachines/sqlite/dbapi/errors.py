@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import re
 import sqlite3
-from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 from consensus.errors import (
     CommandFailed,
@@ -15,13 +13,9 @@ from consensus.errors import (
     OutcomeUnknown,
     Refused,
 )
+from statemachines.sqlite.protocol import Failure
 
-_DRIVER_TERMS: Final = {
-    "not allowed in a command": "not allowed in a transaction that has the lease",
-    "not allowed in a query": "not allowed in a statement that only reads",
-    "use it in a query": "read it outside a transaction",
-}
-"""Members word their refusals for the commands and queries of a machine."""
+_TOO_BIG: Final = {"sqlite_errorcode": sqlite3.SQLITE_TOOBIG, "sqlite_errorname": "SQLITE_TOOBIG"}
 
 
 class SerializationFailure(sqlite3.OperationalError):
@@ -50,17 +44,19 @@ class CommitUnknown(sqlite3.OperationalError):
     """The commit may have been applied, or may be applied later. Only the data can tell."""
 
 
-def statement_error(name: str, message: str, codes: Mapping[str, Any]) -> sqlite3.Error:
+class CallRefused(sqlite3.OperationalError):
+    """The members do not have the machine, the call, or a function that the statement needs."""
+
+
+def statement_error(failure: Failure) -> sqlite3.Error:
     """Return the exception of ``sqlite3`` that a member has described."""
+    name, message, codes = failure
     kind = getattr(sqlite3, name, None)
-    if kind is sqlite3.NotSupportedError:
-        for of_machine, of_driver in _DRIVER_TERMS.items():
-            message = message.replace(of_machine, of_driver)
     if isinstance(kind, type) and issubclass(kind, sqlite3.Error):
         error = kind(message)
     else:
         error = sqlite3.OperationalError(f"{name}: {message}" if message else name)
-    vars(error).update({key: value for key, value in codes.items() if key.startswith("sqlite_")})
+    vars(error).update(codes)
     return error
 
 
@@ -74,18 +70,15 @@ def translated(
         commits: the call writes to the database.
     """
     if isinstance(error, CommandFailed):
-        return statement_error(error.error, error.message, vars(error))
+        return statement_error(Failure(error.error, error.message, Failure.of(error).codes))
     if isinstance(error, CommandTooLarge):
-        return sqlite3.DataError(f"the transaction is too large, so divide it: {error}")
-    if isinstance(error, InvalidCommand) and re.search(
-        "has no (SQL function|collation)", str(error)
-    ):
-        return sqlite3.OperationalError(str(error))
+        message = f"the transaction is too large, so divide it: {error}"
+        return statement_error(Failure("DataError", message, _TOO_BIG))
     if isinstance(error, InvalidCommand | Refused):
         machine = f"a machine named {name!r}" if name else "a machine"
-        return sqlite3.OperationalError(
-            f"the group has refused the driver's call. It needs {machine} of the class "
-            f"statemachines.Database or a subclass, and Raftyard 0.3 on all members: {error}"
+        return CallRefused(
+            f"the group has refused the call: {error} (the driver needs {machine} of the class "
+            "statemachines.Database or a subclass on all members)"
         )
     if commits and isinstance(error, OutcomeUnknown):
         return CommitUnknown(f"the transaction may have been committed: {error}")

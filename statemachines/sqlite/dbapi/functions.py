@@ -5,8 +5,9 @@ from __future__ import annotations
 import sqlite3
 from typing import Final
 
-from statemachines.sqlite.dbapi.calls import Call, Steps
+from statemachines.sqlite.dbapi.calls import Steps, read_once
 from statemachines.sqlite.dbapi.options import Options
+from statemachines.sqlite.protocol import Statement
 
 _IS_BUILT_IN: Final = {
     "function": "SELECT builtin FROM pragma_function_list WHERE name = ? COLLATE NOCASE",
@@ -25,10 +26,10 @@ def require_definition(kind: str, name: str, options: Options) -> Steps[None]:
     """
     if not isinstance(name, str):
         raise TypeError(f"the name of a {kind} must be str, not {type(name).__name__}")
-    answer = yield Call("read_once", ([_IS_BUILT_IN[kind], [name], False], False))
-    if name and not answer["rows"] and options.transactions == "sqlite3":
+    rows = (yield from read_once(Statement(_IS_BUILT_IN[kind], [name]))).rows
+    if name and not rows and options.transactions == "sqlite3":
         return
-    if all(is_built_in for (is_built_in,) in answer["rows"]):
+    if all(is_built_in for (is_built_in,) in rows):
         raise sqlite3.NotSupportedError(
             f"the members run all statements, and do not define the {kind} {name!r}: define it "
             "in a subclass of Database, with define_functions()"

@@ -1,4 +1,4 @@
-"""The client's side of the queue of writers; see ``statemachines.sqlite.leases``."""
+"""The client's side of the queue of writers; see ``statemachines.sqlite.store.leases``."""
 
 from __future__ import annotations
 
@@ -8,12 +8,14 @@ import secrets
 import sqlite3
 import time
 from concurrent.futures import Future
-from typing import Any, Final
+from typing import Final
 from weakref import WeakValueDictionary
 
+from statemachines.sqlite.database import Database
 from statemachines.sqlite.dbapi.calls import Call, Steps, Wait
 from statemachines.sqlite.dbapi.errors import LockTimeout
 from statemachines.sqlite.dbapi.options import CALL_TIMEOUT_S_MIN, Options
+from statemachines.sqlite.protocol import Status, Turn
 
 _QUEUED: Final[WeakValueDictionary[str, Future[str | None]]] = WeakValueDictionary()
 """For each ticket of this process, the next holder after it has left the queue, if that is known.
@@ -24,7 +26,7 @@ member repeats the query of every watch after each commit.
 os.register_at_fork(after_in_child=_QUEUED.clear)
 
 
-class Lease:
+class WriterLease:
     """The place of one connection in the queue.
 
     It is requested for 1.5 times ``lease_s``, and renewed by the first statement after half of
@@ -59,23 +61,25 @@ class Lease:
     def _wait(self, ticket: str, ends_s: float, shared: bool) -> Steps[bool]:
         """Join the queue and wait; return False if the ticket has expired meanwhile."""
         self._renewed_s = time.monotonic()
-        answer = yield Call("lock", (ticket, self._lease_ms, shared))
-        if answer["status"] == "busy":
+        turn = Turn.decode(
+            (yield Call(Database.transaction_lock, (ticket, self._lease_ms, shared)))
+        )
+        if turn.status is Status.BUSY:
             raise LockTimeout("database is locked: too many transactions wait to write")
-        while answer["status"] == "waiting":
+        while turn.status is Status.WAITING:
             now_s = time.monotonic()
             wait_s = min(
                 ends_s - now_s,
                 self._renewed_s + self._renewal_s - now_s,
-                answer["wait_ms"] / 1000 + 0.005,
+                turn.wait_ms / 1000 + 0.005,
             )
-            after = next(filter(None, map(_QUEUED.get, reversed(answer["behind"]))), None)
-            if wait_s > 0 and (yield Wait(ticket, wait_s, after)) == "granted":
+            after = next(filter(None, map(_QUEUED.get, reversed(turn.behind))), None)
+            if wait_s > 0 and (yield Wait(ticket, wait_s, after)) is Status.GRANTED:
                 return True
-            answer = yield from self._renew()
-            if answer["status"] != "granted":
+            turn = yield from self._renew()
+            if turn.status is not Status.GRANTED:
                 self.check_time(ends_s)
-        return bool(answer["status"] == "granted")
+        return turn.status is Status.GRANTED
 
     def check_time(self, ends_s: float) -> None:
         if time.monotonic() >= ends_s:
@@ -93,7 +97,7 @@ class Lease:
         if (ticket := self.ticket) is not None:
             self.note_end()
             with contextlib.suppress(sqlite3.Error):
-                yield Call("unlock", (ticket,), timeout_s=CALL_TIMEOUT_S_MIN)
+                yield Call(Database.transaction_unlock, (ticket,), timeout_s=CALL_TIMEOUT_S_MIN)
 
     def note_end(self, next_holder: str | None = None) -> None:
         """Forget the ticket, and wake the connection of this process that waits for it."""
@@ -101,6 +105,6 @@ class Lease:
         if future is not None:
             future.set_result(next_holder)
 
-    def _renew(self) -> Steps[Any]:
+    def _renew(self) -> Steps[Turn]:
         self._renewed_s = time.monotonic()
-        return (yield Call("renew", (self.ticket, self._lease_ms)))
+        return Turn.decode((yield Call(Database.transaction_renew, (self.ticket, self._lease_ms))))

@@ -1,4 +1,4 @@
-"""The client's side of reading a result in parts; see ``statemachines.sqlite.parts``.
+"""The client's side of reading a result in parts; see ``statemachines.sqlite.transactions.parts``.
 
 A read first runs like any statement. A result within ``result_bytes_max`` thus arrives at once, and
 nothing can take it away. Only a larger result is requested again, in parts.
@@ -17,15 +17,19 @@ import sqlite3
 import sys
 import tempfile
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import IO, Any, Final
 
-from statemachines.sqlite.dbapi.calls import Call, Steps
-from statemachines.sqlite.dbapi.errors import SerializationFailure, Unavailable, statement_error
-from statemachines.sqlite.dbapi.options import CALL_TIMEOUT_S_MIN
+from statemachines.sqlite.database import Database
+from statemachines.sqlite.dbapi.calls import Call, Steps, end_read
+from statemachines.sqlite.dbapi.errors import (
+    CallRefused,
+    SerializationFailure,
+    Unavailable,
+    statement_error,
+)
 from statemachines.sqlite.dbapi.transaction import Transaction
-from statemachines.sqlite.parts import number_of
-from statemachines.sqlite.transactions import Answer
+from statemachines.sqlite.protocol import Answer, Statement, Status, part_count
 
 _LOSSES_MAX: Final = 5
 """How often a result can lose its snapshot while it fetches one new part."""
@@ -38,7 +42,7 @@ class LargeResult:
         send_later: releases the snapshot if the result is garbage collected.
     """
 
-    def __init__(self, statement: list[Any], types: bool, transaction: Transaction | None) -> None:
+    def __init__(self, statement: Statement, types: bool, transaction: Transaction | None) -> None:
         self.send_later: Callable[[Steps[None]], None] | None = None
         self.transaction = transaction
         self._statement = statement
@@ -46,7 +50,8 @@ class LargeResult:
         self._snapshot: str | None = None
         """The result's own snapshot, which it has only without a transaction."""
         self._process = os.getpid()
-        self._heading: Answer = {}
+        self._heading = Answer()
+        """The columns and their types, which only the first part has."""
         self._position = ""
         self._has_more = True
         self._file: IO[bytes] | None = None
@@ -61,14 +66,13 @@ class LargeResult:
         """Return the next rows with their columns and types, or None after the last part."""
         if self._file is not None and self._stored_parts:
             self._stored_parts -= 1
-            return {**self._heading, "rows": marshal.load(self._file)}
+            return self._with_heading(marshal.load(self._file))
         if self._failure is not None:
             raise self._failure[0](self._failure[1])
         if not self._has_more:
             yield from self._end_snapshot()
             return None
-        rows = yield from self._fetch()
-        return {**self._heading, "rows": rows}
+        return self._with_heading((yield from self._fetch()))
 
     def store_rest(self) -> Steps[None]:
         """Leave the transaction with all parts. An error is raised when the cursor reaches it."""
@@ -105,29 +109,31 @@ class LargeResult:
 
     def _end_snapshot(self) -> Steps[None]:
         snapshot, self._snapshot = self._snapshot, None
-        if snapshot is not None and self._process == os.getpid():
-            with contextlib.suppress(sqlite3.Error):
-                yield Call("end_read", (snapshot,), is_local=True, timeout_s=CALL_TIMEOUT_S_MIN)
+        if self._process == os.getpid():
+            yield from end_read(snapshot)
 
-    def _fetch(self) -> Steps[list[Any]]:
+    def _with_heading(self, rows: Sequence[Any]) -> Answer:
+        return Answer(rows=rows, columns=self._heading.columns, types=self._heading.types)
+
+    def _fetch(self) -> Steps[Sequence[Any]]:
         """Return the rows after ``_position``. In a new snapshot, the earlier ones must match."""
         at, losses = self._position, 0
         while True:
             part = yield from self._request(at)
-            if part["status"] == "unknown":
+            if part.status is Status.UNKNOWN:
                 if (losses := losses + 1) > _LOSSES_MAX:
                     raise Unavailable("no member has kept the result's snapshot: run it again")
                 at = ""
                 yield from self._end_snapshot()
                 if self.transaction is not None:
                     yield from self.transaction.resume()
-            elif "error" in part:
-                raise statement_error(*part["error"])
+            elif part.error is not None:
+                raise statement_error(part.error)
             elif at == self._position:
                 break
             else:
-                at = part["position"]
-                is_last = not part["has_more"] or number_of(at) == number_of(self._position)
+                at = part.position
+                is_last = not part.has_more or part_count(at) == part_count(self._position)
                 if is_last and at != self._position:
                     yield from self._end_snapshot()
                     message = (
@@ -137,25 +143,29 @@ class LargeResult:
                     self._failure = SerializationFailure, message
                     raise SerializationFailure(message)
         if not at:
-            self._heading = {"columns": part["columns"], "types": part["types"]}
-        self._position, self._has_more = part["position"], part["has_more"]
+            self._heading = Answer(columns=part.columns, types=part.types)
+        self._position, self._has_more = part.position, part.has_more
         if self.transaction is not None:
             self.transaction.note_position(self._statement, self._position)
-        rows: list[Any] = part["rows"]
-        return rows
+        return part.rows
 
     def _request(self, position: str) -> Steps[Answer]:
-        wanted = [] if position else self._statement, position, self._types
+        statement = Statement("") if position else self._statement  # the member has it
         if self.transaction is not None:
-            place = yield from self.transaction.place()
-            part: Answer = yield Call("part", (*place, *wanted), is_local=True)
-        elif position and self._snapshot is None:
-            part = {"status": "unknown"}
-        else:
-            is_local = self._snapshot is not None
-            part = yield Call("part", (self._snapshot, None, 0, *wanted), is_local)
-            self._snapshot = part.get("snapshot")
+            return (yield from self.transaction.request_part(statement, position, self._types))
+        if position and self._snapshot is None:
+            return Answer(status=Status.UNKNOWN)
+        arguments = self._snapshot, statement.encode(), position, self._types
+        is_local = self._snapshot is not None
+        part = Answer.decode((yield Call(Database.transaction_part, arguments, is_local)))
+        self._snapshot = part.snapshot
         return part
+
+
+class FirstPart(Answer):
+    """The first rows of a large result, and the source of the others."""
+
+    rest: LargeResult
 
 
 class LargeResults:
@@ -165,7 +175,7 @@ class LargeResults:
         self._results: weakref.WeakSet[LargeResult] = weakref.WeakSet()
 
     def open(
-        self, statement: list[Any], types: bool, transaction: Transaction | None
+        self, statement: Statement, types: bool, transaction: Transaction | None
     ) -> Steps[Answer | None]:
         """Return the first part with the result as ``rest``; None if the member is too old."""
         result = LargeResult(statement, types, transaction)
@@ -173,11 +183,11 @@ class LargeResults:
             first = yield from result.next_part()
         except sqlite3.Error as error:
             yield from result.close()
-            if "has refused the driver's call" in str(error):
+            if isinstance(error, CallRefused):
                 return None
             raise
         self._results.add(result)
-        return {**(first or {}), "rowcount": -1, "rest": result}
+        return FirstPart(**vars(first), rest=result)
 
     def store(self, transaction: Transaction) -> Steps[None]:
         """Prepare a statement or the commit of a transaction."""
@@ -200,5 +210,5 @@ class LargeResults:
 
 
 def is_too_large(error: sqlite3.DataError) -> bool:
-    """Return whether an error of a read says that its rows pass ``result_bytes_max``."""
-    return "(result_bytes_max)" in str(error)
+    """Return whether a read has passed ``result_bytes_max``. Its other errors have a code."""
+    return not hasattr(error, "sqlite_errorcode")

@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 import sqlite3
 from itertools import islice
-from typing import Any, Final
+from typing import Final
 
 from statemachines.sqlite import pragmas
-from statemachines.sqlite.dbapi.calls import Call, Steps
+from statemachines.sqlite.dbapi.calls import Steps, read_once
 from statemachines.sqlite.dbapi.errors import statement_error
+from statemachines.sqlite.protocol import Answer, Failure, Statement
 from statemachines.sqlite.syntax import unquoted, words_of
-from statemachines.sqlite.transactions import Answer
 
 _WORDS_MAX: Final = 12
 _PRAGMA: Final = re.compile(
@@ -26,8 +26,7 @@ _READ_ONLY: Final = {
 
 
 def _result(**row: int) -> Answer:
-    columns = {"columns": list(row)} if row else {}
-    return {"rows": [tuple(row.values())] if row else [], "rowcount": -1, **columns}
+    return Answer(rows=[tuple(row.values())], columns=list(row)) if row else Answer()
 
 
 class Pragmas:
@@ -53,21 +52,20 @@ class Pragmas:
         if name == "wal_checkpoint":
             return _result(busy=0, log=0, checkpointed=0)
         if name in pragmas.ECHOED_TUNING or (name in pragmas.TUNING and value is None):
-            report: Answer = yield Call("read_once", ([f"PRAGMA {name}", [], False], False))
-            return report
+            return (yield from read_once(Statement(f"PRAGMA {name}")))
         return _result() if pragmas.has_no_effect(name, value) else None
 
-    def applied(self, statement: list[Any]) -> list[Any]:
+    def applied(self, statement: Statement) -> Statement:
         """Return a statement with the settings that differ from their defaults."""
-        if not (self._changed and statement[0]):
+        if not (self._changed and statement.sql):
             return statement
-        return [pragmas.with_settings(self._changed, statement[0]), *statement[1:]]
+        return statement._replace(sql=pragmas.with_settings(self._changed, statement.sql))
 
     def check_writable(self) -> None:
         """Raise the error of SQLite for a write after ``PRAGMA query_only = ON``."""
         if self._is_query_only:
             message = "attempt to write a readonly database"
-            raise statement_error("OperationalError", message, _READ_ONLY)
+            raise statement_error(Failure("OperationalError", message, _READ_ONLY))
 
     def _setting(self, name: str, value: str | None) -> Answer:
         if value is None:

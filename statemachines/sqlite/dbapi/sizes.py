@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import sqlite3
-from typing import Any, Final
+from typing import Final
 
 from consensus.plugins import in_utf8
 from statemachines.sqlite.database import Database
+from statemachines.sqlite.protocol import Statement
 
 _REST_OF_COMMIT_BYTES: Final = 100
 """The ticket, the time, and what a member adds to a call."""
 
 
-def _length(writes: list[Any]) -> int:
+def _length(writes: list[Statement]) -> int:
     call = Database.encode(
-        "transaction_commit", ticket="", writes=writes, time_ms=0, foreign_keys=None
+        "transaction_commit",
+        ticket="",
+        writes=list(map(list, writes)),
+        time_ms=0,
+        foreign_keys=None,
     )
     return len(in_utf8(call))
 
@@ -30,7 +35,7 @@ class CommitSize:
         self._counted = 0
         self._bytes = _REST_OF_COMMIT_BYTES
 
-    def check(self, writes: list[Any], bytes_max: int) -> None:
+    def check(self, writes: list[Statement], bytes_max: int) -> None:
         """Raise ``DataError`` if the writes so far pass a member's limit; 0 if that is unknown."""
         if not bytes_max:
             return

@@ -1,19 +1,22 @@
-"""The client's side of one transaction; see ``statemachines.sqlite.transactions``."""
+"""The client's side of one transaction.
+
+``statemachines.sqlite.transactions`` has the invariants, the states and the meaning of each reply.
+"""
 
 from __future__ import annotations
 
-import contextlib
 import copy
 import sqlite3
 import time
 from typing import Any, Final
 
-from statemachines.sqlite.dbapi.calls import Call, Steps
+from statemachines.sqlite.database import Database
+from statemachines.sqlite.dbapi.calls import Call, Steps, end_read
 from statemachines.sqlite.dbapi.errors import SerializationFailure, Unavailable
-from statemachines.sqlite.dbapi.lease import Lease
-from statemachines.sqlite.dbapi.options import CALL_TIMEOUT_S_MIN, Options
+from statemachines.sqlite.dbapi.lease import WriterLease
+from statemachines.sqlite.dbapi.options import Options
 from statemachines.sqlite.dbapi.sizes import CommitSize
-from statemachines.sqlite.transactions import Answer
+from statemachines.sqlite.protocol import Answer, Statement, Status, Turn
 
 READS_MAX: Final = 10_000
 """The number of reads that are kept, so that they can be verified after another write."""
@@ -29,15 +32,14 @@ def _conflict(reason: str) -> SerializationFailure:
     return SerializationFailure(f"could not serialize access: {reason}; run it again")
 
 
-def _has_lost_its_rows(statement: list[Any], answer: Answer) -> bool:
+def _has_lost_its_rows(statement: Statement, answer: Answer) -> bool:
     """Return whether the error of a write with RETURNING is not SQLite's, such as too many rows.
 
     SQLite has then made the changes, and a member keeps them until release 0.4 is active.
     """
-    sql, _, is_many = statement[:3]
-    if is_many or "error" not in answer:
+    if statement.is_many or answer.error is None:
         return False
-    return not answer["error"][2] and "returning" in sql.lower()
+    return not answer.error.codes and "returning" in statement.sql.lower()
 
 
 class Transaction:
@@ -48,7 +50,7 @@ class Transaction:
         failure: why the transaction cannot be committed.
     """
 
-    def __init__(self, lease: Lease, options: Options, foreign_keys: bool | None) -> None:
+    def __init__(self, lease: WriterLease, options: Options, foreign_keys: bool | None) -> None:
         self.savepoints: list[str] = []
         self.failure: sqlite3.Error | None = None
         self.ends_with_savepoint = False
@@ -57,9 +59,10 @@ class Transaction:
         self._foreign_keys = foreign_keys
         self._types = bool(options.detect_types & sqlite3.PARSE_DECLTYPES)
         self._snapshot: str | None = None
-        self._reads: list[Any] | None = []
+        self._reads: list[tuple[Statement, str]] | None = []
+        """The reads before the lease with their digests; None if there were too many."""
         self._has_lease = self._has_written = False
-        self._writes: list[Any] = []
+        self._writes: list[Statement] = []
         self._size = CommitSize()
         self._sent = 0
         """The number of writes that the member has run."""
@@ -81,9 +84,9 @@ class Transaction:
 
     def add_savepoint_statement(self, sql: str) -> None:
         """Send a statement that cannot fail together with the next one."""
-        self._writes.append([sql, [], False, False])
+        self._writes.append(Statement(sql))
 
-    def execute(self, statement: list[Any], *, is_write: bool) -> Steps[Answer]:
+    def execute(self, statement: Statement, *, is_write: bool) -> Steps[Answer]:
         """Return the answer to a statement, which may contain its error."""
         if not (is_write or self._has_lease):
             return (yield from self._read(statement))
@@ -96,15 +99,15 @@ class Transaction:
             self.failure = copy.copy(error)  # its traceback would keep a dropped connection
             yield from self.close()
             raise
-        self.failure, self._time_ms = None, answer["time_ms"]
+        self.failure, self._time_ms = None, answer.time_ms
         if is_write and _has_lost_its_rows(statement, answer):
             self._sent = 0  # the member begins anew, without this statement
             return answer
         if is_write:
-            self._writes.append([*statement, "error" in answer])
+            self._writes.append(statement._replace(has_failed=answer.error is not None))
             self._has_written = True
             try:
-                self._size.check(self._writes, answer.get("bytes_max", 0))
+                self._size.check(self._writes, answer.bytes_max)
             except sqlite3.DataError as error:
                 self.failure = sqlite3.DataError(str(error))
                 yield from self.close()
@@ -114,19 +117,17 @@ class Transaction:
 
     def commit(self) -> Steps[None]:
         if self._has_written:
-            arguments = self._lease.ticket, self._writes, self._time_ms, self._foreign_keys
-            answer = yield Call("commit", arguments)
-            self._lease.note_end(answer.get("next"))
-            if answer["status"] != "done":
+            arguments = self._lease.ticket, self._writes_from(0), self._time_ms, self._foreign_keys
+            turn = Turn.decode((yield Call(Database.transaction_commit, arguments)))
+            self._lease.note_end(turn.next)
+            if turn.status is not Status.DONE:
                 raise _conflict(_LOST)
 
     def close(self) -> Steps[None]:
         """Release what the transaction holds on the members."""
         snapshot, self._snapshot = self._snapshot, None
         yield from self._lease.release()
-        if snapshot is not None:
-            with contextlib.suppress(sqlite3.Error):
-                yield Call("end_read", (snapshot,), is_local=True, timeout_s=CALL_TIMEOUT_S_MIN)
+        yield from end_read(snapshot)
 
     def release(self, reason: str) -> Steps[None]:
         """Like ``close``, for a transaction that stays open. Without the lease it can continue."""
@@ -140,22 +141,26 @@ class Transaction:
     def has_lease(self) -> bool:
         return self._has_lease
 
-    def place(self) -> Steps[tuple[str, str | None, int]]:
-        """Return the snapshot, or the ticket and the number of writes that the member has run."""
+    def request_part(self, statement: Statement, position: str, types: bool) -> Steps[Answer]:
+        """Ask for a part of a result, under the lease or in the snapshot."""
+        wanted = statement.encode(), position, types
+        call = Call(Database.transaction_part, (self._snapshot or "", *wanted), is_local=True)
         if self._has_lease and self.failure is None:
             yield from self._lease.keep()
-            return "", self._lease.ticket, self._sent
-        return self._snapshot or "", None, 0
+            arguments = self._lease.ticket, self._sent, *wanted
+            call = Call(Database.transaction_execute_part, arguments, is_local=True)
+        return Answer.decode((yield call))
 
     def resume(self) -> Steps[None]:
         """Continue on a member that does not have the transaction."""
         self.check_usable()
-        yield from self.execute(["SELECT 1", [], False], is_write=False)
+        yield from self.execute(Statement("SELECT 1"), is_write=False)
 
-    def note_position(self, statement: list[Any], position: str) -> None:
+    def note_position(self, statement: Statement, position: str) -> None:
         """Let a verification of the reads cover the parts that have arrived."""
         if self._reads is not None and not self._has_lease:
-            next(read for read in reversed(self._reads) if read[0] == statement)[1] = position
+            last = max(at for at, (each, _) in enumerate(self._reads) if each == statement)
+            self._reads[last] = statement, position
 
     def give_up_snapshot(self) -> str | None:
         """Return the snapshot, which ``close`` then leaves open."""
@@ -164,55 +169,67 @@ class Transaction:
 
     # -- Calls -----------------------------------------------------------------------------------
 
-    def _read(self, statement: list[Any]) -> Steps[Answer]:
-        answer: Answer = {"status": "unknown"}
+    def _read(self, statement: Statement) -> Steps[Answer]:
+        answer = Answer(status=Status.UNKNOWN)
         if self._snapshot is not None:
-            answer = yield Call("read", (self._snapshot, [], statement, self._types), is_local=True)
-        if answer["status"] == "unknown":
+            arguments: Any = self._snapshot, [], statement.encode(), self._types
+            answer = Answer.decode(
+                (yield Call(Database.transaction_read, arguments, is_local=True))
+            )
+        if answer.status is Status.UNKNOWN:
             answer = yield from self._read_anew(statement)
-        self._snapshot = answer["snapshot"]
+        self._snapshot = answer.snapshot
         if self._reads is not None and len(self._reads) < READS_MAX:
-            self._reads.append([statement, answer["digest"]])
+            self._reads.append((statement, answer.digest))
         else:
             self._reads = None
         return answer
 
-    def _read_anew(self, statement: list[Any] | None) -> Steps[Answer]:
+    def _read_anew(self, statement: Statement | None) -> Steps[Answer]:
         """Move to the current state, provided that the earlier reads have the same results."""
-        self._snapshot, answer = None, {"status": "changed"}
+        self._snapshot, answer = None, Answer(status=Status.CHANGED)
         if self._reads is not None:
-            answer = yield Call("read", (None, self._reads, statement, self._types))
-        if answer["status"] != "done":
+            earlier = [[each.encode(), digest] for each, digest in self._reads]
+            arguments = None, earlier, statement and statement.encode(), self._types
+            answer = Answer.decode((yield Call(Database.transaction_read, arguments)))
+        if answer.status is not Status.DONE:
             self.failure = _conflict(_CHANGED)
             raise _conflict(_CHANGED)
         return answer
 
-    def _execute_with_lease(self, statement: list[Any], is_write: bool) -> Steps[Answer]:
+    def _execute_with_lease(self, statement: Statement, is_write: bool) -> Steps[Answer]:
         began_s, is_local, is_first = time.monotonic(), True, self._time_ms is None
         has_read = is_first and self._reads != []
         while True:
             yield from self._lease.keep()
             if has_read and self._snapshot is None:
                 yield from self._read_anew(None)
-            answer: Answer = yield Call(
-                "execute",
-                (
-                    *(self._lease.ticket, self._snapshot, self._sent, self._writes[self._sent :]),
-                    *(statement, is_write, self._time_ms, self._foreign_keys, self._types),
-                ),
-                is_local,
+            arguments = (
+                self._lease.ticket,
+                self._snapshot,
+                self._sent,
+                self._writes_from(self._sent),
+                statement.encode(),
+                is_write,
+                self._time_ms,
+                self._foreign_keys,
+                self._types,
             )
-            if answer["status"] != "lost":
+            answer = Answer.decode((yield Call(Database.transaction_execute, arguments, is_local)))
+            if answer.status is not Status.LOST:
                 self._snapshot = None
-            if answer["status"] == "done":
+            if answer.status is Status.DONE:
                 return answer
-            if answer["status"] == "lost" and not is_local:
+            if answer.status is Status.LOST and not is_local:
                 if not is_first:
                     raise _conflict(_LOST)
                 self._lease.check_time(began_s + self._options.timeout)
                 yield from self._lease.acquire(began_s + self._options.timeout)
             elif time.monotonic() > began_s + self._options.call_timeout_s:
                 raise Unavailable("the statement did not finish on any member in time (timeout)")
-            if answer["status"] == "unknown":
+            if answer.status is Status.UNKNOWN:
                 self._sent = 0
-            is_local = answer["status"] != "lost"  # the member may not have applied the grant
+            is_local = answer.status is not Status.LOST  # the member may not have applied the grant
+
+    def _writes_from(self, offset: int) -> list[list[Any]]:
+        return [list(write) for write in self._writes[offset:]]

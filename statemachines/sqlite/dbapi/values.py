@@ -8,6 +8,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Any, Final
 
+from statemachines.sqlite.protocol import Answer
+
 _INTEGERS: Final = range(-(2**63), 2**63)
 _DECLARED_NAME: Final = re.compile(r"[^ (]*")
 _COLUMN_TYPE: Final = re.compile(r" ?\[([^\]]*)\]")
@@ -75,12 +77,11 @@ def description_of(columns: Sequence[str], detect_types: int) -> Description:
     return tuple((name, None, None, None, None, None, None) for name in columns)
 
 
-def converted(result: Mapping[str, Any], detect_types: int) -> list[tuple[Any, ...]]:
+def converted(answer: Answer, detect_types: int) -> Sequence[tuple[Any, ...]]:
     """Return the rows of a result after the converters of ``sqlite3.register_converter``."""
-    rows: list[tuple[Any, ...]] = result["rows"]
+    rows, columns, types = answer.rows, answer.columns or (), answer.types or ()
     if not (detect_types and rows):
         return rows
-    columns, types = result["columns"], result.get("types") or ()
     converters = [
         _converter(name if detect_types & sqlite3.PARSE_COLNAMES else "", declared)
         for name, declared in zip(

@@ -13,10 +13,10 @@ from urllib.parse import parse_qsl
 import click
 
 from statemachines.sqlite import dbapi
-from statemachines.sqlite.scripts import decoded_lines
 from statemachines.sqlite.shell.formats import FORMATS
 from statemachines.sqlite.shell.interpreter import Interpreter
 from statemachines.sqlite.shell.statements import split
+from statemachines.sqlite.transfer.scripts import decoded_lines
 
 EXIT_FAILED: Final = 1
 EXIT_UNKNOWN: Final = 3

@@ -7,7 +7,7 @@ import sqlite3
 from typing import Final, TextIO
 
 from statemachines.sqlite import dbapi
-from statemachines.sqlite.rules import RESERVED_PREFIX
+from statemachines.sqlite.protocol import RESERVED_PREFIX
 from statemachines.sqlite.shell.formats import FORMATS
 
 HELP: Final = """\

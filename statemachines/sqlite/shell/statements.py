@@ -7,7 +7,7 @@ import sqlite3
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
-from statemachines.sqlite.scripts import Scanner
+from statemachines.sqlite.transfer.scripts import Scanner
 
 _BLANK: Final = re.compile(r"(?:[\s;]+|--[^\n]*|/\*.*?\*/)*", re.DOTALL)
 

@@ -1,0 +1,339 @@
+"""The state of a connection: when transactions begin and end. It does no I/O; see ``calls``."""
+
+from __future__ import annotations
+
+import contextlib
+import sqlite3
+import time
+from collections.abc import Callable, Iterable
+from typing import Any, Final
+
+from statemachines.sqlite.database import Database
+from statemachines.sqlite.dbapi.calls import Call, Steps, read_once
+from statemachines.sqlite.dbapi.errors import statement_error
+from statemachines.sqlite.dbapi.lease import WriterLease
+from statemachines.sqlite.dbapi.options import LEGACY_TRANSACTION_CONTROL, Options, switch
+from statemachines.sqlite.dbapi.parts import LargeResults, is_too_large
+from statemachines.sqlite.dbapi.pragmas import Pragmas
+from statemachines.sqlite.dbapi.statements import Parsed, parse
+from statemachines.sqlite.dbapi.transaction import Transaction
+from statemachines.sqlite.dbapi.values import adapted, checked_sql
+from statemachines.sqlite.parameters import by_name, has_names, only_used
+from statemachines.sqlite.protocol import RESERVED, RESERVED_PREFIX, Answer, Statement, Status
+from statemachines.sqlite.syntax import first_word, quoted, statements_of
+
+_NO_RESULT: Final = Answer()
+_DML: Final = ("insert", "update", "delete", "replace")
+"""``sqlite3`` begins a transaction before a statement whose first word is one of these."""
+_SAVEPOINT_SQL: Final = {
+    "savepoint": "SAVEPOINT",
+    "release": "RELEASE",
+    "rollback_to": "ROLLBACK TO",
+}
+
+
+class ConnectionState:
+    """What blocking and asynchronous connections have in common."""
+
+    def __init__(self, options: Options) -> None:
+        self.options = options
+        self.isolation_level = options.isolation_level
+        self.autocommit = options.autocommit
+        self.foreign_keys = options.foreign_keys
+        self.transaction: Transaction | None = None
+        self.is_closed = False
+        self.trace_callback: Callable[[str], object] | None = None
+        self._lease = WriterLease(options)
+        self._pragmas = Pragmas()
+        self._large_results = LargeResults()
+        self._follows_sqlite3 = options.transactions == "sqlite3"
+
+    @property
+    def ticket(self) -> str | None:
+        """The connection's place in the queue of writers."""
+        return self._lease.ticket
+
+    @property
+    def commits_each_statement(self) -> bool:
+        """Whether only BEGIN and SAVEPOINT begin a transaction."""
+        if self.autocommit == LEGACY_TRANSACTION_CONTROL:
+            return self.isolation_level is None
+        return bool(self.autocommit)
+
+    @property
+    def _begins_at_any_statement(self) -> bool:
+        if self._follows_sqlite3:
+            return self.autocommit is False
+        return not self.commits_each_statement
+
+    def check_open(self) -> None:
+        if self.is_closed:
+            raise sqlite3.ProgrammingError("Cannot operate on a closed database.")
+
+    def execute(
+        self, sql: str, parameters: Any, *, in_parts: bool = False, is_dml: bool = True
+    ) -> Steps[Answer]:
+        """Run one statement.
+
+        Args:
+            in_parts: the answer to a read may have a ``LargeResult`` as its ``rest``.
+            is_dml: if false, a write begins a transaction only if a read would.
+        """
+        sql = checked_sql(sql)
+        values: Any = adapted(only_used(sql, parameters))
+        if has_names(sql):
+            sql, (values,) = by_name(sql, [values])
+        if (parsed := parse(sql)).kind == "read" and in_parts:
+            return self._read_in_parts(parsed, Statement(sql, values))
+        may_begin = is_dml or self._begins_at_any_statement
+        return self._execute(parsed, Statement(sql, values), may_begin=may_begin)
+
+    def executemany(self, sql: str, parameters: Iterable[Any]) -> Steps[Answer]:
+        """Take all parameters before the first step, because their iterator may run statements."""
+        if parse(sql := checked_sql(sql)).kind != "write":
+            raise sqlite3.ProgrammingError("executemany() can only execute DML statements.")
+        rows: list[Any] = []
+        try:
+            for row in parameters:
+                rows.append(adapted(only_used(sql, row)))  # noqa: PERF401
+        except Exception as error:
+            if not rows or (self.transaction is None and not self._begins_before(sql)):
+                raise
+            return _then_raise(self._execute_rows(sql, rows), error)
+        return self._execute_rows(sql, rows)
+
+    def executescript(self, script: str) -> Steps[Answer]:
+        return self._execute_script(checked_sql(script))
+
+    def commit(self) -> Steps[None]:
+        """Commit the transaction. See ``Connection.commit`` for its state after an error."""
+        self.check_open()
+        if (transaction := self.transaction) is None:
+            return
+        self._trace("COMMIT")
+        if transaction.has_lease:
+            yield from self._large_results.store(transaction)
+        self._large_results.leave(transaction)
+        self.transaction = None
+        try:
+            transaction.check_usable()
+            yield from transaction.commit()
+        except sqlite3.Error as error:
+            code = getattr(error, "sqlite_errorcode", None)
+            if self._follows_sqlite3 and code == sqlite3.SQLITE_CONSTRAINT_FOREIGNKEY:
+                self.transaction = transaction  # the failed command has left the lease in place
+            else:
+                yield from transaction.close()
+            raise
+        yield from transaction.close()
+
+    def rollback(self) -> Steps[None]:
+        self.check_open()
+        transaction, self.transaction = self.transaction, None
+        if transaction is None:
+            yield from self._lease.release()
+        else:
+            self._trace("ROLLBACK")
+            self._large_results.leave(transaction)
+            yield from transaction.close()
+
+    def end_block(self, *, has_raised: bool) -> Steps[None]:
+        """End the transaction at the end of a ``with`` statement."""
+        if has_raised:
+            yield from self.rollback()
+            return
+        try:
+            yield from self.commit()
+        except sqlite3.IntegrityError:
+            yield from self.rollback()
+            raise
+
+    def close(self) -> Steps[None]:
+        if not self.is_closed:
+            try:
+                yield from self.rollback()
+                yield from self._large_results.close()
+            finally:
+                self.is_closed = True
+
+    def release(self, reason: str) -> Steps[None]:
+        """Release the lease and the snapshot. A transaction that had the lease has then failed."""
+        if self.transaction is None:
+            return self._lease.release()
+        return self.transaction.release(reason)
+
+    def _trace(self, sql: str) -> None:
+        if self.trace_callback is not None:
+            with contextlib.suppress(Exception):  # as in ``sqlite3``
+                self.trace_callback(sql)
+
+    def _begins_before(self, sql: str) -> bool:
+        """Return whether a read or write outside a transaction begins one."""
+        if self.commits_each_statement:
+            return False
+        return self._begins_at_any_statement or first_word(sql) in _DML
+
+    def _execute_rows(self, sql: str, rows: Iterable[Any]) -> Steps[Answer]:
+        if has_names(sql):
+            sql, rows = by_name(sql, rows)
+        return self._execute(Parsed("write"), Statement(sql, list(rows), is_many=True))
+
+    def _read_in_parts(self, parsed: Parsed, statement: Statement) -> Steps[Answer]:
+        try:
+            return (yield from self._execute(parsed, statement))
+        except sqlite3.DataError as error:
+            if is_too_large(error):
+                statement, types = self._pragmas.applied(statement), self._wants_types
+                if first := (
+                    yield from self._large_results.open(statement, types, self.transaction)
+                ):
+                    return first
+            raise
+
+    def _execute_script(self, script: str) -> Steps[Answer]:
+        self.check_open()
+        if self._follows_sqlite3 and self.autocommit == LEGACY_TRANSACTION_CONTROL:
+            yield from self.commit()
+        for sql in statements_of(script):
+            may_begin = self._begins_at_any_statement
+            yield from self._execute(parse(sql), Statement(sql), may_begin=may_begin)
+        return _NO_RESULT
+
+    def _execute(
+        self, parsed: Parsed, statement: Statement, *, may_begin: bool = True
+    ) -> Steps[Answer]:
+        self.check_open()
+        kind, answer = parsed.kind, _NO_RESULT
+        begins = may_begin and self.transaction is None and self._begins_before(statement.sql)
+        if begins and kind in ("read", "write"):
+            self._trace(f"BEGIN {self.isolation_level or ''}")
+        if kind not in ("commit", "rollback"):
+            self._trace(statement.sql)
+        if kind == "read" and (own := (yield from self._pragmas.answer(statement.sql))):
+            return own
+        if kind in ("write", "vacuum"):
+            self._pragmas.check_writable()
+        if kind in ("read", "write"):
+            if self.transaction is not None:
+                answer = yield from self._execute_in(self.transaction, statement, kind)
+            elif begins:
+                answer = yield from self._begin_with(statement, kind)
+            elif kind == "read":
+                answer = yield from read_once(self._pragmas.applied(statement), self._wants_types)
+            else:
+                answer = yield from self._autocommit(self._pragmas.applied(statement))
+        elif kind == "foreign_keys":
+            answer = yield from self._foreign_keys(parsed.argument)
+        elif kind in _SAVEPOINT_SQL:
+            yield from self._savepoint(parsed)
+        elif kind in ("commit", "rollback"):
+            if self.transaction is None and not self._begins_at_any_statement:
+                raise sqlite3.OperationalError(f"cannot {kind} - no transaction is active")
+            yield from self.commit() if kind == "commit" else self.rollback()
+        elif self.transaction is not None:
+            what = "VACUUM from" if kind == "vacuum" else "start a transaction"
+            raise sqlite3.OperationalError(f"cannot {what} within a transaction")
+        elif kind == "vacuum":
+            yield from self._autocommit(statement)
+        else:
+            yield from self._begin(parsed.argument.upper())
+        if answer.error is not None:
+            raise statement_error(answer.error)
+        return answer
+
+    @property
+    def _wants_types(self) -> bool:
+        return bool(self.options.detect_types & sqlite3.PARSE_DECLTYPES)
+
+    def _begin(self, mode: str) -> Steps[Transaction]:
+        yield from self._lease.release()  # of a call that was cancelled
+        transaction = Transaction(self._lease, self.options, self.foreign_keys)
+        if mode in ("IMMEDIATE", "EXCLUSIVE"):
+            yield from transaction.lock()
+        self.transaction = transaction
+        return transaction
+
+    def _begin_with(self, statement: Statement, kind: str) -> Steps[Answer]:
+        """Run the first statement. ``sqlite3`` begins no transaction if it cannot compile that."""
+        transaction = yield from self._begin(self.isolation_level or "")
+        answer = yield from self._execute_in(transaction, statement, kind)
+        error = answer.error
+        if error and not self._begins_at_any_statement and error.name != "IntegrityError":
+            explain = Statement(f"EXPLAIN {statement.sql}")
+            compiled = yield from transaction.execute(explain, is_write=False)
+            if compiled.error and "number of bindings" not in compiled.error.message:
+                yield from self.rollback()
+        return answer
+
+    def _execute_in(
+        self, transaction: Transaction, statement: Statement, kind: str
+    ) -> Steps[Answer]:
+        yield from self._large_results.store(transaction)
+        transaction.check_usable()
+        statement = self._pragmas.applied(statement)
+        try:
+            return (yield from transaction.execute(statement, is_write=kind == "write"))
+        except sqlite3.IntegrityError:  # SQLite has rolled back, as for INSERT OR ROLLBACK
+            if self._follows_sqlite3:
+                self.transaction = None
+            raise
+
+    def _autocommit(self, statement: Statement) -> Steps[Answer]:
+        """Run a write as one command. It takes a lease only if it has to wait."""
+        ends_s, lease = time.monotonic() + self.options.timeout, self._lease
+        yield from lease.release()
+        try:
+            while True:
+                arguments = lease.ticket, statement.encode(), self.foreign_keys, self._wants_types
+                answer = Answer.decode((yield Call(Database.transaction_autocommit, arguments)))
+                if answer.status is Status.DONE:
+                    lease.note_end()
+                    return answer
+                if lease.ticket is not None and answer.status is Status.BUSY:
+                    lease.check_time(ends_s)
+                yield from lease.acquire(ends_s, shared=answer.status is Status.BUSY)
+        except sqlite3.Error:
+            yield from lease.release()
+            raise
+
+    def _foreign_keys(self, value: str) -> Steps[Answer]:
+        if value:
+            if self.transaction is None:
+                self.foreign_keys = bool(switch(value) or (value.isdecimal() and int(value)))
+            return _NO_RESULT
+        is_on = self.foreign_keys
+        if is_on is None:
+            is_on = yield Call(Database.transaction_foreign_keys, (), is_local=True)
+        return Answer(columns=["foreign_keys"], rows=[(int(is_on),)])
+
+    def _savepoint(self, parsed: Parsed) -> Steps[None]:
+        (kind, name), transaction = parsed, self.transaction
+        if name.startswith(RESERVED_PREFIX):
+            raise sqlite3.NotSupportedError(RESERVED)
+        if transaction is None and kind == "savepoint":
+            is_outermost = not self._begins_at_any_statement
+            transaction = yield from self._begin("" if is_outermost else self.isolation_level or "")
+            transaction.ends_with_savepoint = is_outermost
+        if transaction is None or (kind != "savepoint" and name not in transaction.savepoints):
+            raise sqlite3.OperationalError(f"no such savepoint: {name}")
+        transaction.check_usable()
+        names = transaction.savepoints
+        if kind == "release" and transaction.ends_with_savepoint and name not in names[1:]:
+            yield from self.commit()  # if the transaction survives an error, so do its savepoints
+            return
+        if kind == "savepoint":
+            names.append(name)
+        else:
+            while names[-1] != name:
+                names.pop()
+            if kind == "release":
+                names.pop()
+        transaction.add_savepoint_statement(f"{_SAVEPOINT_SQL[kind]} {quoted(name)}")
+
+
+def _then_raise(steps: Steps[Answer], error: Exception) -> Steps[Answer]:
+    yield from steps
+    try:
+        raise error
+    finally:
+        del error  # a cycle would keep a dropped connection, and its lease

@@ -1,0 +1,149 @@
+"""What the driver and the members exchange, and the limits that both know.
+
+The calls are the methods ``Database.transaction_*``; ``statemachines.sqlite.transactions`` explains
+them. Both sides work with the records of this module, and send what ``encode`` returns: lists and
+dictionaries, which all releases understand. The encoding of a command must never change.
+"""
+
+from __future__ import annotations
+
+import enum
+import sqlite3
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple, Self, dataclass_transform
+
+RESERVED_PREFIX: Final = "_raftyard"
+"""Raftyard's own tables begin with this. The names in your schema must not."""
+RESERVED: Final = f"names that begin with {RESERVED_PREFIX} are reserved"
+
+ROW_BYTES_MAX: Final = 64 * 1024 * 1024
+LIMITS: Final = {
+    sqlite3.SQLITE_LIMIT_LENGTH: ROW_BYTES_MAX,
+    sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER: 32766,
+    sqlite3.SQLITE_LIMIT_FUNCTION_ARG: 127,
+    sqlite3.SQLITE_LIMIT_ATTACHED: 0,
+}
+"""Some of the defaults depend on how SQLite was compiled."""
+
+
+class Status(enum.StrEnum):
+    """How a call has ended."""
+
+    DONE = "done"
+    """The statement has run. It may have failed."""
+    GRANTED = "granted"
+    """The ticket has the lease."""
+    WAITING = "waiting"
+    """The ticket is in the queue, behind others."""
+    LOST = "lost"
+    """The ticket is not in the queue, or this member has not applied that far."""
+    UNKNOWN = "unknown"
+    """This member does not have the transaction: send its earlier statements again."""
+    STALE = "stale"
+    """The database may have changed since the transaction's reads: verify them."""
+    CHANGED = "changed"
+    """One of the earlier reads has another result now."""
+    BUSY = "busy"
+    """The queue is full, or a single statement needs a shared lease."""
+    EXCLUSIVE = "exclusive"
+    """A single statement needs an exclusive lease."""
+
+
+class Statement(NamedTuple):
+    """SQL with its parameters.
+
+    Args:
+        is_many: ``parameters`` has one item for each run, as for ``executemany``.
+        has_failed: the statement is a write that has failed in its transaction. The commit repeats
+            it all the same, because it may have changed rows.
+    """
+
+    sql: str
+    parameters: Any = []  # noqa: RUF012  (never changed; a tuple would have another encoding)
+    is_many: bool = False
+    has_failed: bool = False
+
+    def encode(self) -> list[Any]:
+        return [self.sql, self.parameters, self.is_many]
+
+    @classmethod
+    def decode(cls, fields: Sequence[Any]) -> Self:
+        sql, parameters, is_many = fields[:3]
+        return cls(sql, parameters, is_many)
+
+    @classmethod
+    def decode_write(cls, fields: Sequence[Any]) -> Self:
+        """Read an earlier write of a transaction, which is sent as the list of all four fields."""
+        return cls(*fields[:3], has_failed=fields[3])
+
+
+class Failure(NamedTuple):
+    """An exception of ``sqlite3``: its class, its text, and attributes such as its error code."""
+
+    name: str
+    message: str
+    codes: Mapping[str, Any]
+
+    @classmethod
+    def of(cls, error: Exception) -> Self:
+        codes = {name: value for name, value in vars(error).items() if name.startswith("sqlite_")}
+        return cls(type(error).__name__, str(error), codes)
+
+
+@dataclass_transform(kw_only_default=True)
+class _Reply:
+    """A record that sends only the fields that were set, and ignores those of later releases."""
+
+    status: Status = Status.DONE
+    error: Failure | None = None
+
+    def __init__(self, **fields: Any) -> None:
+        vars(self).update(fields)
+
+    def encode(self) -> dict[str, Any]:
+        fields = {"status": None, **vars(self), "status": self.status.value}  # noqa: F601
+        return fields if self.error is None else {**fields, "error": list(self.error)}
+
+    @classmethod
+    def decode(cls, fields: Mapping[str, Any]) -> Self:
+        error = Failure(*fields["error"]) if "error" in fields else None
+        return cls(**{**fields, "status": Status(fields["status"]), "error": error})
+
+
+class Turn(_Reply):
+    """The reply to a command that changes the queue of writers."""
+
+    wait_ms: int = 0
+    """The time until the leases for which the ticket waits expire."""
+    behind: Sequence[str] = ()
+    """The last of the tickets for which it waits."""
+    next: str | None = None
+    """The ticket that has the lease after a commit."""
+
+
+class Answer(_Reply):
+    """The reply to a statement: its ``error``, or its result as in ``sqlite3.Cursor``."""
+
+    rows: Sequence[tuple[Any, ...]] = ()
+    rowcount: int = -1
+    lastrowid: int | None = None
+    columns: Sequence[str] | None = None
+    types: Sequence[str] | None = None
+    """The declared types of the columns, if the driver has asked for them."""
+    snapshot: str | None = None
+    """The name under which the member keeps the snapshot of a read."""
+    digest: str = ""
+    """Identifies the result of a read, so that a later snapshot can verify it."""
+    time_ms: int | None = None
+    """The time of a transaction that has the lease."""
+    bytes_max: int = 0
+    """The member's limit for a commit. Release 0.3.0 does not send it."""
+    position: str = ""
+    """For a part of a result: a digest of all rows so far, a slash, and the number of parts."""
+    has_more: bool = False
+    """Whether another part may follow."""
+
+
+def part_count(position: str) -> int:
+    """Return the number of parts up to a position; 0 for the digest of a whole result."""
+    return int(position.partition("/")[2] or 0)

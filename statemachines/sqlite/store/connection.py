@@ -1,0 +1,227 @@
+"""``self.db``: the part of ``sqlite3.Connection`` and ``sqlite3.Cursor`` that can be replicated."""
+
+from __future__ import annotations
+
+import sqlite3
+import weakref
+from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
+from typing import Any, Final, NoReturn, Self
+
+from consensus.plugins import timer_savepoint
+from statemachines.sqlite.parameters import Parameters, by_name, has_names
+from statemachines.sqlite.store import tables
+from statemachines.sqlite.store.returning import has_returning, undone_if_rows_fail
+from statemachines.sqlite.store.rules import is_release_0_4_active
+from statemachines.sqlite.store.session import StoreSession
+from statemachines.sqlite.syntax import first_word, statements_of
+
+VALUE_BYTES: Final = 48
+"""What each value counts towards ``result_bytes_max``, in addition to its length."""
+
+
+class Connection:
+    """The database during one command or query.
+
+    Attributes:
+        row_factory: as in ``sqlite3``, for the rest of this call.
+    """
+
+    def __init__(self, session: StoreSession) -> None:
+        self.row_factory: Callable[[Any, Any], Any] | None = None
+        self._session: StoreSession | None = session
+        self._unfinished: list[weakref.ref[sqlite3.Cursor]] = []
+        self._undo_timers: list[Callable[[], None]] = []
+        self._is_returning = False
+
+    def execute(self, sql: str, parameters: Parameters = ()) -> Cursor:
+        """Run one statement."""
+        return Cursor(self)._run(sql, parameters, many=False)
+
+    def executemany(self, sql: str, parameters: Iterable[Parameters]) -> Cursor:
+        """Run one statement once for each item of ``parameters``."""
+        return Cursor(self)._run(sql, parameters, many=True)
+
+    def executescript(self, script: str) -> None:
+        """Run statements that are separated by semicolons, within the call's transaction."""
+        for statement in statements_of(script):
+            self.execute(statement).fetchall()
+
+    def cursor(self) -> Cursor:
+        """Return a new cursor."""
+        return Cursor(self)
+
+    @property
+    def schema_version(self) -> int:
+        """The number of migrations that have been applied."""
+        session = self._usable_session()
+        try:
+            return len(tables.read_migrations(session.run))
+        except sqlite3.Error as error:
+            session.fail(error)
+
+    def commit(self) -> NoReturn:
+        """Refuse to end the transaction."""
+        raise sqlite3.NotSupportedError(
+            "commit() and rollback() are not allowed: a command is committed when it returns, "
+            "and rolled back when it raises"
+        )
+
+    rollback = commit
+    """Raise ``NotSupportedError``. To undo the changes of a command, raise an exception."""
+
+    def __enter__(self) -> Self:
+        """Begin a block whose changes, also those of timers, are undone if it raises."""
+        self.execute("SAVEPOINT with_block")
+        self._undo_timers.append(timer_savepoint())
+        return self
+
+    def __exit__(self, kind: type | None, *_: object) -> None:
+        undo_timers = self._undo_timers.pop()
+        if kind is not None:
+            undo_timers()
+            self.execute("ROLLBACK TO with_block")
+        self.execute("RELEASE with_block")
+
+    def close(self) -> None:
+        """End the use of the database. This happens at the end of each call."""
+        session, self._session = self._session, None
+        for reference in self._unfinished:
+            if cursor := reference():
+                cursor.close()
+        if session is not None:
+            session.reset_settings()
+
+    def _usable_session(self) -> StoreSession:
+        session = self._session
+        if session is None:
+            raise sqlite3.ProgrammingError(
+                "the method has already returned, and its changes are kept; return rows with "
+                "fetchall(), not a cursor"
+            )
+        if session.failure is not None:
+            raise session.failure
+        return session
+
+
+class Cursor:
+    """The rows of a statement, as in ``sqlite3.Cursor``. Read them before the method returns.
+
+    Attributes:
+        connection: the ``Connection`` that has created the cursor.
+        row_factory: as in ``sqlite3``; at first that of the connection. Set it before ``execute``.
+    """
+
+    description: Any = None
+    """A 7-tuple for each column of the result: its name, and six times None. None if the last
+    statement has no result columns."""
+    rowcount = -1
+    """How many rows the last statement changed, if it begins with INSERT, UPDATE, DELETE or
+    REPLACE; otherwise -1."""
+    lastrowid: int | None = None
+    """The rowid of the new row after ``execute`` of an INSERT. Read it before the next
+    statement."""
+    _rows: Iterator[Any] = iter(())
+
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+        self.row_factory = connection.row_factory
+
+    def execute(self, sql: str, parameters: Parameters = ()) -> Self:
+        """Run one statement and return this cursor. Unread rows of the last one are discarded."""
+        return self._run(sql, parameters, many=False)
+
+    def executemany(self, sql: str, parameters: Iterable[Parameters]) -> Self:
+        """Run one writing statement for each item of ``parameters``, and return this cursor."""
+        return self._run(sql, parameters, many=True)
+
+    def fetchone(self) -> Any:
+        """Return the next row, or None if none is left."""
+        return next(self._rows, None)
+
+    def fetchmany(self, size: int = 1) -> list[Any]:
+        """Return the next ``size`` rows, or fewer at the end."""
+        return list(islice(self._rows, size))
+
+    def fetchall(self) -> list[Any]:
+        """Return all remaining rows."""
+        return list(self._rows)
+
+    def close(self) -> None:
+        """Discard the rows that were not read. The cursor can still run statements."""
+        self._rows = Cursor._rows
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Any:
+        return next(self._rows)
+
+    def _run(self, sql: str, parameters: Any, *, many: bool) -> Self:
+        connection = self.connection
+        session = connection._usable_session()
+        if not isinstance(sql, str):  # SQLite's module reports it
+            return self._start(sql, parameters, many=many)
+        if has_names(sql) and (not session.writes or is_release_0_4_active()):
+            sql, rows = by_name(sql, parameters if many else [parameters])
+            parameters = rows if many else next(iter(rows))
+        # A ``row_factory`` can run a statement within another, where SQLite allows no savepoint.
+        may_undo = session.writes and not (many or connection._is_returning)
+        if not (may_undo and has_returning(sql) and is_release_0_4_active()):
+            return self._start(sql, parameters, many=many)
+        connection._is_returning = True
+        try:
+            with undone_if_rows_fail(session):
+                return self._start(sql, parameters, many=many)
+        finally:
+            connection._is_returning = False
+
+    def _start(self, sql: str, parameters: Any, *, many: bool) -> Self:
+        connection = self.connection
+        session = connection._usable_session()
+        self._rows = Cursor._rows
+        try:
+            sql = session.take_settings(sql)
+            raw = session.execute(sql, parameters, many)
+        except (sqlite3.Error, MemoryError) as error:
+            session.fail(error)
+        self.description = raw.description
+        if self.description is not None:
+            unfinished = connection._unfinished
+            unfinished[-2:] = [*(each for each in unfinished[-2:] if each()), weakref.ref(raw)]
+            self._rows = _read_rows(raw, connection, self.row_factory)
+            if session.writes and _may_write_with_rows(sql):
+                # Constraints are checked, and savepoints possible, only after the last row.
+                try:
+                    self._rows = iter(self.fetchall())
+                except BaseException:  # such as an error in ``row_factory``
+                    raw.close()
+                    raise
+        self.rowcount, self.lastrowid = raw.rowcount, raw.lastrowid
+        return self
+
+
+def _may_write_with_rows(sql: str) -> bool:
+    """Return whether SQLite may count a statement that has rows as one that writes."""
+    text = sql.lower()
+    return "returning" in text or ("explain" in text and first_word(sql) == "explain")
+
+
+def _read_rows(raw: sqlite3.Cursor, connection: Connection, factory: Any) -> Iterator[Any]:
+    session = connection._usable_session()
+    remaining = session.settings.result_bytes_max
+    try:
+        for row in raw:
+            for value in row:
+                remaining -= VALUE_BYTES + (len(value) if type(value) in (str, bytes) else 0)
+            if remaining < 0:
+                raise sqlite3.DataError(
+                    f"the result is larger than {session.settings.result_bytes_max} bytes "
+                    "(result_bytes_max): read it in parts, with LIMIT"
+                )
+            yield row if factory is None else factory(raw, row)
+    except (sqlite3.Error, MemoryError) as error:
+        if connection._session is None:
+            raise
+        raw.close()
+        session.fail(error)
