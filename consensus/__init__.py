@@ -45,6 +45,7 @@ if TYPE_CHECKING:
         NotLeader,
         NotLearner,
         OutcomeUnknown,
+        PermissionDenied,
         ProposalDropped,
         QueueFull,
         ReadFailed,
@@ -56,12 +57,15 @@ if TYPE_CHECKING:
         UnknownMember,
         Unsupported,
     )
-    from consensus.machines.durable import DurableMethodMachine
+    from consensus.machines.durable_machine import DurableMethodMachine
     from consensus.machines.machine_set import MachineSet
     from consensus.methods import MethodMachine, Refused, command, migration, query
     from consensus.node.node import Node
     from consensus.operations import Health
+    from consensus.problems import Problem
     from consensus.replica import Replica
+    from consensus.report import GroupReport
+    from consensus.runtime.credentials import create_credential
     from consensus.settings import MemberSettings
     from consensus.statemachine import BytesSnapshot, StateMachine, StateSnapshot
     from consensus.types import (
@@ -113,6 +117,7 @@ __all__ = [
     "EventsCompacted",
     "Fault",
     "FeatureUnavailable",
+    "GroupReport",
     "GroupStatus",
     "GroupUnhealthy",
     "Halted",
@@ -140,7 +145,9 @@ __all__ = [
     "NotLeader",
     "NotLearner",
     "OutcomeUnknown",
+    "PermissionDenied",
     "Position",
+    "Problem",
     "PromoteMember",
     "Proposal",
     "ProposalDropped",
@@ -167,6 +174,7 @@ __all__ = [
     "UpdateMember",
     "command",
     "context",
+    "create_credential",
     "events",
     "migration",
     "observe",
@@ -217,6 +225,7 @@ export_lazily(
             "NotLeader",
             "NotLearner",
             "OutcomeUnknown",
+            "PermissionDenied",
             "ProposalDropped",
             "QueueFull",
             "ReadFailed",
@@ -228,12 +237,15 @@ export_lazily(
             "UnknownMember",
             "Unsupported",
         ),
-        "consensus.machines.durable": ("DurableMethodMachine",),
+        "consensus.machines.durable_machine": ("DurableMethodMachine",),
         "consensus.machines.machine_set": ("MachineSet",),
         "consensus.methods": ("MethodMachine", "Refused", "command", "migration", "query"),
         "consensus.node.node": ("Node",),
         "consensus.operations": ("Health",),
+        "consensus.problems": ("Problem",),
         "consensus.replica": ("Replica",),
+        "consensus.report": ("GroupReport",),
+        "consensus.runtime.credentials": ("create_credential",),
         "consensus.settings": ("MemberSettings",),
         "consensus.statemachine": ("BytesSnapshot", "StateMachine", "StateSnapshot"),
         "consensus.types": (

@@ -1,4 +1,4 @@
-"""The routes ``/propose`` and ``/query`` of the client port; docs/HTTP.md describes them."""
+"""The routes ``/propose``, ``/query`` and ``/methods`` of the client port (docs/HTTP.md)."""
 
 from __future__ import annotations
 
@@ -10,10 +10,13 @@ from typing import Any, Final
 from consensus.calls.member.link import NodeLink
 from consensus.errors import CommandFailed, InvalidCommand, Refused
 from consensus.group.calls import headers
+from consensus.hosting.conversion import CallConversion, describe_methods
 from consensus.hosting.routing import Request, Route
 from consensus.machines.large import is_large, outside_loop
 from consensus.machines.results import ErrorResult, raise_error
 from consensus.remote import wire
+from consensus.remote.permissions import check_command, check_query
+from consensus.runtime.rights import Right, needs
 
 LEADER_TIMEOUT_S: Final = 1.0
 """Seconds that a command waits for a leader. Then the client tries another member."""
@@ -25,12 +28,15 @@ class CallRoutes:
     def __init__(self, link: NodeLink) -> None:
         self._link = link
         self.routes: dict[tuple[str, str], Route] = {
-            ("POST", "/propose"): self._propose,
-            ("POST", "/query"): self._query,
+            ("POST", "/propose"): needs(Right.CALL, self._propose),
+            ("POST", "/query"): needs(Right.QUERY, self._query),
+            ("POST", "/methods"): needs(Right.QUERY, self._methods),
         }
 
     async def _propose(self, request: Request) -> dict[str, Any]:
-        command, timeout_s = await _call_of(request), wire.decode_timeout_s(request)
+        conversion = CallConversion(self._link.node, request)
+        command, timeout_s = await _call_of(request, conversion), wire.decode_timeout_s(request)
+        check_command(self._link.node, command, request.right)
         if (key := self._key_of(request)) is not None:
             command = headers.keyed(key, command)
         node, began_s = self._link.node, perf_counter()
@@ -46,11 +52,13 @@ class CallRoutes:
         return {
             "outcome": wire.APPLIED,
             **position,
-            "result": await _encode(applied.result, request),
+            "result": await _encode(applied.result, request, conversion),
         }
 
     async def _query(self, request: Request) -> dict[str, Any]:
-        query, consistency = await _call_of(request), wire.decode_consistency(request)
+        conversion = CallConversion(self._link.node, request)
+        query, consistency = await _call_of(request, conversion), wire.decode_consistency(request)
+        check_query(self._link.node, query, request.right)
         result = await self._link.query(query, consistency, wire.decode_timeout_s(request))
         if (
             type(result) is ErrorResult
@@ -58,7 +66,10 @@ class CallRoutes:
             and not _is_python_client(request)
         ):
             raise InvalidCommand(result["refused"])
-        return {"outcome": wire.ANSWERED, "result": await _encode(result, request)}
+        return {"outcome": wire.ANSWERED, "result": await _encode(result, request, conversion)}
+
+    async def _methods(self, _: Request) -> dict[str, Any]:
+        return {"outcome": wire.ANSWERED, "methods": describe_methods(self._link.node.machine)}
 
     def _key_of(self, request: Request) -> str | None:
         """Return the idempotency key in the body, or else that in the header."""
@@ -77,10 +88,10 @@ class CallRoutes:
         return key
 
 
-async def _call_of(request: Request) -> bytes:
+async def _call_of(request: Request, conversion: CallConversion) -> bytes:
     command = await request.convert(wire.decode_command, request)
     request.pop("args", None)  # the garbage collector need not scan them while the call waits
-    return command
+    return await request.convert(conversion.call, command)
 
 
 def _is_python_client(request: Request) -> bool:
@@ -88,6 +99,6 @@ def _is_python_client(request: Request) -> bool:
     return "command" in request and request.headers.get("user-agent", "").startswith("python-httpx")
 
 
-async def _encode(result: Any, request: Request) -> Any:
-    encode = partial(wire.encode_result, allow_nan=_is_python_client(request))
+async def _encode(result: Any, request: Request, conversion: CallConversion) -> Any:
+    encode = partial(conversion.result, allow_nan=_is_python_client(request))
     return await outside_loop(is_large(result), encode, result)

@@ -17,15 +17,15 @@ from consensus.errors import ConfigError, Stopped
 from consensus.hosting.provider import create_provider
 from consensus.hosting.runner import Runner
 from consensus.hosting.threaded import RunnerThread, ThreadedMember
-from consensus.machines.adapter import adapter_of
+from consensus.machines.adapter import adapter_of, require_machine
 from consensus.machines.calls import prefix_of
 from consensus.machines.machine_set import MachineSet
 from consensus.machines.method_machine import MethodMachine
 from consensus.node.node import Node
 from consensus.operations import TIMEOUT_S as TIMEOUT_S
 from consensus.runtime.clock import Clock
+from consensus.runtime.credentials import context_of_client_port
 from consensus.runtime.extras import needs_extra
-from consensus.runtime.secret import secret_contexts
 from consensus.runtime.starvation import check_switch_interval
 from consensus.settings import (
     EngineFactory,
@@ -128,7 +128,7 @@ class Replica(ThreadedMember):
         )
         provider = create_provider(settings)
         if client_tls is None and secret is not None:
-            client_tls = secret_contexts(secret).server
+            client_tls = context_of_client_port(secret)
 
         def create_host(machine: StateMachine) -> RunnerThread:
             runner = Runner(
@@ -177,8 +177,7 @@ class Replica(ThreadedMember):
         """
         if self._host is not None:
             raise ConfigError("call replicate() for every machine before the replica is started")
-        if not isinstance(machine, StateMachine):
-            raise TypeError(f"{machine!r} is not an instance of a state machine, as Counter() is")
+        require_machine(machine)
         is_only = not (name or isinstance(machine, MethodMachine))
         if self._only_machine is not None or (is_only and self._machines.machines):
             raise ConfigError("beside other machines, one that is not a MethodMachine needs name=")
