@@ -74,7 +74,8 @@ class Statement(NamedTuple):
     @classmethod
     def decode_write(cls, fields: Sequence[Any]) -> Self:
         """Read an earlier write of a transaction, which is sent as the list of all four fields."""
-        return cls(*fields[:3], has_failed=fields[3])
+        has_failed, (sql, parameters, is_many) = fields[3], fields[:3]
+        return cls(sql, parameters, is_many, has_failed)
 
 
 class Failure(NamedTuple):
@@ -91,17 +92,21 @@ class Failure(NamedTuple):
 
 
 @dataclass_transform(kw_only_default=True)
-class _Reply:
-    """A record that sends only the fields that were set, and ignores those of later releases."""
-
-    status: Status = Status.DONE
-    error: Failure | None = None
+class _Record:
+    """An object has only the fields that were set. The others have the defaults of its class."""
 
     def __init__(self, **fields: Any) -> None:
         vars(self).update(fields)
 
+
+class _Reply(_Record):
+    """Sends only the fields that were set, and ignores the fields of later releases."""
+
+    status: Status = Status.DONE
+    error: Failure | None = None
+
     def encode(self) -> dict[str, Any]:
-        fields = {"status": None, **vars(self), "status": self.status.value}  # noqa: F601
+        fields = {"status": None, **vars(self)} | {"status": self.status.value}  # it comes first
         return fields if self.error is None else {**fields, "error": list(self.error)}
 
     @classmethod

@@ -11,6 +11,7 @@ from consensus.errors import (
     ConsensusError,
     InvalidCommand,
     OutcomeUnknown,
+    PermissionDenied,
     Refused,
 )
 from statemachines.sqlite.protocol import Failure
@@ -74,6 +75,8 @@ def translated(
     if isinstance(error, CommandTooLarge):
         message = f"the transaction is too large, so divide it: {error}"
         return statement_error(Failure("DataError", message, _TOO_BIG))
+    if isinstance(error, PermissionDenied):
+        return sqlite3.OperationalError(str(error))
     if isinstance(error, InvalidCommand | Refused):
         machine = f"a machine named {name!r}" if name else "a machine"
         return CallRefused(

@@ -80,7 +80,7 @@ class LargeResult:
             self._file = file = tempfile.TemporaryFile()  # noqa: SIM115
             try:
                 while self._has_more:
-                    marshal.dump((yield from self._fetch()), file)
+                    marshal.dump(list((yield from self._fetch())), file)
                     self._stored_parts += 1
             finally:
                 self.transaction = None

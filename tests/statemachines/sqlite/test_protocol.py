@@ -22,7 +22,7 @@ def test_the_results_of_commands_keep_their_keys_and_their_order(drive):
     assert list(map(repr, drive().apply(calls))) == [
         "{'status': 'done', 'rows': [], 'rowcount': -1, 'lastrowid': 0}",
         "{'status': 'done', 'rows': [(1,)], 'rowcount': 1, 'lastrowid': 1, 'columns': ['a'], "
-        "'types': None}",
+        "'types': ['']}",
         "{'status': 'granted'}",
         "{'status': 'waiting', 'wait_ms': 9, 'behind': ['a']}",
         "{'status': 'busy'}",

@@ -1,4 +1,4 @@
-"""A database in a group of which one member still runs 0.2.0."""
+"""A database in a group of which one member still runs the previous release."""
 
 import inspect
 import os
@@ -31,13 +31,13 @@ class Places(SqliteMachine):
 
 OLD_MEMBER = f"""
 import os, sys
-import consensus.group.checks.hashing
+import consensus.checks.hashing
 from consensus import Replica, command
 from statemachines import Database, SqliteMachine
 
 {inspect.getsource(Places)}
 
-consensus.group.checks.hashing.INTERVAL_MS_MAX = 1024
+consensus.checks.hashing.INTERVAL_MS_MAX = 1024
 replica = Replica("c", eval(sys.argv[1]), "c")
 replica.replicate(Database()), replica.replicate(Places())
 with replica:
