@@ -20,8 +20,7 @@ from consensus import with_options
 from consensus.errors import ConsensusError, Refused
 from statemachines.sqlite.database import Database
 from statemachines.sqlite.dbapi.cleanup import Cleanup, cleanup_of
-from statemachines.sqlite.dbapi.errors import translated
-from statemachines.sqlite.dbapi.options import CALL_TIMEOUT_S_MIN
+from statemachines.sqlite.dbapi.errors import CommitUnknown, Unavailable, translated
 from statemachines.sqlite.protocol import Answer, Statement, Status
 
 T = TypeVar("T")
@@ -36,13 +35,11 @@ class Call(NamedTuple):
 
     Args:
         is_local: the query may be answered without asking a majority.
-        timeout_s: if it is not that of the connection.
     """
 
     method: Callable[..., Any]
     arguments: tuple[Any, ...]
     is_local: bool = False
-    timeout_s: float | None = None
 
 
 class Wait(NamedTuple):
@@ -70,7 +67,7 @@ def end_read(snapshot: str | None) -> Steps[None]:
     """Close a snapshot, if there is one. If its member cannot be reached, it expires."""
     if snapshot is not None:
         with contextlib.suppress(sqlite3.Error):
-            yield Call(Database.transaction_end_read, (snapshot,), True, CALL_TIMEOUT_S_MIN)
+            yield Call(Database.transaction_end_read, (snapshot,), is_local=True)
 
 
 class State(Protocol):
@@ -92,7 +89,8 @@ class Calls:
     def __init__(self, database: Database, name: str | None, state: State) -> None:
         self._name = name
         self._state = state
-        self._proxies: dict[tuple[bool, float | None], Database] = {(False, None): database}
+        self._database = database
+        self._local = with_options(database, consistency="serializable")
         self._process = os.getpid()
         self._thread_lock = threading.RLock()  # a signal handler may close the connection
         self._task_lock = asyncio.Lock()
@@ -133,6 +131,7 @@ class Calls:
         """Answer each request. With ``blocks`` this never suspends, and needs no event loop."""
         resume: Any = steps.send
         value: Any = None
+        is_reachable = True
         with contextlib.closing(steps):
             while True:
                 try:
@@ -141,18 +140,24 @@ class Calls:
                     return cast(T, end.value)
                 finally:
                     value = None  # an exception in a cycle would keep a dropped connection
+                resume = steps.send
                 try:
-                    answer: Any = self._wait if isinstance(request, Wait) else self._call
-                    resume, value = steps.send, await answer(request, blocks)
+                    if isinstance(request, Wait):
+                        value = await self._wait(request, blocks)
+                    elif is_reachable or request.method not in _RELEASES:
+                        value = await self._call(request, blocks)
+                    else:  # the caller has already waited for its whole timeout
+                        self.send_later([request])
                 except (ConsensusError, Refused) as error:
                     resume, value = steps.throw, self._translated(error, request)
+                    is_reachable = not isinstance(value, Unavailable | CommitUnknown)
                 except BaseException:
                     self._note_interrupt(request)
                     raise
 
     async def _call(self, call: Call, blocks: bool) -> Any:
         if self._cleanup is None or call.method is Database.transaction_lock:
-            self._cleanup = cleanup_of(self._proxies[False, None])  # a client may have a new loop
+            self._cleanup = cleanup_of(self._database)  # a client may have a new loop
             self._cleanup.add(self)
         method = self._method(call)
         try:
@@ -196,13 +201,7 @@ class Calls:
             list(self._state.release("it belongs to the process from which this one was forked"))
 
     def _method(self, call: Call) -> Any:
-        if (kind := (call.is_local, call.timeout_s)) not in self._proxies:
-            self._proxies[kind] = with_options(
-                self._proxies[False, None],
-                consistency="serializable" if call.is_local else None,
-                timeout_s=call.timeout_s,
-            )
-        return getattr(self._proxies[kind], call.method.__name__)
+        return getattr(self._local if call.is_local else self._database, call.method.__name__)
 
     def _watch(self, wait: Wait) -> Any:
         return self._method(Call(Database.transaction_turn, (), is_local=True)).watch(wait.ticket)

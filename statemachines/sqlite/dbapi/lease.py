@@ -14,7 +14,7 @@ from weakref import WeakValueDictionary
 from statemachines.sqlite.database import Database
 from statemachines.sqlite.dbapi.calls import Call, Steps, Wait
 from statemachines.sqlite.dbapi.errors import LockTimeout
-from statemachines.sqlite.dbapi.options import CALL_TIMEOUT_S_MIN, Options
+from statemachines.sqlite.dbapi.options import Options
 from statemachines.sqlite.protocol import Status, Turn
 
 _QUEUED: Final[WeakValueDictionary[str, Future[str | None]]] = WeakValueDictionary()
@@ -97,7 +97,7 @@ class WriterLease:
         if (ticket := self.ticket) is not None:
             self.note_end()
             with contextlib.suppress(sqlite3.Error):
-                yield Call(Database.transaction_unlock, (ticket,), timeout_s=CALL_TIMEOUT_S_MIN)
+                yield Call(Database.transaction_unlock, (ticket,))
 
     def note_end(self, next_holder: str | None = None) -> None:
         """Forget the ticket, and wake the connection of this process that waits for it."""

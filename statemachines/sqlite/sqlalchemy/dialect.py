@@ -111,7 +111,7 @@ class RaftyardDialect(SQLiteDialect):
     def _get_server_version_info(self, connection: Connection) -> tuple[int, ...]:
         driver: Any = connection.connection.dbapi_connection
         if not driver.in_transaction:
-            driver.execute("BEGIN DEFERRED")  # a transaction with the lease cannot ask for it
+            driver.execute("BEGIN DEFERRED")  # so that it does not wait for the lease
         (version,) = driver.execute("SELECT sqlite_version()").fetchone()
         driver.rollback()
         return tuple(map(int, version.split(".")))

@@ -21,17 +21,16 @@ TIME_FUNCTIONS: Final = {
 
 _KEYWORDS: Final = {"current_date": "date", "current_time": "time", "current_timestamp": "datetime"}
 _NOW: Final = ("now", "subsec", "subsecond") if sqlite3.sqlite_version_info >= (3, 42) else ("now",)
-_OF_ONE_MEMBER: Final = (
-    "total_changes",
+_OF_THE_LIBRARY: Final = (
     "sqlite_version",
     "sqlite_source_id",
     "sqlite_compileoption_get",
     "sqlite_compileoption_used",
-    "sqlite_offset",
     "fts5_source_id",
 )
+_OF_THE_CONNECTION: Final = ("total_changes", "sqlite_offset")
 _UNSAFE: Final = ("load_extension", "fts3_tokenizer")
-REFUSED_IN_COMMANDS: Final = (*_OF_ONE_MEMBER, *_UNSAFE)
+REFUSED_IN_COMMANDS: Final = (*_OF_THE_LIBRARY, *_OF_THE_CONNECTION, *_UNSAFE)
 
 Refuse = Callable[[str], NoReturn]
 
@@ -84,7 +83,7 @@ class TimeFunctions:
         positions = TIME_FUNCTIONS[name]
         arguments = [*given, "now"] if len(given) == positions[0] else list(given)
         if len(given) == len(arguments) == 1 and _is_date(given[0]):
-            return self._compute(name, given[0])
+            return self.compute(name, given[0])
         words = list(map(_word, arguments))
         if self._refuse and not {"localtime", "utc"}.isdisjoint(words[positions[-1] + 1 :]):
             self._refuse(
@@ -96,9 +95,10 @@ class TimeFunctions:
                 arguments[at] = self._now().replace(tzinfo=None).isoformat(" ", "milliseconds")
                 if words[at] != "now" and name != "timediff":
                     arguments.append("subsec")
-        return self._compute(name, *arguments)
+        return self.compute(name, *arguments)
 
-    def _compute(self, name: str, *arguments: Any) -> Any:
+    def compute(self, name: str, *arguments: Any) -> Any:
+        """Return the result of SQLite's own function."""
         return self._cursor.execute(_call_sql(name, len(arguments)), arguments).fetchone()[0]
 
     def integer(self, value: Any) -> int:
@@ -110,9 +110,11 @@ class TimeFunctions:
 
 def refuse_unsafe_functions(connection: sqlite3.Connection, refuse: Refuse) -> None:
     """Remove the functions that load code. An authorizer would not see them in defaults."""
-    _refuse_all(
-        connection, _UNSAFE, refuse, "{} reaches outside the database and is not allowed".format
-    )
+
+    def refused(name: str, *_: Any) -> NoReturn:
+        refuse(f"{name}() reaches outside the database and is not allowed")
+
+    _replace(connection, _UNSAFE, refused)
 
 
 def replicate_functions(
@@ -120,6 +122,7 @@ def replicate_functions(
     refuse: Refuse,
     now: Callable[[], datetime],
     random: Callable[[], Random],
+    is_logged: Callable[[], bool],
 ) -> TimeFunctions:
     """Make the functions of a connection take the time and random numbers from the arguments."""
     times = TimeFunctions(connection, refuse, now)
@@ -130,22 +133,20 @@ def replicate_functions(
             raise OverflowError  # becomes "string or blob too big"
         return random().randbytes(size)
 
+    def of_this_member(name: str, *arguments: Any) -> Any:
+        if is_logged() or name in _OF_THE_CONNECTION:
+            refuse(of_one_member(f"{name}()"))
+        return times.compute(name, *arguments)
+
     # Like SQLite's, it never returns the one number for which abs() fails.
     connection.create_function("random", 0, lambda: max(1, random().getrandbits(64)) - 2**63)
     connection.create_function("randomblob", 1, random_blob)
-    _refuse_all(connection, _OF_ONE_MEMBER, refuse, of_one_member)
+    _replace(connection, (*_OF_THE_LIBRARY, *_OF_THE_CONNECTION), of_this_member)
     return times
 
 
-def _refuse_all(
-    connection: sqlite3.Connection,
-    names: Sequence[str],
-    refuse: Refuse,
-    reason: Callable[[str], str],
-) -> None:
-    def refused(name: str, *_: Any) -> NoReturn:
-        refuse(reason(f"{name}()"))
-
+def _replace(connection: sqlite3.Connection, names: Sequence[str], by: Callable[..., Any]) -> None:
+    """Replace functions with ``by``, which receives the name before the arguments."""
     for name in names:
         for count in range(3):
-            connection.create_function(name, count, partial(refused, name))
+            connection.create_function(name, count, partial(by, name))

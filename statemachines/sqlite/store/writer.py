@@ -87,7 +87,9 @@ class Writer(StoreSession):
 
     def _set_up(self) -> None:
         try:
-            self._times = replicate_functions(self._raw, self._refuse, self._now, self._random)
+            self._times = replicate_functions(
+                self._raw, self._refuse, self._now, self._random, lambda: self._is_logged
+            )
             self._raw.create_function(guards.READS_CLOCK, -1, reads_clock)
             self._raw.set_progress_handler(self._must_stop, _PROGRESS_STEPS)
             for pragma in _PRAGMAS:

@@ -1,5 +1,6 @@
 """Tests for Django's own runner, which ``test_django.py`` starts."""
 
+from contextlib import nullcontext
 from datetime import UTC, date, datetime
 from uuid import UUID
 
@@ -49,6 +50,19 @@ class Cases(TransactionTestCase):
                 Note.objects.update(title=Func(function="UUIDV4"))
                 seen = Note.objects.get().title
             self.assertEqual((Note.objects.get().title, UUID(seen).version), (seen, 4))
+
+    def test_an_iterator_reads_a_large_result_while_its_loop_writes(self):
+        Note.objects.bulk_create([Note(title="many") for _ in range(600)], batch_size=100)
+        for title, block in ("many", nullcontext), ("next", transaction.atomic):
+            seen = []
+            with block():
+                for note in Note.objects.filter(title=title).order_by("id").iterator(50):
+                    seen.append((note.id, type(note.created)))
+                    if len(seen) == 100 and not connection.is_in_memory_db():
+                        Note.objects.update(title="next" if title == "many" else "last")
+                Note.objects.filter(title="many").update(title="next")
+                Note.objects.filter(id=self.note.id).update(title="first")
+            self.assertEqual(seen, [(self.note.id + 1 + it, datetime) for it in range(600)])
 
     def test_introspection_omits_internal_tables(self):
         names = connection.introspection.table_names()

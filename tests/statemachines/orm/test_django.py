@@ -50,16 +50,21 @@ def test_members_compare_their_releases_of_django(monkeypatch):
     assert DjangoDatabase().environment() != installed
 
 
-def test_the_backend_on_a_group(manage, serve):
-    url = f"raftyard://{serve(DjangoDatabase())}"
-    assert "Ran 5 tests" in manage("test", CASES, NAME=nowhere(), TEST={"NAME": url})
+class SmallResults(DjangoDatabase):
+    result_bytes_max = 50_000
+
+
+def test_the_backend_on_a_group(manage, serve, monkeypatch):
+    monkeypatch.setattr("statemachines.sqlite.transactions.parts.PART_BYTES", 10_000)
+    url = f"raftyard://{serve(SmallResults())}"
+    assert "Ran 6 tests" in manage("test", CASES, NAME=nowhere(), TEST={"NAME": url})
     with contextlib.closing(dbapi.connect(url)) as connection:
         assert not connection.execute("SELECT 1 FROM sqlite_master WHERE name GLOB 'n*'").fetchall()
 
 
 @pytest.mark.slow
 def test_tests_need_no_group_by_default(manage):
-    assert "Ran 5 tests" in manage("test", CASES, NAME=nowhere())
+    assert "Ran 6 tests" in manage("test", CASES, NAME=nowhere())
 
 
 @pytest.mark.slow

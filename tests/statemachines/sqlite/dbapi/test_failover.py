@@ -106,8 +106,7 @@ def test_a_killed_client_blocks_writers_only_for_its_lease(group):
 def test_a_transaction_outlasts_the_loss_of_the_majority(group, monkeypatch):
     writer = dbapi.connect(group.databases[0], lease_s=600)
     writer.execute("UPDATE t SET n = 1")
-    for module in "options", "lease":
-        monkeypatch.setattr(f"statemachines.sqlite.dbapi.{module}.CALL_TIMEOUT_S_MIN", 0.2)
+    monkeypatch.setattr("statemachines.sqlite.dbapi.options.CALL_TIMEOUT_S_MIN", 0.2)
     impatient = dbapi.connect(group.url, timeout=0)
     for name in "bc":
         group.replicas[name].stop()
@@ -120,8 +119,7 @@ def test_a_transaction_outlasts_the_loss_of_the_majority(group, monkeypatch):
 
 
 def test_a_commit_without_an_answer_is_not_reported_as_failed(group, monkeypatch):
-    for module in "options", "lease":
-        monkeypatch.setattr(f"statemachines.sqlite.dbapi.{module}.CALL_TIMEOUT_S_MIN", 0.5)
+    monkeypatch.setattr("statemachines.sqlite.dbapi.options.CALL_TIMEOUT_S_MIN", 0.5)
     may_apply, vacuum = threading.Event(), Writer.vacuum
     monkeypatch.setattr(Writer, "vacuum", lambda self: may_apply.wait(TIMEOUT_S) and vacuum(self))
     database = group.databases[0]

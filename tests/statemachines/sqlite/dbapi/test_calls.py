@@ -1,0 +1,67 @@
+"""How a connection makes its calls, and releases what it holds."""
+
+import pytest
+
+from consensus import Replica
+from consensus.calls.proxies import ProxyMethod
+from consensus.errors import ReadFailed
+from statemachines.sqlite import Database, dbapi
+from statemachines.sqlite.dbapi.calls import Calls
+
+
+@pytest.fixture
+def replica(tmp_path):
+    replica = Replica("127.0.0.1:1", directory=tmp_path / "member", engine="local")
+    replica.database = replica.replicate(Database())
+    with replica:
+        replica.database.execute("CREATE TABLE t (a)")
+        yield replica
+
+
+@pytest.fixture
+def blocking_calls(monkeypatch):
+    """Return the name and the timeout of each call for which a caller waits."""
+
+    def record(method, *arguments):
+        made.append((method.__name__.removeprefix("transaction_"), method._options.timeout_s))
+        return call(method, *arguments)
+
+    made, call = [], ProxyMethod.__call__
+    monkeypatch.setattr(ProxyMethod, "__call__", record)
+    return made
+
+
+def test_a_rollback_has_the_timeout_of_its_connection(replica, blocking_calls):
+    connection = dbapi.connect(replica, timeout=77)
+    connection.execute("INSERT INTO t VALUES (1)")
+    connection.rollback()
+    assert blocking_calls == [("lock", 77), ("execute", 77), ("unlock", 77)]
+
+
+def test_after_a_timeout_the_lease_is_released_in_the_background(
+    replica, blocking_calls, monkeypatch
+):
+    def fail_statements(calls, call):
+        if call.method is Database.transaction_execute:
+            raise ReadFailed("no answer")
+        return method(calls, call)
+
+    method = Calls._method
+    monkeypatch.setattr(Calls, "_method", fail_statements)
+    connection = dbapi.connect(replica, lease_s=600)
+    with pytest.raises(dbapi.Unavailable):
+        connection.execute("INSERT INTO t VALUES (1)")
+    connection.rollback()
+    assert [name for name, _ in blocking_calls] == ["lock"]
+    dbapi.connect(replica, isolation_level=None, timeout=60).execute("INSERT INTO t VALUES (2)")
+    assert replica.database.query("SELECT * FROM t") == [(2,)]
+
+
+def test_a_read_after_a_write_can_ask_for_the_version_of_sqlite(replica):
+    with dbapi.connect(replica) as connection:
+        connection.execute("INSERT INTO t VALUES (1)")
+        assert connection.execute("SELECT sqlite_version()").fetchall() == [(dbapi.sqlite_version,)]
+        for sql in "INSERT INTO t VALUES (sqlite_version())", "SELECT total_changes()":
+            with pytest.raises(dbapi.NotSupportedError, match="read it outside a transaction"):
+                connection.execute(sql)
+    assert replica.database.query("SELECT * FROM t") == [(1,)]
