@@ -71,6 +71,7 @@ class SqliteMachine(DurableMethodMachine):
     sqlite_version_min: ClassVar[tuple[int, ...]] = SQLITE_VERSION_MIN
     """A member with an older library does not start."""
 
+    _raftyard_setup_prefix = "migrate_to_"
     ordinary_errors = (sqlite3.Error,)  # those of one member are raised as StorageError
 
     def __init_subclass__(cls, **options: Any) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import secrets
 import sqlite3
 import time
@@ -11,6 +10,7 @@ from concurrent.futures import Future
 from typing import Final
 from weakref import WeakValueDictionary
 
+from consensus.plugins import call_in_children
 from statemachines.sqlite.database import Database
 from statemachines.sqlite.dbapi.calls import Call, Steps, Wait
 from statemachines.sqlite.dbapi.errors import LockTimeout
@@ -23,7 +23,7 @@ _QUEUED: Final[WeakValueDictionary[str, Future[str | None]]] = WeakValueDictiona
 A connection watches the queue only after the earlier tickets of its process have left, because a
 member repeats the query of every watch after each commit.
 """
-os.register_at_fork(after_in_child=_QUEUED.clear)
+call_in_children(_QUEUED.clear)
 
 
 class WriterLease:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sqlite3
 import threading
 import weakref
@@ -15,6 +14,7 @@ import attrs
 
 from consensus import SyncClient, proxy, with_options
 from consensus.errors import ConfigError
+from consensus.plugins import call_in_children
 from statemachines.sqlite.database import Database
 
 CALL_TIMEOUT_S_MIN: Final = 5.0
@@ -180,7 +180,7 @@ class _Clients:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._clients: dict[object, tuple[SyncClient, weakref.WeakSet[object]]] = {}
-        os.register_at_fork(after_in_child=self._replace_lock)
+        call_in_children(self._replace_lock)
 
     def _replace_lock(self) -> None:
         self._lock = threading.Lock()
