@@ -36,7 +36,7 @@ from consensus.backup.history import StoredHistory, StoredState, read_history
 from consensus.backup.replay_node import ReplayNode
 from consensus.backup.times import LogTimes
 from consensus.backup.untagged import loads_untagged
-from consensus.codec.table import replaying
+from consensus.codec.table.mapping import replaying
 from consensus.errors import ConfigError, DataDamaged, Stopped
 from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY
 from consensus.group.failures import notes

@@ -7,9 +7,10 @@ of them.
 from consensus.codec.classes import ClassTable
 from consensus.codec.errors import InvalidValue, NeedsUpgrade
 from consensus.codec.levels import Level, level_of
+from consensus.codec.plain import SCALARS, dumps_json, dumps_scalar
 from consensus.codec.registry import register_type
-from consensus.codec.table import Table
-from consensus.codec.values import SCALARS, ValueCodec, dumps_json, dumps_scalar
+from consensus.codec.table.mapping import Table
+from consensus.codec.values import ValueCodec
 
 __all__ = [
     "SCALARS",

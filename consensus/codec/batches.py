@@ -16,9 +16,10 @@ from consensus.codec import registry
 from consensus.codec.children import CONTAINERS, Siblings, children_of, grouped
 from consensus.codec.columns import SHARED
 from consensus.codec.models import generic_origin
+from consensus.codec.plain import SCALARS
 from consensus.codec.records import layout_of
-from consensus.codec.table import Table
-from consensus.codec.values import SCALARS, ValueCodec
+from consensus.codec.table.mapping import Table
+from consensus.codec.values import ValueCodec
 
 # These numbers are part of the definition of hashes.
 WEIGHT_MAX: Final = 6_000

@@ -46,8 +46,13 @@ def grouped(objects: list[Any], types: list[type]) -> list[Siblings]:
         kinds = dict.fromkeys(pattern)
         return [Siblings(kind, _select(objects, pattern, kind), []) for kind in kinds]
     groups: dict[type, list[Any]] = {kind: [] for kind in dict.fromkeys(types)}
-    deque(map(list.append, map(groups.__getitem__, types), objects), maxlen=0)
+    _append_pairwise(map(groups.__getitem__, types), objects)
     return [Siblings(kind, members, []) for kind, members in groups.items()]
+
+
+def _append_pairwise(lists: Iterable[list[Any]], objects: list[Any]) -> None:
+    """Append each object to its list. Commands wait for this, and a ``for`` loop is slower."""
+    deque(map(list.append, lists, objects), maxlen=0)  # consumes the iterator in C
 
 
 def _repeated_types(types: list[type]) -> list[type]:

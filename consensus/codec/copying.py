@@ -25,8 +25,9 @@ from consensus.codec.children import (
 )
 from consensus.codec.conversions import CONVERSIONS, FIRST_CONVERSIONS
 from consensus.codec.levels import Level
-from consensus.codec.table import Table, current_rows
-from consensus.codec.values import SCALARS, SETS, ValueCodec
+from consensus.codec.plain import SCALARS
+from consensus.codec.table.mapping import Table, current_rows
+from consensus.codec.values import SETS, ValueCodec
 
 CLASSLESS_CODEC: Final = ValueCodec(level=Level.TAGGED_2)
 """Knows the types that are copied and compared here. Ordinary objects are left to the caller."""

@@ -27,10 +27,14 @@ from consensus.codec.batches import Layer, ValueBatch, batches_of
 from consensus.codec.children import CONTAINERS, Siblings, children_of, has_children
 from consensus.codec.conversions import is_fixed_zone
 from consensus.codec.errors import in_state
+from consensus.codec.pieces import no_garbage_collection
+from consensus.codec.plain import SCALARS
 from consensus.codec.records import UNCHANGED, UNSET, caches_of
 from consensus.codec.sharing import is_mutable
-from consensus.codec.table import Table
-from consensus.codec.values import SCALARS, SETS, ValueCodec, no_garbage_collection
+from consensus.codec.table.mapping import Table
+from consensus.codec.tags import factory_name
+from consensus.codec.values import SETS, ValueCodec
+from consensus.statemachine import run_steps
 
 WHOLE_STATE: Final = "state"
 """The only part of a state that is not a dictionary of attributes."""
@@ -77,7 +81,7 @@ class DeferredHashes(Mapping[str, bytes]):
                 self._unfinished.popleft()
 
     def __getitem__(self, name: str) -> bytes:
-        deque(self.steps(), maxlen=0)
+        run_steps(self.steps())
         return self._by_name[name].sha.digest()
 
     def __iter__(self) -> Iterator[str]:
@@ -249,7 +253,7 @@ class _StateHasher:
             if kind is deque:
                 facts += (each.maxlen for each in objects)
             elif kind is defaultdict:
-                facts += map(self._codec.factory_name, objects)
+                facts += (factory_name(self._codec, each) for each in objects)
         elif has_children(kind, self._codec):
             facts = names
             if (form := self._codec.form_of(kind)) and form.family == "class":

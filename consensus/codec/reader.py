@@ -13,7 +13,8 @@ from collections.abc import Generator, Iterable
 from typing import Any, Final
 
 from consensus.codec.levels import TRAILERS
-from consensus.codec.values import ValueCodec, no_garbage_collection
+from consensus.codec.pieces import no_garbage_collection
+from consensus.codec.values import ValueCodec
 
 READ_CHARACTERS: Final = 64 * 1024
 """A container that is longer than this is parsed item by item."""

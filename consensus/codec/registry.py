@@ -10,7 +10,7 @@ from consensus.codec.conversions import CONVERSIONS
 from consensus.codec.forms import Form, object_form, record_form
 from consensus.codec.models import is_struct
 from consensus.codec.records import is_value_class, layout_of
-from consensus.codec.table import Table
+from consensus.codec.table.mapping import Table
 
 T = TypeVar("T")
 

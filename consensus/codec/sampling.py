@@ -6,9 +6,12 @@ from collections import defaultdict
 from typing import Any, Final
 
 from consensus.codec.children import CONTAINERS, has_children, sample_of
+from consensus.codec.cycles import empty_text
 from consensus.codec.errors import at_step, in_state
-from consensus.codec.table import Table
-from consensus.codec.values import SCALARS, ValueCodec
+from consensus.codec.plain import SCALARS
+from consensus.codec.table.mapping import Table
+from consensus.codec.tags import factory_name, split
+from consensus.codec.values import ValueCodec
 
 _OBJECTS_MAX: Final = 500
 _DEPTH_MAX: Final = 50
@@ -30,7 +33,7 @@ def check_sample(state: Any, codec: ValueCodec, *, attributes: bool = True) -> N
 def _check(value: Any, codec: ValueCodec, seen: dict[int, Any], outer: tuple[int, ...]) -> None:
     kind = codec.stored_type(type(value))
     if id(value) in outer:
-        codec.empty_text(value)
+        empty_text(codec, value)
     if (
         kind in _UNCHECKED
         or id(value) in seen
@@ -40,11 +43,11 @@ def _check(value: Any, codec: ValueCodec, seen: dict[int, Any], outer: tuple[int
         return
     seen[id(value)] = value
     if kind is defaultdict:
-        codec.factory_name(value)
+        factory_name(codec, value)
     elif kind is Table:
         codec.rows_of(value)
     elif kind not in CONTAINERS:
-        _, content = codec.split(value)
+        _, content = split(codec, value)
         if not has_children(kind, codec):
             codec.text(content)
     for step, child in sample_of(value, codec):

@@ -10,9 +10,10 @@ from typing import Any, Final
 
 from consensus.codec.batches import ValueBatch
 from consensus.codec.children import Siblings, grouped, has_children, known_children
+from consensus.codec.plain import SCALARS
 from consensus.codec.records import layout_of
-from consensus.codec.table import Table
-from consensus.codec.values import SCALARS, ValueCodec
+from consensus.codec.table.mapping import Table
+from consensus.codec.values import ValueCodec
 
 _STEP_OBJECTS: Final = 2_000
 _MUTABLE_LEAVES: Final = (bytearray, Table)

@@ -19,6 +19,7 @@ import time
 import traceback
 from collections import deque
 from collections.abc import Callable, Collection, Generator, Iterator
+from functools import partial
 from itertools import chain, islice
 from operator import itemgetter
 from typing import Any, Final
@@ -28,6 +29,7 @@ import attrs
 from consensus.codec.batches import WEIGHT_MAX, ValueBatch, batches_of
 from consensus.codec.children import CONTAINERS
 from consensus.codec.copying import frozen_copy, is_constant
+from consensus.codec.cycles import empty_text, is_filled
 from consensus.codec.errors import (
     ENDLESS,
     ITEM,
@@ -36,17 +38,15 @@ from consensus.codec.errors import (
     in_state,
 )
 from consensus.codec.levels import TRAILERS, Level, level_of
+from consensus.codec.pieces import no_garbage_collection
+from consensus.codec.plain import SCALARS, dumps_json
 from consensus.codec.reader import read_steps
 from consensus.codec.references import References, tag_start
 from consensus.codec.sharing import SharedObjects
-from consensus.codec.table import Rows, Table, mark_replicated
-from consensus.codec.values import (
-    SCALARS,
-    SETS,
-    ValueCodec,
-    dumps_json,
-    no_garbage_collection,
-)
+from consensus.codec.table.mapping import Table, mark_replicated
+from consensus.codec.table.rows import Rows
+from consensus.codec.tags import split
+from consensus.codec.values import SETS, ValueCodec
 from consensus.errors import SnapshotFailed
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import StateSnapshot
@@ -120,7 +120,7 @@ class _Encoder:
 
     def __init__(self, codec: ValueCodec) -> None:
         self._codec = codec
-        self._references = References(codec.empty_text, codec.owner)
+        self._references = References(partial(empty_text, codec), codec.owner)
         self._visited: SharedObjects | None = None
         """The objects so far, while the state is assumed to share none."""
         self._types: set[type] = set()
@@ -165,7 +165,7 @@ class _Encoder:
                 yield from self._freeze_state(state, step)
             if self._visited and self._visited.found:
                 self._visited, self._converted, shared = None, 0, SharedObjects(codec)
-                self._references = References(codec.empty_text, codec.owner)
+                self._references = References(partial(empty_text, codec), codec.owner)
                 yield _RESTART
                 yield from (_Part(visited=count) for count in shared.search(state))
                 self._references.shared = shared.found
@@ -180,7 +180,7 @@ class _Encoder:
         except RecursionError:
             raise TypeError(f"in the state, {ENDLESS}") from None
         finally:
-            self._visited, self._references = None, References(codec.empty_text, {})
+            self._visited, self._references = None, References(partial(empty_text, codec), {})
 
     def _freeze_state(self, state: Any, step: str) -> Iterator[_Part]:
         yield from self._freeze(state, (), step)
@@ -215,7 +215,7 @@ class _Encoder:
     def _can_defer(self, kind: type) -> bool:
         """Return whether nothing that is read before an instance depends on its content."""
         codec = self._codec
-        is_record = codec.is_record(kind) and codec.is_filled(kind)
+        is_record = codec.is_record(kind) and is_filled(codec, kind)
         is_possible = is_record and _is_hashed_by_identity(kind) and not self._converted
         return is_possible and self._may_defer
 
@@ -252,11 +252,11 @@ class _Encoder:
             yield _Part("]}")
         else:
             with _errors_at(path):
-                tag, content = codec.split(value)
+                tag, content = split(codec, value)
             yield _Part(tag_start(tag))
             if kind in SETS:
                 content = yield from self._sorted(content, path)
-            is_converted = kind not in CONTAINERS and not codec.is_filled(kind)
+            is_converted = kind not in CONTAINERS and not is_filled(codec, kind)
             self._converted += is_converted
             yield from self._freeze(content, (*path, ""), codec.step_into(kind))
             self._converted -= is_converted
@@ -293,7 +293,7 @@ class _Encoder:
         if self._has_references(batch) or not self._codec.is_record(type(first)):
             return False
         with _errors_at(path):
-            tag, content = self._codec.split(first)
+            tag, content = split(self._codec, first)
         if not (columns := batch.columns(content)):
             return False
         start, inside = f"{tag_start(f'columns {tag}')}{{", batch.inside()

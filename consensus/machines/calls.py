@@ -21,8 +21,14 @@ from typing import Any, Final
 import attrs
 
 from consensus.codec import SCALARS, InvalidValue, ValueCodec, dumps_scalar
-from consensus.codec.pieces import LARGE_BYTES, decoder_for, dumps_in_pieces, nests_deeper
-from consensus.codec.values import ENCODER, LARGE_CHARACTERS, no_garbage_collection
+from consensus.codec.pieces import (
+    LARGE_BYTES,
+    decoder_for,
+    dumps_in_pieces,
+    nests_deeper,
+    no_garbage_collection,
+)
+from consensus.codec.plain import ENCODER, LARGE_CHARACTERS, plain_text
 from consensus.errors import InvalidCommand
 
 CALL_DEPTH_MAX: Final = 100
@@ -73,7 +79,7 @@ class Call:
                 text = f'"values":{(codec or ValueCodec()).tagged_text(self.arguments)}'
         elif codec is None:
             text = f'"args":{dumps_in_pieces(self.arguments, ENCODER)}'
-        elif plain := codec.plain_text(self.arguments):
+        elif plain := plain_text(self.arguments, codec.exact):
             text = f'"args":{plain}'
         else:
             text = f'"values":{codec.tagged_text(self.arguments)}'

@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from consensus.codec.references import tag_start
-from consensus.codec.table import GROUP_CHARACTERS
+from consensus.codec.table.rows import GROUP_CHARACTERS
 
 _START: Final = f"{tag_start('rows')}["
 _BETWEEN_PAIRS: Final = "],["

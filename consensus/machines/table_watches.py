@@ -13,10 +13,12 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final, Self
 
-from consensus.codec import Table, rowtree
+from consensus.codec import Table
 from consensus.codec.current import WATCHED, TableUser
 from consensus.codec.pieces import is_large
-from consensus.codec.table import Read, Rows, current_rows
+from consensus.codec.table import rowtree
+from consensus.codec.table.mapping import Read, current_rows
+from consensus.codec.table.rows import Rows
 from consensus.errors import ConsensusError
 from consensus.machines.state import attributes_of, changed_class_attributes
 

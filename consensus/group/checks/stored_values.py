@@ -7,9 +7,10 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from consensus.codec import ClassTable, InvalidValue, Table, ValueCodec
+from consensus.codec.decoding import CLASS_FAMILIES
 from consensus.codec.records import UNSET
 from consensus.codec.references import ReadObjects
-from consensus.codec.table import order_of
+from consensus.codec.table.keys import order_of
 from consensus.group.checks.findings import Change, Severity, or_drop
 from consensus.group.checks.programs import MachineDescription
 from consensus.group.checks.shapes import (
@@ -23,7 +24,6 @@ from consensus.group.checks.shapes import (
 )
 
 _NO_SHAPE: Final = Shape(allowed=None, required=[])
-_CLASS_FAMILIES: Final = ("class", "record", "type", "object", "copy", "error")
 
 
 def changed_type(
@@ -93,7 +93,7 @@ class Inspector(ValueCodec):
             return None
         if tag in ("dict", "set", "frozenset"):
             self._check_keys(len(content[0] if tag == "dict" else content), len(value))
-        elif family in _CLASS_FAMILIES and name in self._changed and name in self._present:
+        elif family in CLASS_FAMILIES and name in self._changed and name in self._present:
             if isinstance(value, enum.Enum):
                 self._check_member(name, value, stored)
             elif value is None:  # the codec reads every lost value so, if one member is dropped
@@ -105,7 +105,7 @@ class Inspector(ValueCodec):
 
     def _undecodable(self, family: str, name: str, content: Any, error: InvalidValue) -> Change:
         present = self._present.get(name)
-        if present is None and family in _CLASS_FAMILIES:
+        if present is None and family in CLASS_FAMILIES:
             return Change(
                 f"the class {name} is missing",
                 f"Keep it, declare a rename with `{name} = NewName` in the machine's module, "

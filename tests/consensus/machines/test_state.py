@@ -11,7 +11,7 @@ import pytest
 
 from consensus import MethodMachine, command
 from consensus.machines.state import copy_state, get_state, lost_slots, put_back
-from tests.consensus.machines.states import attached, hashes, machine_class, restored, written
+from tests.consensus.codec.states import attached, hashes, machine_class, restored, written
 
 
 @pytest.mark.parametrize("seeds", [range(15), pytest.param(range(15, 200), marks=pytest.mark.slow)])

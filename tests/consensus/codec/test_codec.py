@@ -11,7 +11,7 @@ import pytest
 from consensus.codec import ClassTable, InvalidValue, Level, ValueCodec, level_of, register_type
 from consensus.codec.hashing import hash_steps
 from consensus.codec.sampling import check_sample
-from tests.consensus.machines.states import (
+from tests.consensus.codec.states import (
     CET,
     CODEC,
     Box,

@@ -1,25 +1,13 @@
-"""``Table``: a mapping whose rows are kept encoded. See docs/TABLES.md.
+"""``Table``: a mapping whose rows are kept encoded.
 
 A row that a command uses is *open*: it exists as an object, and its text may be out of date. The
-open rows are encoded and closed when the command ends. A snapshot has the texts in groups::
-
-    {"$":"table","$":[{"$":"rows","$":[["ann",31],["bob",47]]}, ...]}
-
-Other texts, such as results, have the pairs of key and row directly in the list.
-
-A row that has a mutable object in several places is a *graph*. Its text has a hash, and a string
-with the row's own ``references``, so that the text means the same in any snapshot::
-
-    {"$":"graph","$":["9f86d0...","TEXT WITH REFERENCES"]}
+open rows are encoded and closed when the command ends.
 """
 
 from __future__ import annotations
 
 import contextlib
 import copy
-import hashlib
-import json
-import operator
 import threading
 from collections.abc import (
     ItemsView,
@@ -32,15 +20,14 @@ from collections.abc import (
 )
 from contextvars import Context
 from itertools import islice
-from typing import Any, Final, NamedTuple, Protocol, Self, TypeVar
+from typing import Any, Final, Self, TypeVar
 
-from consensus.codec import keys, rowtree
 from consensus.codec.corrections import are_corrected
 from consensus.codec.current import CURRENT, TableUser
-from consensus.codec.keys import HIGHEST, LOWEST, order_in
-from consensus.codec.keys import order_of as order_of
-from consensus.codec.pieces import nests_deeper
-from consensus.codec.rowtree import Order, Tree
+from consensus.codec.table import keys, rowtree
+from consensus.codec.table.keys import HIGHEST, LOWEST, order_in, order_of
+from consensus.codec.table.rows import SEPARATOR, UNWRITTEN, RowCodec, RowGroup, Rows
+from consensus.codec.table.rowtree import Order
 from consensus.runtime.logs import get_logger
 
 log = get_logger("consensus.methods")
@@ -48,104 +35,10 @@ log = get_logger("consensus.methods")
 K = TypeVar("K")
 V = TypeVar("V")
 
-ROW_DEPTH_MAX: Final = 100
-GROUP_CHARACTERS: Final = 16 * 1024
 READS_MAX: Final = 1000
 """A query that reads more keys and ranges than this counts as reading its tables completely."""
-GRAPH_START: Final = '{"$":"graph","$":["'
-
-_SEPARATOR: Final = "\n"
-"""Between the texts of key and row. JSON does not contain it."""
-_GRAPH_ROW: Final = _SEPARATOR + GRAPH_START
-_UNWRITTEN: Final = ""
 _FIRST_ROWS_CHECKED: Final = 100
 _replay: Final = threading.local()
-
-
-class RowCodec(Protocol):
-    """The part of ``ValueCodec`` that tables use."""
-
-    def dumps(self, value: Any) -> str: ...
-    def loads(self, text: str) -> Any: ...
-    def graph_text(self, value: Any) -> tuple[str, bool]: ...
-
-
-def _digest(text: str | None) -> int:
-    """Return the hash of a key and its row. It ignores whether equal objects are one object."""
-    if not text:
-        return 0
-    if _GRAPH_ROW in text:
-        return int(text.partition(_GRAPH_ROW)[2].partition('"')[0], 16)
-    return int.from_bytes(hashlib.sha256(text.encode()).digest())
-
-
-def _pair_text(key_text: str, row: Any, codec: RowCodec, shares: bool) -> str:
-    """Return the text of a key and its row; with ``shares``, one object stays one object."""
-    graph, is_cyclic = codec.graph_text(row) if shares else ("", False)
-    row_text = graph if is_cyclic else codec.dumps(row)
-    text = f"{key_text}{_SEPARATOR}{row_text}"
-    if not graph:
-        return text
-    return f'{key_text}{_GRAPH_ROW}{_digest(text):x}",{json.dumps(graph)}]}}'
-
-
-def _check_pair(text: str, codec: RowCodec) -> None:
-    """Raise ``TypeError`` if a snapshot with a result of ``_pair_text`` could not be read."""
-    if len(text) > ROW_DEPTH_MAX and nests_deeper(text.encode(), ROW_DEPTH_MAX):
-        raise TypeError(f"a row of a Table nests deeper than {ROW_DEPTH_MAX} levels")
-    if '{"$":' in (row_text := text.partition(_SEPARATOR)[2]):
-        try:
-            codec.loads(row_text)
-        except MemoryError:
-            raise
-        except Exception as error:
-            raise TypeError(f"a row of a Table could not be read back: {error}") from None
-
-
-class Rows(NamedTuple):
-    """The content of a table at one time."""
-
-    tree: Tree = rowtree.EMPTY
-    size: int = 0
-    digest: int = 0
-    """The sum of the hashes of all texts."""
-
-    def with_text(self, order: Order, old: str | None, new: str | None) -> Rows:
-        size = self.size + (new is not None) - (old is not None)
-        tree = rowtree.with_text(self.tree, order, new)
-        return Rows(tree, size, self.digest + _digest(new) - _digest(old))
-
-    def groups(self) -> Iterator[str]:
-        """Yield the pairs of key and row as JSON, in groups that depend on the content only."""
-        texts, length = [], 0
-        for _, text in rowtree.items(self.tree):
-            texts.append(text)
-            if (length := length + len(text)) >= GROUP_CHARACTERS:
-                yield f"[{'],['.join(texts).replace(_SEPARATOR, ',')}]"
-                texts, length = [], 0
-        if texts:
-            yield f"[{'],['.join(texts).replace(_SEPARATOR, ',')}]"
-
-
-class RowGroup:
-    """Consecutive rows of a snapshot."""
-
-    def __init__(self, decoded_keys: list[Any], texts: list[str]) -> None:
-        self.orders = list(map(order_of, decoded_keys))
-        self.texts = texts
-        self.digest = sum(map(_digest, texts))
-
-    @classmethod
-    def of_pairs(cls, pairs: list[list[Any]], codec: RowCodec, shares: bool) -> RowGroup:
-        """Encode decoded keys and rows again, because their classes may have changed."""
-        texts = [_pair_text(codec.dumps(key), row, codec, shares) for key, row in pairs]
-        return cls([key for key, _ in pairs], texts)
-
-    @classmethod
-    def of_texts(cls, key_texts: list[str], row_texts: list[str], codec: RowCodec) -> RowGroup:
-        """Keep the stored texts of keys and rows whose classes are unchanged."""
-        texts = list(map(_SEPARATOR.join, zip(key_texts, row_texts, strict=True)))
-        return cls(codec.loads(f"[{','.join(key_texts)}]"), texts)
 
 
 class _ItemsView(ItemsView[K, V]):
@@ -207,9 +100,7 @@ class Table(MutableMapping[K, V]):
             if keys.classes_in(order) and not are_corrected():
                 order = first_orders.setdefault(keys.without_classes(order), order)
             self._open[order] = self._open.get(order, (key,))[0], row
-        orders = sorted(self._open)
-        tree = rowtree.of_nodes(rowtree.nodes_of(0, orders, [_UNWRITTEN] * len(orders)))
-        self._rows = Rows(tree, len(orders))
+        self._rows = Rows.of_texts(sorted(self._open), [UNWRITTEN] * len(self._open), 0)
         if (running := CURRENT.get()) is not None and running.may_change:
             self._join(running)
         self._before = Rows()
@@ -223,7 +114,7 @@ class Table(MutableMapping[K, V]):
         if order in self._open:
             return self._open[order][1]
         assert self._codec is not None
-        row_text = text.partition(_SEPARATOR)[2]
+        row_text = text.partition(SEPARATOR)[2]
         row: V = self._codec.loads(row_text)
         if opens and row_text[0] in "[{":
             self._open[order] = key, row
@@ -232,7 +123,7 @@ class Table(MutableMapping[K, V]):
     def __setitem__(self, key: K, row: V) -> None:
         self._use_to_change(order := order_in(self._rows.tree, key))
         if rowtree.find(self._rows.tree, order) is None:
-            self._rows = self._rows.with_text(order, None, _UNWRITTEN)
+            self._rows = self._rows.with_text(order, None, UNWRITTEN)
         self._open[order] = self._open.get(order, (key,))[0], row
 
     def __delitem__(self, key: K) -> None:
@@ -328,7 +219,7 @@ class Table(MutableMapping[K, V]):
 
     def __deepcopy__(self, copies: dict[int, Any]) -> Self:
         """Return a table that shares the encoded rows."""
-        self._note((LOWEST, HIGHEST))
+        _note_read(self, (LOWEST, HIGHEST))
         other = copies[id(self)] = object.__new__(type(self))
         other._rows, other._before, other._codec = self._rows, self._rows, self._codec
         other._shares = self._shares
@@ -349,7 +240,7 @@ class Table(MutableMapping[K, V]):
         try:
             keys.check_limit(self._rows.tree, order)
         except TypeError:
-            self._note((LOWEST, HIGHEST))
+            _note_read(self, (LOWEST, HIGHEST))
             raise
         return order
 
@@ -369,7 +260,7 @@ class Table(MutableMapping[K, V]):
             text = first_text if rows.tree is tree else rowtree.find(rows.tree, order)
             if text:
                 assert self._codec is not None
-                yield self._codec.loads(text.partition(_SEPARATOR)[0])
+                yield self._codec.loads(text.partition(SEPARATOR)[0])
             elif text is not None:
                 yield self._open[order][0]
 
@@ -379,7 +270,7 @@ class Table(MutableMapping[K, V]):
         if running is None:
             return not self._is_replicated
         if not running.may_change:
-            self._note(what if is_range or what is None else (what, None))
+            _note_read(self, what if is_range or what is None else (what, None))
         elif self._writer is not running:
             if self._open:  # of a constructor or a unit test
                 self._close(running)
@@ -392,13 +283,6 @@ class Table(MutableMapping[K, V]):
         if not self._use(order) and self._is_replicated:
             raise RuntimeError("only a command can change a Table of a machine's state")
 
-    def _note(self, read: Read) -> None:
-        if (running := CURRENT.get()) is not None and not running.may_change:
-            if running.reads is None:
-                running.reads = {}
-            reads = running.reads.setdefault(id(self), set())
-            reads.add(read if len(reads) < READS_MAX else (LOWEST, HIGHEST))
-
     def _join(self, running: TableUser) -> None:
         self._writer, self._before = running, self._rows
         if running.tables is None:
@@ -408,42 +292,24 @@ class Table(MutableMapping[K, V]):
 
     def _close(self, running: TableUser) -> None:
         codec = self._codec or type(running.machine)._raftyard_methods.codec.for_rows()
-        Context().run(self._encoded, codec)  # as a snapshot or hash would have encoded them
+        Context().run(encoded_rows, self, codec)  # as a snapshot or hash would have encoded them
 
     def _with_open_rows(self, codec: RowCodec) -> Rows:
         shares = self._shares if self._writer is None else are_corrected()
-        rows, changes = self._rows, {}
-        for order, (key, row) in self._open.items():
-            old = rowtree.find(rows.tree, order)
-            key_text = old.partition(_SEPARATOR)[0] if old else codec.dumps(key)
-            if (text := _pair_text(key_text, row, codec, shares)) != old:
-                _check_pair(text, codec)
-                changes[order] = old, text
-        if len(changes) == rows.size > 1:
-            orders = sorted(changes)
-            texts = [changes[order][1] for order in orders]
-            tree = rowtree.of_nodes(rowtree.nodes_of(0, orders, texts))
-            return Rows(tree, rows.size, sum(map(_digest, texts)))
-        for order, (old, text) in changes.items():
-            rows = rows.with_text(order, old, text)
-        return rows
-
-    def _encoded(self, codec: RowCodec) -> Rows:
-        self._note((LOWEST, HIGHEST))
-        rows = self._with_open_rows(codec) if self._open else self._rows
-        if self._writer is None:
-            first_rows = () if self._shares else islice(self._open.values(), _FIRST_ROWS_CHECKED)
-            if any(codec.graph_text(row)[0] for _, row in first_rows):
-                log.warning(
-                    "a row that no command has stored, such as one from __init__, has one object "
-                    "in several places. The Table stores copies. Store that row in a command"
-                )
-            self._rows, self._open, self._codec = rows, {}, codec
-        return rows
+        return self._rows.with_rows(self._open, codec, shares)
 
 
 Read = tuple[Order, Order | None] | None
 """A range of keys, one key with None, or None for the size."""
+
+
+def _note_read(table: Table[Any, Any], read: Read) -> None:
+    """Tell the running query what it has read, so that its watch sleeps until that changes."""
+    if (running := CURRENT.get()) is not None and not running.may_change:
+        if running.reads is None:
+            running.reads = {}
+        reads = running.reads.setdefault(id(table), set())
+        reads.add(read if len(reads) < READS_MAX else (LOWEST, HIGHEST))
 
 
 def table_of(content: list[Any], codec: RowCodec, shares: bool) -> Table[Any, Any]:
@@ -453,17 +319,8 @@ def table_of(content: list[Any], codec: RowCodec, shares: bool) -> Table[Any, An
         table = Table(content)
         table._shares = shares
         return table
-    orders = [order for group in content for order in group.orders]
-    texts = [text for group in content for text in group.texts]
-    digest = sum(group.digest for group in content)
-    if not all(map(operator.lt, orders, islice(orders, 1, None))):  # a class of keys has changed
-        by_order = dict(zip(orders, texts, strict=True))
-        orders = sorted(by_order)
-        texts = [by_order[order] for order in orders]
-        digest = sum(map(_digest, texts))
     table = Table()
-    tree = rowtree.of_nodes(rowtree.nodes_of(0, orders, texts))
-    table._rows = table._before = Rows(tree, len(texts), digest)
+    table._rows = table._before = Rows.of_groups(content)
     table._codec, table._shares = codec, True
     mark_replicated(table)
     return table
@@ -475,7 +332,17 @@ def encoded_rows(table: Table[Any, Any], codec: RowCodec) -> Rows:
     Raises:
         TypeError: an open row cannot be encoded.
     """
-    return table._encoded(codec)
+    _note_read(table, (LOWEST, HIGHEST))
+    rows = table._with_open_rows(codec) if table._open else table._rows
+    if table._writer is None:
+        first_rows = () if table._shares else islice(table._open.values(), _FIRST_ROWS_CHECKED)
+        if any(codec.graph_text(row)[0] for _, row in first_rows):
+            log.warning(
+                "a row that no command has stored, such as one from __init__, has one object "
+                "in several places. The Table stores copies. Store that row in a command"
+            )
+        table._rows, table._open, table._codec = rows, {}, codec
+    return rows
 
 
 def mark_replicated(table: Table[Any, Any]) -> None:

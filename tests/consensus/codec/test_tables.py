@@ -19,8 +19,9 @@ from hypothesis import strategies as st
 
 from consensus import MethodMachine, Refused, command, query
 from consensus.backup.untagged import loads_untagged
-from consensus.codec import Table, rowtree
-from consensus.codec.table import current_rows
+from consensus.codec import Table
+from consensus.codec.table import rowtree
+from consensus.codec.table.mapping import current_rows
 from consensus.machines.results import is_failure
 from consensus.statemachine import run_steps
 from consensus.types import Entry, Position

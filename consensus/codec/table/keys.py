@@ -16,9 +16,9 @@ from itertools import islice
 from typing import Any, Final
 from uuid import UUID
 
-from consensus.codec import rowtree
 from consensus.codec.corrections import are_corrected
-from consensus.codec.rowtree import Order, Tree
+from consensus.codec.table import rowtree
+from consensus.codec.table.rowtree import Order, Tree
 
 LOWEST: Final[Order] = ()
 HIGHEST: Final[Order] = (100,)

@@ -15,16 +15,16 @@ import pytest
 
 from consensus import ConsensusError, Entry, InvalidCommand, MethodMachine, command
 from consensus.backup.untagged import loads_untagged
-from consensus.codec import ClassTable, InvalidValue, Level, NeedsUpgrade, ValueCodec
+from consensus.codec import ClassTable, InvalidValue, Level, ValueCodec
 from consensus.codec.hashing import hash_steps
 from consensus.codec.reader import read_steps
 from consensus.codec.sampling import check_sample
 from consensus.group.checks.shapes import changed_meaning, shapes_of
 from consensus.machines.calls import Call
 from consensus.machines.lookups import default_sizes, undo_defaults
-from tests.consensus.machines import ordinary
-from tests.consensus.machines.ordinary import CODEC, Holder, Node, Order, chain_of
-from tests.consensus.machines.states import finish, written
+from tests.consensus.codec import ordinary
+from tests.consensus.codec.ordinary import CODEC, Holder, Node, Order, chain_of
+from tests.consensus.codec.states import finish, written
 
 OLD_CODEC = CODEC.at_level(Level.TAGGED_2)
 
@@ -56,7 +56,7 @@ def test_ordinary_objects_are_restored_with_the_same_hashes(size):
 
 @pytest.mark.parametrize("name", sorted(ordinary.values().keys() - {"orders"}))
 def test_a_default_of_level_3_has_no_text_for_the_log(name):
-    with pytest.raises(NeedsUpgrade):
+    with pytest.raises(TypeError):
         OLD_CODEC.dumps(ordinary.values()[name])
 
 

@@ -1,0 +1,69 @@
+"""Values that JSON has, which are written without tags."""
+
+from __future__ import annotations
+
+import functools
+import json
+import marshal
+import math
+from typing import Any, Final
+
+from consensus.codec.pieces import is_large, joined_text, no_garbage_collection
+
+SCALARS: Final = frozenset({bool, int, float, str, type(None)})
+LARGE_CHARACTERS: Final = 64 * 1024
+"""From this length on, a text is worth preparations that make its parsing faster."""
+
+ENCODER: Final = json.JSONEncoder(separators=(",", ":"))
+dumps_json: Final = ENCODER.encode
+
+_WORDS: Final = {None: "null", True: "true", False: "false"}
+
+
+def dumps_scalar(value: Any) -> str:
+    """Return the same as ``dumps_json``, which creates an encoder for each number."""
+    kind = type(value)
+    if kind is int or (kind is float and math.isfinite(value)):
+        return repr(value)
+    return _WORDS[value] if kind is bool or value is None else dumps_json(value)
+
+
+def plain_text(value: Any, exact: bool = True) -> str | None:
+    """Return the text of a value if it is JSON without tags. Faster than ``tagged_text``.
+
+    Without ``exact``, instances of subclasses of JSON's types count as JSON too.
+    """
+    try:
+        if _is_small_json(value, 2):
+            return dumps_json(value)
+        if type(value) in (list, dict) and is_large(value):
+            return joined_text(value, ENCODER, functools.partial(_plain_piece, exact=exact))
+        return _plain_piece(value, exact)
+    except (TypeError, ValueError, RecursionError):
+        return None
+
+
+def _plain_piece(value: Any, exact: bool) -> str:
+    text = dumps_json(value)  # first: marshal takes exponential time for nested sets
+    if exact:
+        marshal.dumps(value)  # refuses instances of subclasses
+    with no_garbage_collection():
+        if json.loads(text) != value:
+            raise TypeError("JSON changes the value")
+    return text
+
+
+def _is_small_json(value: Any, depth: int) -> bool:
+    """Return whether a value is a short list or object of JSON's types, as most arguments are."""
+    kind = type(value)
+    if (kind is not list and kind is not dict) or len(value) > 16:
+        return False
+    if kind is dict:
+        for key in value:
+            if type(key) is not str:
+                return False
+        value = value.values()
+    for item in value:
+        if type(item) not in SCALARS and not (depth and _is_small_json(item, depth - 1)):
+            return False
+    return True

@@ -1,0 +1,161 @@
+"""The content of a ``Table`` as texts, and their hash.
+
+A snapshot has the texts in groups::
+
+    {"$":"table","$":[{"$":"rows","$":[["ann",31],["bob",47]]}, ...]}
+
+Other texts, such as results, have the pairs of key and row directly in the list.
+
+A row that has a mutable object in several places is a *graph*. Its text has a hash, and a string
+with the row's own ``references``, so that the text means the same in any snapshot::
+
+    {"$":"graph","$":["9f86d0...","TEXT WITH REFERENCES"]}
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import operator
+from collections.abc import (
+    Iterator,
+    Mapping,
+)
+from itertools import islice
+from typing import Any, Final, NamedTuple, Protocol
+
+from consensus.codec.pieces import nests_deeper
+from consensus.codec.table import rowtree
+from consensus.codec.table.keys import order_of
+from consensus.codec.table.rowtree import Order, Tree
+
+ROW_DEPTH_MAX: Final = 100
+GROUP_CHARACTERS: Final = 16 * 1024
+GRAPH_START: Final = '{"$":"graph","$":["'
+
+SEPARATOR: Final = "\n"
+"""Between the texts of key and row. JSON does not contain it."""
+_GRAPH_ROW: Final = SEPARATOR + GRAPH_START
+UNWRITTEN: Final = ""
+"""The text of a row that exists only as an object so far."""
+
+
+class RowCodec(Protocol):
+    """The part of ``ValueCodec`` that tables use."""
+
+    def dumps(self, value: Any) -> str: ...
+    def loads(self, text: str) -> Any: ...
+    def graph_text(self, value: Any) -> tuple[str, bool]: ...
+
+
+def _digest(text: str | None) -> int:
+    """Return the hash of a key and its row. It ignores whether equal objects are one object."""
+    if not text:
+        return 0
+    if _GRAPH_ROW in text:
+        return int(text.partition(_GRAPH_ROW)[2].partition('"')[0], 16)
+    return int.from_bytes(hashlib.sha256(text.encode()).digest())
+
+
+def _pair_text(key_text: str, row: Any, codec: RowCodec, shares: bool) -> str:
+    """Return the text of a key and its row; with ``shares``, one object stays one object."""
+    graph, is_cyclic = codec.graph_text(row) if shares else ("", False)
+    row_text = graph if is_cyclic else codec.dumps(row)
+    text = f"{key_text}{SEPARATOR}{row_text}"
+    if not graph:
+        return text
+    return f'{key_text}{_GRAPH_ROW}{_digest(text):x}",{json.dumps(graph)}]}}'
+
+
+def _check_pair(text: str, codec: RowCodec) -> None:
+    """Raise ``TypeError`` if a snapshot with a result of ``_pair_text`` could not be read."""
+    if len(text) > ROW_DEPTH_MAX and nests_deeper(text.encode(), ROW_DEPTH_MAX):
+        raise TypeError(f"a row of a Table nests deeper than {ROW_DEPTH_MAX} levels")
+    if '{"$":' in (row_text := text.partition(SEPARATOR)[2]):
+        try:
+            codec.loads(row_text)
+        except MemoryError:
+            raise
+        except Exception as error:
+            raise TypeError(f"a row of a Table could not be read back: {error}") from None
+
+
+class Rows(NamedTuple):
+    """The content of a table at one time."""
+
+    tree: Tree = rowtree.EMPTY
+    size: int = 0
+    digest: int = 0
+    """The sum of the hashes of all texts."""
+
+    def with_text(self, order: Order, old: str | None, new: str | None) -> Rows:
+        size = self.size + (new is not None) - (old is not None)
+        tree = rowtree.with_text(self.tree, order, new)
+        return Rows(tree, size, self.digest + _digest(new) - _digest(old))
+
+    def groups(self) -> Iterator[str]:
+        """Yield the pairs of key and row as JSON, in groups that depend on the content only."""
+        texts, length = [], 0
+        for _, text in rowtree.items(self.tree):
+            texts.append(text)
+            if (length := length + len(text)) >= GROUP_CHARACTERS:
+                yield f"[{'],['.join(texts).replace(SEPARATOR, ',')}]"
+                texts, length = [], 0
+        if texts:
+            yield f"[{'],['.join(texts).replace(SEPARATOR, ',')}]"
+
+    @classmethod
+    def of_texts(cls, orders: list[Order], texts: list[str], digest: int | None = None) -> Rows:
+        """Return the content with these sorted keys. Pass ``digest`` if it is known."""
+        tree = rowtree.of_nodes(rowtree.nodes_of(0, orders, texts))
+        return cls(tree, len(texts), sum(map(_digest, texts)) if digest is None else digest)
+
+    @classmethod
+    def of_groups(cls, groups: list[RowGroup]) -> Rows:
+        """Return the content that a snapshot has in groups."""
+        orders = [order for group in groups for order in group.orders]
+        texts = [text for group in groups for text in group.texts]
+        if all(map(operator.lt, orders, islice(orders, 1, None))):
+            return cls.of_texts(orders, texts, sum(group.digest for group in groups))
+        by_order = dict(zip(orders, texts, strict=True))  # a class of keys has changed
+        orders = sorted(by_order)
+        return cls.of_texts(orders, [by_order[order] for order in orders])
+
+    def with_rows(
+        self, opened: Mapping[Order, tuple[Any, Any]], codec: RowCodec, shares: bool
+    ) -> Rows:
+        """Return the content with the present texts of some keys and rows; see ``_pair_text``."""
+        rows, changes = self, {}
+        for order, (key, row) in opened.items():
+            old = rowtree.find(rows.tree, order)
+            key_text = old.partition(SEPARATOR)[0] if old else codec.dumps(key)
+            if (text := _pair_text(key_text, row, codec, shares)) != old:
+                _check_pair(text, codec)
+                changes[order] = old, text
+        if len(changes) == rows.size > 1:
+            orders = sorted(changes)
+            return Rows.of_texts(orders, [changes[order][1] for order in orders])
+        for order, (old, text) in changes.items():
+            rows = rows.with_text(order, old, text)
+        return rows
+
+
+class RowGroup:
+    """Consecutive rows of a snapshot."""
+
+    def __init__(self, decoded_keys: list[Any], texts: list[str]) -> None:
+        self.orders = list(map(order_of, decoded_keys))
+        self.texts = texts
+        self.digest = sum(map(_digest, texts))
+
+    @classmethod
+    def of_pairs(cls, pairs: list[list[Any]], codec: RowCodec, shares: bool) -> RowGroup:
+        """Encode decoded keys and rows again, because their classes may have changed."""
+        texts = [_pair_text(codec.dumps(key), row, codec, shares) for key, row in pairs]
+        return cls([key for key, _ in pairs], texts)
+
+    @classmethod
+    def of_texts(cls, key_texts: list[str], row_texts: list[str], codec: RowCodec) -> RowGroup:
+        """Keep the stored texts of keys and rows whose classes are unchanged."""
+        texts = list(map(SEPARATOR.join, zip(key_texts, row_texts, strict=True)))
+        return cls(codec.loads(f"[{','.join(key_texts)}]"), texts)

@@ -1,0 +1,139 @@
+"""Takes a value that JSON does not have apart, into its tag and its content.
+
+``decoding`` does the reverse.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections import defaultdict
+from typing import TYPE_CHECKING, Any
+
+from consensus.codec import models, records, registry
+from consensus.codec.conversions import (
+    CONVERSIONS,
+    FACTORIES,
+    FIRST_FACTORIES,
+    own_name,
+)
+from consensus.codec.corrections import are_corrected
+from consensus.codec.errors import (
+    InvalidValue,
+    NeedsUpgrade,
+)
+from consensus.codec.levels import Level
+from consensus.codec.table.mapping import Table
+from consensus.runtime.releases import RELEASE_0_4
+
+if TYPE_CHECKING:
+    from consensus.codec.values import ValueCodec
+
+
+def split(codec: ValueCodec, value: Any) -> tuple[str, Any]:
+    """Return the tag and the content of a value that JSON does not have."""
+    kind = codec.stored_type(type(value))
+    tag, content = _split(codec, value, kind)
+    if kind not in CONVERSIONS:
+        _try_reading(codec, value, tag, content)
+    return tag, content
+
+
+def _split(codec: ValueCodec, value: Any, kind: type) -> tuple[str, Any]:
+    if kind is defaultdict and (factory := factory_name(codec, value)) not in FIRST_FACTORIES:
+        if factory == "Table" and not _may_name_table(codec):
+            if codec.exact:
+                raise NeedsUpgrade("a defaultdict of tables")
+        elif factory:
+            return "factory", [factory, dict(value)]
+        kind = dict
+    if (form := codec.form_of(kind)) is None:
+        raise TypeError(
+            f"an object of type {kind.__name__} cannot be replicated; use a built-in type or a "
+            "class of the machine's module, or call register_type"
+        )
+    content = codec.attributes_of(value) if form.is_record else codec.content_of(form, value)
+    if codec.level < Level.TAGGED_3 and form.is_record:
+        for name in content.keys() - {records.UNSET, *models.KEYS}:
+            if name.startswith("__"):
+                raise NeedsUpgrade(f"the attribute {name}")
+    if form.family == "timezone" and (name := own_name(value)) is not None:
+        return "zone", [content, name]
+    if form.family != "class":
+        return f"{form.family} {form.name}".rstrip(), content
+    beyond_level_1 = form.is_record and (
+        records.UNSET in content
+        or records.layout_of(kind).is_model
+        or (isinstance(value, tuple) and len(content) > len(value))
+    )
+    return f"{'record' if beyond_level_1 else 'class'} {_name_of(codec, kind)}", content
+
+
+def _try_reading(codec: ValueCodec, value: Any, tag: str, content: Any) -> None:
+    """Raise ``TypeError`` now if the first value of a class would fail at the next restart."""
+    kind = type(value)
+    is_member = isinstance(value, enum.Enum) and not isinstance(value, enum.Flag)
+    key = (kind, value._name_) if is_member else kind
+    if key in codec.classes.tried or (form := codec.form_of(kind)) is None:
+        return
+    if form.is_record:
+        content = dict(content)
+    elif form.family in ("class", "copy", "error"):
+        try:
+            content = codec.loads(codec.text(content))  # code of the class may change it
+        except (TypeError, RecursionError, InvalidValue):  # a value inside it is reported later
+            codec.classes.tried.add(key)
+            return
+    else:
+        return
+    try:
+        codec.object_of([("$", tag), ("$", content)])
+    except InvalidValue as error:
+        raise TypeError(
+            f"a {kind.__name__} could not be read back ({error}); call register_type with "
+            "functions that encode and decode it"
+        ) from None
+    codec.classes.tried.add(key)
+
+
+def _may_name_table(codec: ValueCodec) -> bool:
+    """Return whether all members know ``Table`` as the factory of a ``defaultdict``."""
+    releases = (machine._raftyard_adapter.time.release for machine in codec.owner.values())
+    return are_corrected() and all(release >= RELEASE_0_4 for release in releases)
+
+
+def _name_of(codec: ValueCodec, kind: type) -> str:
+    name = codec.classes.name_of(kind)
+    if codec.level >= Level.TAGGED_3:
+        return codec.classes.full_names.get(kind, name)
+    if codec.classes.is_ordinary(kind):
+        raise NeedsUpgrade(f"an object of type {name}")
+    return name
+
+
+def factory_name(codec: ValueCodec, value: defaultdict[Any, Any]) -> str:
+    """Return the stored name of a dictionary's factory; "" if it is stored as a ``dict``."""
+    codec.classes.has_defaults = True
+    try:
+        return _factory_name(codec, value.default_factory)
+    except TypeError:
+        if codec.exact:
+            raise
+        return ""
+
+
+def _factory_name(codec: ValueCodec, factory: Any) -> str:
+    for name, known in FACTORIES.items():
+        if factory is known:
+            return name
+    # Without ``exact``, release 0.3 hashes such a dictionary as one without a stored factory.
+    if factory is Table and (codec.exact or not codec.canonical):
+        return "Table"
+    if isinstance(factory, type) and factory in registry.BY_TYPE:
+        return f"type {registry.BY_TYPE[factory].name}"
+    if isinstance(factory, type) and (
+        records.is_value_class(factory) or codec.classes.form_of(factory)
+    ):
+        return f"class {_name_of(codec, factory)}"
+    raise TypeError(
+        "the factory of a defaultdict must be a supported class, such as list or a dataclass"
+    )
