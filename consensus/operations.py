@@ -11,17 +11,15 @@ import abc
 import asyncio
 import contextlib
 import time
-from collections.abc import AsyncGenerator, Collection, Sequence
-from pathlib import Path
+from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
-from consensus import backup, errors
+from consensus import errors
 from consensus.calls.callers import blocking
 from consensus.problems import Problem
 from consensus.runtime.addresses import check_address
-from consensus.runtime.threads import in_thread
 from consensus.runtime.timeouts import CHANGE_TIMEOUT_S
 from consensus.types import (
     AddMember,
@@ -36,6 +34,7 @@ from consensus.types import (
 if TYPE_CHECKING:
     from consensus.backup.entries import LogFilter, LoggedCommand
     from consensus.backup.file import BackupInfo
+    from consensus.backup.saving import Destination
     from consensus.report import GroupReport, PendingTimer
 
 TIMEOUT_S: Final = 30.0
@@ -128,7 +127,7 @@ class Operations(abc.ABC):
     @abc.abstractmethod
     async def backup(
         self,
-        path: Path | str,
+        path: Destination,
         *,
         consistency: Consistency = Consistency.LINEARIZABLE,
         timeout_s: float | None = None,
@@ -138,7 +137,7 @@ class Operations(abc.ABC):
         An existing file is replaced once the new one is complete, synced and verified.
 
         Args:
-            path: the file.
+            path: the file, or a buffered binary stream such as ``sys.stdout.buffer``.
             consistency: ``SERIALIZABLE`` saves the state of one member, also without a majority.
                 A member that a command has halted is started again, paused before that command.
             timeout_s: how long to wait for a majority; writing may take longer.
@@ -320,7 +319,8 @@ class Operations(abc.ABC):
                 if time.monotonic() + 2 * RETRY_S >= ends_s:
                     raise
             except errors.ChangeRefused as error:
-                if type(error) not in _ADVICE:
+                needs_new_name = isinstance(error, errors.MemberWasRemoved)
+                if type(error) not in _ADVICE or (needs_new_name and type(change) is not AddMember):
                     raise
                 raise type(error)(f"{error} ({_ADVICE[type(error)]})") from error
             await asyncio.sleep(RETRY_S)
@@ -354,15 +354,3 @@ def check_page(offset: int, limit: int) -> None:
         raise errors.ConfigError(
             f"offset and limit must be integers from 0 whose sum is at most {LISTED_TIMERS_MAX}"
         )
-
-
-async def save_backup(path: Path | str, blocks: AsyncGenerator[bytes, None]) -> BackupInfo:
-    """Write the content of a backup to a file, without blocking the event loop."""
-    async with contextlib.aclosing(blocks):
-        writer = await in_thread(backup.BackupWriter, path)
-        try:
-            async for block in blocks:
-                await in_thread(writer.write, block)
-            return await in_thread(writer.finish)
-        finally:
-            await in_thread(writer.__exit__)

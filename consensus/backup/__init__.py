@@ -6,14 +6,14 @@ from consensus.runtime.exports import export_lazily
 
 if TYPE_CHECKING:
     from consensus.backup.entries import LogFilter, LoggedCommand
-    from consensus.backup.file import BackupWriter
+    from consensus.backup.saving import save_backup
 
-__all__ = ["BackupWriter", "LogFilter", "LoggedCommand"]
+__all__ = ["LogFilter", "LoggedCommand", "save_backup"]
 
 export_lazily(
     __name__,
     {
         "consensus.backup.entries": ("LogFilter", "LoggedCommand"),
-        "consensus.backup.file": ("BackupWriter",),
+        "consensus.backup.saving": ("save_backup",),
     },
 )

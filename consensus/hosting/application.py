@@ -31,6 +31,7 @@ from consensus.remote.wire import (
     encode_result,
 )
 from consensus.report import to_json
+from consensus.runtime.rights import Right, needs
 from consensus.statemachine import releasing
 from consensus.types import Consistency, NodeStatus
 
@@ -81,11 +82,13 @@ class MonitoringApplication(HttpRouter):
         self._runner = runner
         self._operations = LocalOperations(runner)
         self.routes |= {
-            ("GET", "/livez"): self._live,
-            ("GET", "/readyz"): partial(self._health, "ready"),
-            ("GET", "/health"): partial(self._health, "healthy"),
-            ("GET", "/health/strict"): partial(self._health, "healthy", strict=True),
-            ("GET", "/metrics"): self._metrics,
+            ("GET", "/livez"): needs(Right.QUERY, self._live),
+            ("GET", "/readyz"): needs(Right.QUERY, partial(self._health, "ready")),
+            ("GET", "/health"): needs(Right.QUERY, partial(self._health, "healthy")),
+            ("GET", "/health/strict"): needs(
+                Right.QUERY, partial(self._health, "healthy", strict=True)
+            ),
+            ("GET", "/metrics"): needs(Right.QUERY, self._metrics),
         }
 
     async def _live(self, _: None) -> Response:
@@ -99,8 +102,10 @@ class MonitoringApplication(HttpRouter):
         health = await self._operations.health()
         is_healthy = health.healthy and not (strict and health.problems)
         fields = {"live": health.live, "ready": health.ready, "healthy": is_healthy}
-        problems = {"problems": health.problems} if self._shows_problems else {}
-        return json_response(_status(fields[verdict]), {**fields, **problems})
+        election_timeout_s = self._runner.node.engine.election_timeout_s
+        for_clients = {"problems": health.problems, "election_timeout_s": election_timeout_s}
+        details = for_clients if self._shows_problems else {}
+        return json_response(_status(fields[verdict]), {**fields, **details})
 
     async def _metrics(self, _: None) -> Response:
         return Response((await self._operations.metrics()).encode(), metrics.CONTENT_TYPE)
@@ -122,8 +127,8 @@ class ClientApplication(MonitoringApplication):
         self.routes = {
             **CallRoutes(runner.link).routes,
             ("POST", "/members"): self._change_members,
-            ("GET", "/status"): self._status,
-            ("GET", "/report"): self._report,
+            ("GET", "/status"): needs(Right.QUERY, self._status),
+            ("GET", "/report"): needs(Right.QUERY, self._report),
             ("POST", "/timers"): self._list_timers,
             ("GET", "/hash"): self._hash,
             ("POST", "/backup"): self._backup,
@@ -143,6 +148,7 @@ class ClientApplication(MonitoringApplication):
         node = self._runner.node
         return {
             **describe(self._runner.status(), node.engine.capabilities.notes),
+            "election_timeout_s": node.engine.election_timeout_s,
             "time_ms": node.date_ms(),
             "clock_deviation_s": node.clock_deviation_s(),
             "group_id": node.group.machine.time.group_id,

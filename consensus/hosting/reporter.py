@@ -193,6 +193,7 @@ class Reporter:
             problems=tuple(map(Problem.of, status.problems)),
             has_state=node.engine.has_state and not runner.is_catching_up,
             leader_priority=status.engine.details.get("leader_priority", 0),
+            backup=runner.backups.status() if runner.backups else None,
             running_query=query.name if query else "",
             running_query_s=query.seconds if query else 0.0,
             slow_calls=tuple(
