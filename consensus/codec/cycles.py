@@ -77,7 +77,7 @@ def empty_text(codec: ValueCodec, value: Any) -> str:
         (empty := copy.copy(value)).clear()
         return codec.text(empty)
     if is_filled(codec, kind):
-        return _shallow_text(codec, value)
+        return shallow_text(codec, value)
     content = form.content_of(value) if form and form.family == "copy" else None
     if not (form and content) or content.get("new") or content.get("call") or "keywords" in content:
         raise TypeError(
@@ -87,7 +87,7 @@ def empty_text(codec: ValueCodec, value: Any) -> str:
     return f"{tag_start(f'copy {form.name}')}{dumps_json(creation)}}}"
 
 
-def _shallow_text(codec: ValueCodec, record: Any) -> str:
+def shallow_text(codec: ValueCodec, record: Any) -> str:
     """Return the text of a record with only the attributes that contain no other objects."""
 
     def is_leaf(value: Any) -> bool:

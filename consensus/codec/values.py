@@ -286,7 +286,7 @@ class ValueCodec:
         if form is None or form.family != "object":
             with contextlib.suppress(RecursionError):
                 return self.text(item)
-        return f"~{self._shallow_text(item) if self.is_record(type(item)) else ''}"
+        return f"~{cycles.shallow_text(self, item) if self.is_record(type(item)) else ''}"
 
     def step_into(self, kind: type) -> str:
         """Return how a path names the items in the content of a type: a format for their key."""
