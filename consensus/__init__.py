@@ -57,10 +57,10 @@ if TYPE_CHECKING:
         UnknownMember,
         Unsupported,
     )
+    from consensus.group.node import Node
     from consensus.machines.durable_machine import DurableMethodMachine
     from consensus.machines.machine_set import MachineSet
     from consensus.methods import MethodMachine, Refused, command, migration, query
-    from consensus.node.node import Node
     from consensus.operations import Health
     from consensus.problems import Problem
     from consensus.replica import Replica
@@ -240,7 +240,7 @@ export_lazily(
         "consensus.machines.durable_machine": ("DurableMethodMachine",),
         "consensus.machines.machine_set": ("MachineSet",),
         "consensus.methods": ("MethodMachine", "Refused", "command", "migration", "query"),
-        "consensus.node.node": ("Node",),
+        "consensus.group.node": ("Node",),
         "consensus.operations": ("Health",),
         "consensus.problems": ("Problem",),
         "consensus.replica": ("Replica",),

@@ -11,9 +11,11 @@ environment or the order of a set.
 from __future__ import annotations
 
 import abc
+import asyncio
 import contextlib
 import hashlib
 import time
+import traceback
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, wait
 from pathlib import Path
@@ -21,6 +23,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 import attrs
 
+from consensus.errors import SnapshotFailed
 from consensus.runtime.releases import NEWEST_RELEASE, Release
 from consensus.types import Entry, Position
 
@@ -48,6 +51,13 @@ def run_steps(steps: Iterable[Step]) -> Any:
                 wait([step])
     except StopIteration as end:
         return end.value
+
+
+class PendingAnswer(asyncio.Future[Any]):
+    """The answer to a query. The query does not start if this is done by then."""
+
+    has_timeout = False
+    """Whether it fails by itself when the query's timeout has passed."""
 
 
 class StateSnapshot(abc.ABC):
@@ -254,7 +264,7 @@ class StateMachine(abc.ABC):
         return [self.apply(entry) for entry in entries]
 
     def apply_steps(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
-        """Do the work of ``apply_batch`` in steps; the node runs other work in between.
+        """Apply entries like ``apply_batch``, in steps; the node runs other work in between.
 
         Override it if one entry can take so long that heartbeats would be late. Between two steps
         the node may call ``query`` and ``position``, which must not show a part of an entry. It
@@ -376,6 +386,13 @@ def failed_entry(error: BaseException) -> FailedEntry | None:
     """Return the entry that has raised ``error``, unless it came from a machine's own batch."""
     failed: FailedEntry | None = vars(error).get("_raftyard_entry")
     return failed
+
+
+def snapshot_error(machine: str, error: Exception) -> SnapshotFailed:
+    """Return the error of a failed snapshot. It is logged, so it must not quote the state."""
+    frame = traceback.extract_tb(error.__traceback__)[-1]
+    detail = error if isinstance(error, TypeError | OSError) else f"{frame.filename}:{frame.lineno}"
+    return SnapshotFailed(f"{machine}.snapshot: {type(error).__name__}: {detail}")
 
 
 def freeze(snapshot: StateSnapshot) -> Steps[StateSnapshot]:

@@ -237,7 +237,7 @@ class Replay(Generic[M]):
             else:
                 raise self._unavailable(index)
         decided = {k: notes.Note(verdict=each) for k, each in self._describer.verdicts.items()}
-        (self._directory / notes.FILE_NAME).write_text(notes.Notes(decided).text())
+        notes.FILE.write(self._directory, notes.Notes(decided).content())
         self._node = node = ReplayNode(self.machine, self._directory, base, skip_calls)
         self._resources.callback(lambda: self._run(node.stop()))
         self._run(node.start())

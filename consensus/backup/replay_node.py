@@ -14,8 +14,8 @@ from consensus.engine import EngineHost
 from consensus.engines.local import LocalEngine, LocalLog
 from consensus.errors import ConsensusError, Halted, ProposalDropped, Stopped
 from consensus.group.checks.checking import hashes_of
+from consensus.group.node import Node
 from consensus.machines.versions import is_activation
-from consensus.node.node import Node
 from consensus.statemachine import StateMachine
 from consensus.types import Committed, Entry, Position, Proposal
 
@@ -83,12 +83,12 @@ class ReplayNode(Node):
         super().__init__(machine, self._source, skip_calls=skip_calls)
 
     async def start(self) -> None:
+        group = self.group  # before the start, so that it applies a plain machine too
         await super().start()
-        self._timekeeper.close()
+        group.fail(Stopped("a replay has no background work"))
         self._proposals.release(math.inf)
-        self.group.fail(Stopped("a replay has no background work"))
         self.check_running()
-        router = self.group._router
+        router = group._router
         self._unused = {
             name: hashes_of(adapter)
             for name, adapter in router.in_memory.items()
@@ -111,9 +111,9 @@ class ReplayNode(Node):
 
     def check_running(self) -> None:
         """Raise ``Halted`` if the replay cannot continue."""
-        if self._halted_reason:
-            raise Halted(self._halted_reason.partition(_MEMBER_ADVICE)[0])
-        if (index := self._resolver.paused_index) in self._activations:
+        if self._state.halt_reason:
+            raise Halted(self._state.halt_reason.partition(_MEMBER_ADVICE)[0])
+        if (index := self.group.failures.paused_index) in self._activations:
             raise Halted(
                 f"the replay cannot pass index {index}: the group has run another migration there "
                 "than this release has, or the migration has failed only here. Use the release of "
@@ -129,7 +129,7 @@ class ReplayNode(Node):
 
     def forget_verdicts(self) -> None:
         """Apply the following entries whatever the group has decided about their indexes."""
-        self._resolver.marked.clear()
+        self.group.failures.resolver.marked.clear()
 
     async def apply_entries(self, entries: Sequence[Entry]) -> list[Any]:
         """Apply the entries after ``applied``, and return their results."""

@@ -29,7 +29,7 @@ _LAYERS_MAX: Final = 12
 _PLAIN: Final = SCALARS | {list, dict}
 
 
-class Layer(NamedTuple):
+class BatchLayer(NamedTuple):
     """The objects at one depth."""
 
     objects: list[Any]
@@ -42,7 +42,7 @@ class Layer(NamedTuple):
 class ValueBatch:
     """Some values and everything that they contain."""
 
-    layers: list[Layer] = attrs.Factory(list)
+    layers: list[BatchLayer] = attrs.Factory(list)
     types: set[type] = attrs.Factory(set)
     weight: int = 0
     has_skipped: bool = False
@@ -58,7 +58,7 @@ class ValueBatch:
             if kinds != list(stored.values()):
                 types = list(map(stored.__getitem__, types))
                 groups = grouped(objects, types)
-        self.layers.append(Layer(objects, types, groups))
+        self.layers.append(BatchLayer(objects, types, groups))
         return groups
 
     def contains_any(self, objects: Mapping[int, Any]) -> bool:

@@ -23,7 +23,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from consensus.codec import registry
-from consensus.codec.batches import Layer, ValueBatch, batches_of
+from consensus.codec.batches import BatchLayer, ValueBatch, batches_of
 from consensus.codec.children import CONTAINERS, Siblings, children_of, has_children
 from consensus.codec.conversions import is_fixed_zone
 from consensus.codec.errors import in_state
@@ -237,7 +237,7 @@ class _StateHasher:
                 yield []
         return digest
 
-    def _layer_texts(self, layers: list[Layer]) -> Iterator[_Text]:
+    def _layer_texts(self, layers: list[BatchLayer]) -> Iterator[_Text]:
         for _, types, groups in layers:
             yield _now(b"/%d:" % len(types))
             if len(groups) > 1:

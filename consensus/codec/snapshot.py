@@ -16,7 +16,6 @@ import contextlib
 import copy
 import heapq
 import time
-import traceback
 from collections import deque
 from collections.abc import Callable, Collection, Generator, Iterator
 from functools import partial
@@ -47,9 +46,8 @@ from consensus.codec.table.mapping import Table, mark_replicated
 from consensus.codec.table.rows import Rows
 from consensus.codec.tags import split
 from consensus.codec.values import SETS, ValueCodec
-from consensus.errors import SnapshotFailed
 from consensus.runtime.logs import get_logger
-from consensus.statemachine import StateSnapshot
+from consensus.statemachine import StateSnapshot, snapshot_error
 
 log = get_logger("consensus.methods")
 
@@ -364,13 +362,6 @@ class _Encoder:
     def _items_text(self, items: Any, path: _Path, references: References | None) -> str:
         with _errors_at(path[:-1]):
             return self._codec.container_text(items, references, path[-1])[1:-1]
-
-
-def snapshot_error(machine: str, error: Exception) -> SnapshotFailed:
-    """Return the error of a failed snapshot. It is logged, so it must not quote the state."""
-    frame = traceback.extract_tb(error.__traceback__)[-1]
-    detail = error if isinstance(error, TypeError | OSError) else f"{frame.filename}:{frame.lineno}"
-    return SnapshotFailed(f"{machine}.snapshot: {type(error).__name__}: {detail}")
 
 
 class JsonSnapshot(StateSnapshot):

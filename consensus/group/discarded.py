@@ -17,7 +17,19 @@ from consensus.storage.durable import make_directory, sync_directory, sync_file
 
 log = get_logger(__name__)
 
+MACHINES_DIRECTORY: Final = "machines"
 SUFFIX: Final = ".discarded"
+
+
+def machine_directory(directory: Path, name: str) -> Path:
+    """Create the directory of a durable machine in a data directory, and return it."""
+    path = directory / MACHINES_DIRECTORY / name
+    if not path.is_dir():
+        path.parent.mkdir(0o700, exist_ok=True)
+        path.mkdir(0o700)
+        sync_directory(path.parent)
+        sync_directory(directory)
+    return path
 
 
 def set_aside(adapter: Adapter, directory: Path, *, is_open: bool = True) -> None:

@@ -20,10 +20,12 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from consensus.errors import DataDamaged, StateUnavailable, StorageError
+from consensus.group.discarded import MACHINES_DIRECTORY as MACHINES_DIRECTORY
+from consensus.group.discarded import machine_directory as machine_directory
 from consensus.group.discarded import set_aside
 from consensus.group.machine import GroupMachine
 from consensus.machines.durable import durable_adapters
-from consensus.machines.exceptions import UncertainFailure
+from consensus.machines.errors import UncertainFailure
 from consensus.machines.frames import used_machines
 from consensus.machines.results import load_result
 from consensus.runtime.logs import get_logger
@@ -42,7 +44,6 @@ from consensus.types import Entry, Position
 
 log = get_logger(__name__)
 
-MACHINES_DIRECTORY: Final = "machines"
 CHECKPOINT_FILE: Final = "checkpoint"
 CHECKPOINT_FORMAT: Final = 1
 _DIGEST_BYTES: Final = 32
@@ -87,17 +88,6 @@ def read_checkpoint(directory: Path) -> Checkpoint | None:
     if version != CHECKPOINT_FORMAT:
         raise StorageError(f"{path} has format {version}, which needs a later release of Raftyard")
     return Checkpoint(Position(*position), required, [snapshot])
-
-
-def machine_directory(directory: Path, name: str) -> Path:
-    """Create the directory of a durable machine in a data directory, and return it."""
-    path = directory / MACHINES_DIRECTORY / name
-    if not path.is_dir():
-        path.parent.mkdir(0o700, exist_ok=True)
-        path.mkdir(0o700)
-        sync_directory(path.parent)
-        sync_directory(directory)
-    return path
 
 
 class DurableGroupMachine(GroupMachine):

@@ -31,7 +31,7 @@ from consensus.group.versions.activation import RELEASE, Activation, has_header,
 from consensus.machines.adapter import Adapter
 from consensus.machines.calls import decode_call
 from consensus.machines.durable import DurableAdapter
-from consensus.machines.exceptions import UncertainFailure
+from consensus.machines.errors import UncertainFailure
 from consensus.machines.large import LARGE_BYTES, has_many_objects, thread_steps
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.results import load_result

@@ -12,7 +12,7 @@ from consensus.engine import ELECTION_TIMEOUT_S
 from consensus.engines.native import NativeEngine
 from consensus.engines.native.startup.bootstrap import store_directory_ids
 from consensus.group.failures import messages
-from consensus.group.failures.resolver import QUESTION
+from consensus.group.failures.votes import QUESTION
 from consensus.hosting.engines import peer_tls
 from consensus.node.node import CHANGE_TIMEOUT_S, READ_TIMEOUT_S, Node
 from consensus.problems import Code, Problem

@@ -160,7 +160,8 @@ class Runner:
     @classmethod
     def of(cls, node: Node) -> Runner:
         """Return the runner of an existing node."""
-        skip_calls, pause_at = sorted(node.group._context.skipped_calls), node._resolver.pause_at
+        skip_calls = sorted(node.group._context.skipped_calls)
+        pause_at = node.group.failures.pause_at
         provider = EngineProvider(node.engine)
         return cls(node.machine, provider, skip_calls=skip_calls, pause_at=pause_at, node=node)
 

@@ -19,7 +19,8 @@ from consensus.codec import SCALARS
 from consensus.codec.corrections import as_release
 from consensus.errors import InvalidCommand, Refused, UncertainError
 from consensus.machines.calls import FORMS_MAX, Call, decode_call, split_call
-from consensus.machines.exceptions import Origin, UncertainFailure, origin_of
+from consensus.machines.errors import UncertainFailure
+from consensus.machines.exceptions import Origin, origin_of
 from consensus.machines.large import LargeWork
 from consensus.machines.results import (
     ErrorResult,

@@ -14,7 +14,8 @@ from consensus.machines.adapter import Adapter
 from consensus.machines.attribute_state import AttributeState
 from consensus.machines.calls import decode_call
 from consensus.machines.commands import CommandRunner
-from consensus.machines.exceptions import RolledBack, UncertainFailure
+from consensus.machines.errors import UncertainFailure
+from consensus.machines.exceptions import RolledBack
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.overrides import bind_overrides
 from consensus.machines.queries import QueryRunner

@@ -51,16 +51,6 @@ class Origin(enum.IntEnum):
     """In this member's host: the member halts."""
 
 
-class UncertainFailure(Exception):
-    """A command has raised ``error``, whose origin is uncertain; ``result`` is for its caller."""
-
-    def __init__(self, error: BaseException, result: Any) -> None:
-        super().__init__(type(error).__name__)
-        self.error = error
-        self.result = result
-        self.cause = type(error).__name__
-
-
 class RolledBack(Exception):
     """The last command of a batch has caused the rollback of the whole transaction.
 

@@ -23,12 +23,12 @@ from consensus.codec.current import WATCHED, TableUser
 from consensus.errors import ConsensusError, InvalidCommand, ReadFailed, Refused
 from consensus.machines.adapter import Adapter
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.query_threads import PendingAnswer
 from consensus.machines.results import copy_result, encoded_result
 from consensus.machines.signatures import Method
 from consensus.machines.slow_calls import SLOW_CALL_S
 from consensus.runtime.logs import get_logger
 from consensus.runtime.state_guard import PATIENCE_S, StateGuard
+from consensus.statemachine import PendingAnswer
 
 log = get_logger("consensus.methods")
 
@@ -45,6 +45,8 @@ Answer = tuple[Any] | tuple[()]
 
 class MemoryAnswer(PendingAnswer):
     """The answer to a query of ``MemoryQueries``, which also observes its timeout."""
+
+    has_timeout = True
 
 
 class LongQuery(NamedTuple):

@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from consensus.errors import ReadFailed
 from consensus.runtime.threadpool import ThreadPool
+from consensus.statemachine import PendingAnswer
 
 CHECK_S: Final = 0.005
 """A long query delays the others for once or twice this time, if a thread is free."""
@@ -23,10 +24,6 @@ WAITING_MAX: Final = 20_000
 TOGETHER_MIN: Final = 4
 TOGETHER_MAX: Final = 200
 """The numbers of queries whose shortcuts share one view of the store."""
-
-
-class PendingAnswer(asyncio.Future[Any]):
-    """The answer to a query. The query does not start if this is done by then."""
 
 
 class QueryThreads:

@@ -15,6 +15,9 @@ from typing import Any, Final
 from consensus.codec import SCALARS, InvalidValue, ValueCodec
 from consensus.codec.copying import Copier, deep_copy
 from consensus.errors import CommandFailed, OutcomeUnknown, Refused
+from consensus.machines.errors import EXCEPTION_KEY
+from consensus.machines.errors import ErrorResult as ErrorResult
+from consensus.machines.errors import portable as portable
 from consensus.machines.exceptions import create_exception, describe_exception
 from consensus.machines.signatures import MethodTable
 from consensus.machines.tracebacks import traceback_text
@@ -24,19 +27,7 @@ MESSAGE_CHARACTERS_MAX: Final = 1000
 _ADDRESS: Final = re.compile(r" at 0x[0-9a-fA-F]+")
 _FAILED: Final = "failed"
 _ENCODED: Final = "$encoded"
-_EXCEPTION: Final = "$exception"
 _UNKNOWN: Final = "$unknown"
-
-
-class ErrorResult(dict[str, Any]):
-    """A refusal or failure. The type distinguishes it from an equal result of a method."""
-
-    exception: dict[str, Any] | None = None
-    """See ``describe_exception``. It is not a key, because programs compare the keys."""
-    traceback = ""
-    """Where the method has raised. It is sent to the caller, and is never stored."""
-    is_invalid_call = False
-    """Whether a query was refused because it matches no method."""
 
 
 class EncodedResult(dict[str, Any]):
@@ -115,19 +106,10 @@ def unknown_result(reason: str) -> ErrorResult:
     return ErrorResult({_UNKNOWN: reason})
 
 
-def portable(result: Any) -> Any:
-    """Return a result whose JSON includes the class and the arguments of its exception."""
-    if type(result) is ErrorResult and result.exception:
-        extended = ErrorResult({**result, _EXCEPTION: result.exception})
-        extended.traceback = result.traceback
-        return extended
-    return result
-
-
 def with_traceback(result: ErrorResult) -> dict[str, Any]:
     """Return a result for a client. A ``portable`` one gains its traceback."""
-    if result.traceback and _EXCEPTION in result:
-        return {**result, _EXCEPTION: {**result[_EXCEPTION], "traceback": result.traceback}}
+    if result.traceback and EXCEPTION_KEY in result:
+        return {**result, EXCEPTION_KEY: {**result[EXCEPTION_KEY], "traceback": result.traceback}}
     return result
 
 
@@ -140,7 +122,7 @@ def is_failure(result: Any) -> bool:
 
 
 def _has_only(result: dict[Any, Any], key: str) -> bool:
-    return key in result and len(result) == 1 + (_EXCEPTION in result)
+    return key in result and len(result) == 1 + (EXCEPTION_KEY in result)
 
 
 def raise_failure(result: Any) -> None:
@@ -153,7 +135,7 @@ def raise_error(result: Any, table: MethodTable | None = None) -> None:
     """Raise the exception for which a result stands, if any; with ``table`` as its own class."""
     if not isinstance(result, dict):
         return
-    description = result.get(_EXCEPTION) or getattr(result, "exception", None)
+    description = result.get(EXCEPTION_KEY) or getattr(result, "exception", None)
     error: Refused | CommandFailed
     if is_failure(result):
         error = CommandFailed(result[_FAILED]["error"], result[_FAILED]["message"])

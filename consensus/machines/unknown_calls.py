@@ -22,6 +22,9 @@ log = get_logger(__name__)
 class UnknownCall(Exception):
     """This release of the machine cannot apply a logged call. The member must halt."""
 
+    is_loggable = True
+    """Its message quotes no arguments."""
+
 
 def refuse_logged_call(
     call: Call, reason: str, methods: MethodTable, context: NodeContext

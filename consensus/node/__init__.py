@@ -1,4 +1,6 @@
-"""The node: one state machine on one engine."""
+"""The node: one ``StateMachine`` on one ``Engine``. ``layer`` has all that it needs from above."""
+
+from typing import TYPE_CHECKING
 
 from consensus.node.node import (
     CHANGE_TIMEOUT_S,
@@ -6,9 +8,12 @@ from consensus.node.node import (
     PROPOSE_TIMEOUT_S,
     READ_TIMEOUT_S,
     AnswerHandler,
-    Node,
 )
 from consensus.node.proposals import member_hash
+from consensus.runtime.exports import export_lazily
+
+if TYPE_CHECKING:
+    from consensus import Node
 
 __all__ = [
     "CHANGE_TIMEOUT_S",
@@ -19,3 +24,5 @@ __all__ = [
     "Node",
     "member_hash",
 ]
+
+export_lazily(__name__, {"consensus": ("Node",)})  # a released import path

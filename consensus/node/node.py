@@ -10,22 +10,21 @@ The path of a write, with the function of each step:
 6. ``ProposalQueue.resolve`` returns the result to the caller, on the member that proposed.
 
 The path of a linearizable read: ``Node.query``, ``LinearizableReads.wait``, ``Engine.read_index``,
-``Applier.wait_applied``, ``Node.begin_query``, and ``MemoryQueries`` or ``StateMachine.query``.
+``Applier.wait_applied``, ``Layer.query``.
 
 ``NodeLifecycle`` starts, stops and halts the node, and has the methods that the engine calls.
+The public ``consensus.Node`` is a ``BaseNode`` that chooses the ``Layer`` for its machine.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 from concurrent.futures import Future
-from functools import cached_property, partial
+from functools import partial
 from time import monotonic
-from typing import Any, Final
-
-import attrs
+from types import CoroutineType
+from typing import TYPE_CHECKING, Any, Final
 
 from consensus.errors import (
     ConsensusError,
@@ -35,100 +34,75 @@ from consensus.errors import (
     ProposalDropped,
     QueueFull,
     ReadFailed,
-    Stopped,
-    Unsupported,
 )
-from consensus.machines.large import LARGE_BYTES
-from consensus.machines.memory_queries import MemoryAnswer, MemoryQueries, can_leave_loop
-from consensus.machines.query_threads import PendingAnswer
-from consensus.node.lifecycle import PROPOSE_TIMEOUT_S as PROPOSE_TIMEOUT_S
-from consensus.node.lifecycle import READ_TIMEOUT_S as READ_TIMEOUT_S
-from consensus.node.lifecycle import STOP_WAIT_S, NodeLifecycle
-from consensus.node.lifecycle import AnswerHandler as AnswerHandler
-from consensus.runtime.steps import wait_step
-from consensus.statemachine import StateSnapshot
+from consensus.node.lifecycle import AnswerHandler, NodeLifecycle
+from consensus.node.proposals import too_large
+from consensus.runtime.exports import export_lazily
+from consensus.runtime.timeouts import CHANGE_TIMEOUT_S, PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
+from consensus.statemachine import PendingAnswer, StateSnapshot
 from consensus.types import (
     Applied,
     Committed,
     Consistency,
+    EngineStatus,
     MemberChange,
     NodeId,
     NodeStatus,
     Position,
 )
 
+if TYPE_CHECKING:
+    from consensus import Node
+
+__all__ = [
+    "CHANGE_TIMEOUT_S",
+    "PROPOSALS_PENDING_MAX",
+    "PROPOSE_TIMEOUT_S",
+    "READ_TIMEOUT_S",
+    "AnswerHandler",
+    "BaseNode",
+    "Node",
+]
+
+export_lazily(__name__, {"consensus": ("Node",)})  # a released import path
+
 PROPOSALS_PENDING_MAX: Final = 20_000
 """Pending proposals of one node. Further ones are refused with ``QueueFull``."""
-
-CHANGE_TIMEOUT_S: Final = 7.0
 
 
 def _queue_full() -> QueueFull:
     return QueueFull(f"{PROPOSALS_PENDING_MAX} proposals are pending on this node")
 
 
-class Node(NodeLifecycle):
-    """One member of a group that replicates a state machine.
-
-    Example::
-
-        async with Node(Counter(), engine) as node:
-            applied = await node.propose(Counter.encode("add", amount=5))
-            value = await node.query(Counter.encode("read"))
-
-    Args:
-        machine: the state machine. Only the node may call it from now on.
-        engine: replicates the commands; the node starts and stops it.
-        answer: answers ``ask_leader`` requests of other members while this node leads.
-        answer_waits: call ``answer`` only after ``wait_delivered``.
-        skip_calls: names of logged calls that a ``MethodMachine`` skips if it does not know them;
-            otherwise such a call halts the node. Set the same names on all members.
-        checking: check each call against the rules for commands, at a cost that grows with the
-            state. A call that breaks one raises ``AssertionError``.
-        compare: let the members also compare the states of a machine that is neither a
-            ``MethodMachine`` nor a ``MachineSet``.
-        pause_at: apply no command from this index on, to read the state before that command.
-        clock: wall clock for the timestamps of commands; simulations replace it.
-
-    Raises:
-        TypeError: ``machine`` is a class instead of an instance.
-    """
-
-    @cached_property
-    def queries(self) -> MemoryQueries:
-        """The queries of the method machines in memory."""
-        return MemoryQueries(self._applier.guard, self.check_serializable)
+class BaseNode(NodeLifecycle):
+    """The calls of a node: proposals, reads, snapshots and changes of the group."""
 
     def status(self) -> NodeStatus:
         """Return the status of this node and what it knows about its group."""
-        status, problem = super().status(), self.queries.problem()
-        return attrs.evolve(status, problems=(*status.problems, problem)) if problem else status
+        return NodeStatus(
+            engine=self.engine.status(),
+            applied_index=self._applier.applied.index,
+            applied_term=self._applier.applied.term,
+            pending_proposals=len(self._proposals.pending) + len(self._leader_retry.waiting),
+            halted=self._state.halt_reason,
+            removed=self._state.is_removed,
+            problems=tuple(self._layer.problems()),
+            paused_index=self._layer.failures.paused_index,
+            versions=self._layer.versions(),
+        )
 
-    def can_lead(self, index: int) -> bool:
-        """Return whether the machine has applied ``index``, and nothing keeps it from going on."""
-        applied, resolver = self._applier.applied.index, self._resolver
-        pauses = resolver.paused_index or resolver.pause_at > applied
-        return self._running and applied >= index and not pauses and not self.queries.long_query()
+    def watch_status(self) -> AsyncIterator[EngineStatus]:
+        """Yield the engine's status now and after each change of term, role, leader or members."""
+        return self.engine.watch_status()
 
-    async def stop(self) -> None:
-        """Stop the engine, fail all pending calls and close the machine. Safe to call twice.
+    def clock_ms(self) -> int:
+        """Return the timestamp of a command proposed now, in milliseconds since the epoch."""
+        return self._clock.now_ms()
 
-        The state is saved first, so that the next start, perhaps of a new release, applies no
-        command again. That of a plain ``StateMachine`` is saved only with ``compare=True``. No
-        state is saved if a running query does not end soon.
-        """
-        try:
-            if self._running and (reading := self._applier.guard.reading()):
-                with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(wait_step(reading), STOP_WAIT_S)
-                if not reading.done():
-                    self.group.fail(Stopped("the node was stopped"))
-        finally:
-            await super().stop()
-
-    def _fail_reads(self, error: ConsensusError) -> None:
-        super()._fail_reads(error)
-        self.queries.fail(error)
+    @property
+    def logged_halt_reason(self) -> str:
+        """Why the node halted, without arguments or messages of the machine's exceptions."""
+        return self._state.logged_halt_reason
 
     @property
     def has_proposals(self) -> bool:
@@ -141,7 +115,7 @@ class Node(NodeLifecycle):
         Raises:
             InvalidCommand: the machine does not accept the command.
         """
-        return self.group.machine.prepare_command(command)
+        return self._layer.machine.prepare_command(command)
 
     async def propose(
         self,
@@ -176,27 +150,24 @@ class Node(NodeLifecycle):
             CommandTooLarge: it exceeds ``Engine.command_bytes_max``; it was not logged.
             TypeError: the command is not bytes.
         """
-        if not self._running:
-            raise self._not_running()
+        if not self._state.is_running:
+            raise self._state.error()
         if not isinstance(command, bytes):
             raise TypeError(
                 f"a command is bytes, not {type(command).__name__}: use the machine's encode()"
             )
-        if self._prepare_command is None:
-            checked = command
-        elif len(command) > LARGE_BYTES or self.group.large_checks.waiting:
-            checks = self.group.large_checks
-            checked = await checks.run(len(command), self._prepare_command, command)
-            if not self._running:
-                raise self._not_running()
-        else:
-            checked = self._prepare_command(command)
-        if not self._admission.admits_all:
-            refused, timeout_s = await self._admission.admit([checked], timeout_s)
+        layer = self._layer
+        checked: Any = command if layer.prepare is None else layer.prepare(command)
+        if type(checked) is CoroutineType:
+            checked = await checked
+            if not self._state.is_running:
+                raise self._state.error()
+        if not layer.admits_commands:
+            refused, timeout_s = await layer.admit([checked], timeout_s)
             if refused:
                 raise refused[0]
         if len(checked) > self._command_bytes_max:
-            raise self._too_large(checked)
+            raise too_large(checked, self._command_bytes_max)
         if feature_level and self.engine.status().feature_level < feature_level:
             raise FeatureUnavailable(
                 f"not every member has declared feature level {feature_level}: upgrade all members"
@@ -227,11 +198,11 @@ class Node(NodeLifecycle):
         It is faster than a task for each command. It does not wait for a leader, and the commands
         must be results of ``prepare_command``.
         """
-        if not self._running:
-            return [self._not_running() for _ in commands]
+        if not self._state.is_running:
+            return [self._state.error() for _ in commands]
         refused: dict[int, ConsensusError] = {}
-        if not self._admission.admits_all:
-            refused, timeout_s = await self._admission.admit(commands, timeout_s)
+        if not self._layer.admits_commands:
+            refused, timeout_s = await self._layer.admit(commands, timeout_s)
         proposals = self._proposals
         room = PROPOSALS_PENDING_MAX - len(proposals.pending) - len(self._leader_retry.waiting)
         limit = self._command_bytes_max
@@ -242,7 +213,7 @@ class Node(NodeLifecycle):
             if place in refused:
                 continue
             if len(command) > limit:
-                refused[place] = self._too_large(command)
+                refused[place] = too_large(command, limit)
             elif len(accepted) >= room:
                 refused[place] = _queue_full()
             else:
@@ -280,31 +251,18 @@ class Node(NodeLifecycle):
             await self.read_index(timeout_s if group_timeout_s is None else group_timeout_s)
         else:
             self.check_serializable()
-        answer = self.begin_query(request, ends_s)
-        if type(answer) is MemoryAnswer:
-            self.queries.run_soon()
+        answer = self._layer.query(request, ends_s)
+        is_pending = isinstance(answer, PendingAnswer)
+        if is_pending and answer.has_timeout:
             return await answer
-        if type(answer) is Future or type(answer) is PendingAnswer:
+        if is_pending or type(answer) is Future:
             return await self.wait_for_answer(answer, max(round(ends_s - monotonic(), 2), 0.01))
         return answer
 
-    def begin_query(self, request: Any, ends_s: float) -> Any:
-        """Return the answer to a query from the current state, or a future.
-
-        A ``MemoryAnswer`` needs a call of ``queries.run``, and fails at the time ``ends_s``.
-        """
-        machine = self.group.machine
-        if not self.group.deduplicates:
-            return machine.query(request)
-        adapter, request = machine.route_query(request)
-        if can_leave_loop(adapter):
-            return self.queries.add(adapter, request, ends_s)
-        return adapter.query(request)
-
     def check_serializable(self) -> None:
         """Raise the error of a serializable query if this member answers none now."""
-        if not self._running:
-            raise self._not_running()
+        if not self._state.is_running:
+            raise self._state.error()
         self.check_state()
 
     async def wait_for_answer(self, future: Future[Any] | PendingAnswer, timeout_s: float) -> Any:
@@ -315,7 +273,7 @@ class Node(NodeLifecycle):
             return await answer
         except DataDamaged as error:
             self.rebuild(str(error))
-            raise self._not_running() from error
+            raise self._state.error() from error
         except asyncio.CancelledError:
             task = asyncio.current_task()
             if deadline.pending or (task is not None and task.cancelling()):
@@ -334,24 +292,17 @@ class Node(NodeLifecycle):
             ReadFailed: not confirmed, or not applied, within ``timeout_s`` seconds.
             Halted, Stopped: this node answers no queries any more.
         """
-        if not self._running:
-            raise self._not_running()
+        if not self._state.is_running:
+            raise self._state.error()
         await self._reads.wait(timeout_s)
-        if self._timekeeper.is_starting:
-            await self._wait_for_time(timeout_s)
-        if self._admission.needs_setup:
-            await self._admission.wait_for_setup(timeout_s, ReadFailed)
-        if not self._running:  # a later command may have failed since the index was applied
-            raise self._not_running()
-        self._resolver.check_state()
+        if not self._layer.admits_reads:
+            await self._layer.admit_read(timeout_s)
+        if (
+            not self._state.is_running
+        ):  # a later command may have failed since the index was applied
+            raise self._state.error()
+        self._layer.failures.check_state()
         return self._applier.applied.index
-
-    async def _wait_for_time(self, timeout_s: float) -> None:
-        """Let the first reads see the group's time, and the identity of a restored group."""
-        await self._timekeeper.wait_started(timeout_s)
-        if not self._running:
-            raise self._not_running()
-        await self._reads.wait(timeout_s)
 
     async def wait_applied(self, index: int) -> None:
         """Wait until this machine has applied ``index``.
@@ -365,10 +316,6 @@ class Node(NodeLifecycle):
         """Wait until this machine has applied all commands that are known to be committed."""
         await self._applier.wait_delivered()
 
-    def visible_index(self) -> int:
-        """Return the highest index whose effect a query may have seen, also within a batch."""
-        return max(self._applier.applied.index, self.group.machine.visible_index())
-
     def unapplied(self) -> Sequence[Committed]:
         """Return the committed commands that ``wait_delivered`` would wait for."""
         return self._applier.unapplied()
@@ -381,13 +328,13 @@ class Node(NodeLifecycle):
             ReadFailed: see ``check_state``.
         """
         self.check_state()
-        return await self._applier.run_between_batches(self._applier.snapshot_steps())
+        return await self._applier.run_between_batches(self._snapshots.frozen_steps())
 
     def check_state(self) -> None:
         """Raise ``ReadFailed`` if this member has no state of its group, or is paused in one."""
         if not self.engine.has_state:
             raise ReadFailed("this member has not received the state of its group yet")
-        self._resolver.check_state()
+        self._layer.failures.check_state()
 
     async def ask_leader(self, request: bytes, timeout_s: float = READ_TIMEOUT_S) -> bytes:
         """Return the answer of the leader's ``answer`` handler to ``request``.
@@ -400,8 +347,8 @@ class Node(NodeLifecycle):
             ReadFailed: no answer within ``timeout_s`` seconds.
             Halted, Stopped: this node takes no part in its group any more.
         """
-        if not self._running:
-            raise self._not_running()
+        if not self._state.is_running:
+            raise self._state.error()
         ends_s = asyncio.get_running_loop().time() + timeout_s
         try:
             return await self.engine.ask_leader(request, timeout_s)
@@ -409,40 +356,6 @@ class Node(NodeLifecycle):
             failed = error
         ask = partial(self.engine.ask_leader, request)
         return await self._leader_retry.run(ask, failed, ends_s, ends_s)
-
-    async def correct_time(self, timeout_s: float = CHANGE_TIMEOUT_S) -> float:
-        """Set ``context.now()`` back to the wall clocks of a majority, if it is ahead of them.
-
-        Durations, such as those of locks, are not affected. It is safe to repeat the call.
-
-        Returns:
-            the step in seconds, which is negative or 0.
-
-        Raises:
-            NotLeader, ReadFailed: the leader has not confirmed the correction.
-            Unsupported: the machine is a plain ``StateMachine``, or the leader is too old.
-            Halted, Stopped: this node takes no part in its group any more.
-        """
-        if not self._running:
-            raise self._not_running()
-        if not self.group.deduplicates:
-            raise Unsupported("a plain StateMachine has only Entry.clock_ms, which never goes back")
-        ends_s = self._loop.time() + timeout_s
-        try:
-            step_ms = await self._timekeeper.correct(timeout_s)
-        except (NotLeader, ReadFailed) as error:
-            step_ms = await self._leader_retry.run(self._timekeeper.correct, error, ends_s, ends_s)
-        await self.read_index(timeout_s)
-        return step_ms / 1000
-
-    async def activate_versions(self, timeout_s: float = PROPOSE_TIMEOUT_S) -> None:
-        """Activate the declared version of each machine; see ``Replica.activate_versions``."""
-
-        async def propose(command: bytes) -> Any:
-            return (await self.propose(command, timeout_s)).result
-
-        await self.read_index(timeout_s)
-        await self._admission.activate(propose)
 
     async def change_membership(
         self, changes: Sequence[MemberChange], timeout_s: float = CHANGE_TIMEOUT_S
@@ -467,8 +380,8 @@ class Node(NodeLifecycle):
             Halted, Stopped: this node takes no part in its group any more. ``Removed`` if the
                 change removed this member.
         """
-        if not self._running:
-            raise self._not_running()
+        if not self._state.is_running:
+            raise self._state.error()
         await self.engine.change_membership(changes, timeout_s)
 
     async def transfer_leadership(
@@ -483,6 +396,6 @@ class Node(NodeLifecycle):
             Unsupported: the engine cannot transfer leadership.
             Halted, Stopped: this node takes no part in its group any more.
         """
-        if not self._running:
-            raise self._not_running()
+        if not self._state.is_running:
+            raise self._state.error()
         await self.engine.transfer_leadership(target, timeout_s)

@@ -13,13 +13,14 @@ from typing import Any, Final
 
 from consensus.engine import Engine
 from consensus.errors import (
+    CommandTooLarge,
     ConsensusError,
     InvalidCommand,
     NotLeader,
     OutcomeUnknown,
     ProposalDropped,
 )
-from consensus.group.failures.votes import PREFIX
+from consensus.node.layer import VOTE_PREFIX
 from consensus.runtime.clock import SteadyClock
 from consensus.runtime.deadlines import Deadline, Deadlines
 from consensus.types import Applied, Committed, Proposal, ProposalId
@@ -35,6 +36,13 @@ _new: Final = tuple.__new__
 def member_hash(node_id: str) -> int:
     """Return the 64-bit hash that identifies a member in ``ProposalId``."""
     return int.from_bytes(hashlib.sha256(node_id.encode()).digest()[:8], "big")
+
+
+def too_large(command: bytes, bytes_max: int) -> CommandTooLarge:
+    """Return the error for a command that exceeds ``Engine.command_bytes_max``."""
+    return CommandTooLarge(
+        f"a command of {len(command)} bytes was not logged: at most {bytes_max} are allowed"
+    )
 
 
 class TimeoutGroup:
@@ -153,7 +161,7 @@ class ProposalQueue:
         return [*map(batch.outcomes.__getitem__, sequences)]
 
     async def propose_vote(self, vote: bytes) -> None:
-        """Replicate an entry of ``consensus.group.failures``; raise the errors of a proposal."""
+        """Replicate an entry of the ``FailureHandler``; raise the errors of a proposal."""
         self._votes.add(vote)
         try:
             timeout_s = self._engine.scaled_timeout_s(VOTE_TIMEOUT_S)
@@ -212,13 +220,13 @@ class ProposalQueue:
     def _refuse(self, unsent: dict[int, bytes]) -> None:
         """Remove all commands but votes during a pause, and imitations of votes at any time."""
         for sequence, command in [*unsent.items()]:
-            if command in self._votes or not (self.refusal or command.startswith(PREFIX)):
+            if command in self._votes or not (self.refusal or command.startswith(VOTE_PREFIX)):
                 continue
             del unsent[sequence]
             if self.refusal:
                 self._fail(sequence, ProposalDropped(self.refusal()))
             else:
-                self._fail(sequence, InvalidCommand(f"no command may begin with {PREFIX!r}"))
+                self._fail(sequence, InvalidCommand(f"no command may begin with {VOTE_PREFIX!r}"))
 
     def remove(self, sequence: int, timeout: TimeoutGroup) -> None:
         """Forget a proposal; cancel the deadline after the last one of its group."""
@@ -236,7 +244,7 @@ class ProposalQueue:
             for sequence in unsent:
                 self._fail(sequence, error)
             return
-        if self.refusal or any(map(bytes.startswith, unsent.values(), repeat(PREFIX))):
+        if self.refusal or any(map(bytes.startswith, unsent.values(), repeat(VOTE_PREFIX))):
             self._refuse(unsent)
         now_s = loop.time()
         for timeout_s, timeout in timeouts.items():
@@ -281,7 +289,7 @@ class ProposalQueue:
             while place < len(sequences):
                 waiter, end = pending.get(sequences[place]), place + 1
                 if isinstance(waiter, BatchOutcomes):
-                    end += sum(takewhile(bool, map(waiter.sequences.__contains__, sequences[end:])))
+                    end += _count_leading(sequences[end:], waiter.sequences)
                     waiter.add(zip(sequences[place:end], applied[place:end], strict=True))
                 elif waiter is not None and not waiter.done():
                     waiter.set_result(applied[place])
@@ -319,9 +327,9 @@ class ProposalQueue:
             if self._held.pop(sequence, None) is not None:
                 reason = f"this member did not learn the time from its leader in {timeout_s:g} s"
                 self._fail(sequence, NotLeader(None, reason))
-            known = "committed, but " * (sequence in committed)
+            known = "committed, but " if sequence in committed else ""
             error = OutcomeUnknown(f"{known}not applied here within {timeout_s:g} s")
-            error.committed = bool(known)
+            error.committed = sequence in committed
             self._fail(sequence, error)
 
     def _fail(self, sequence: int, error: ConsensusError) -> None:
@@ -331,3 +339,11 @@ class ProposalQueue:
                 waiter.add([(sequence, error)])
         elif waiter is not None and not waiter.done():
             waiter.set_exception(error)
+
+
+def _count_leading(sequences: Iterable[int], wanted: range) -> int:
+    """Return how many of the first ``sequences`` are in ``wanted``.
+
+    It runs for each command of a batch, so it avoids a loop in Python.
+    """
+    return sum(takewhile(bool, map(wanted.__contains__, sequences)))

@@ -106,7 +106,8 @@ class LinearizableReads:
             else "no quorum confirmed the read"
         )
         cause = self._applier.pause_reason()
-        _resolve(futures, ReadFailed(f"{reason} within {timeout_s:g} s{cause and ': '}{cause}"))
+        text = f"{reason} within {timeout_s:g} s"
+        _resolve(futures, ReadFailed(f"{text}: {cause}" if cause else text))
 
     def _finish(self, error: ConsensusError | None = None) -> None:
         self._is_confirmed = False

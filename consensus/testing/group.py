@@ -453,7 +453,7 @@ def _named(machines: Machines) -> list[tuple[str | None, Factory]]:
 
 async def _crash(node: Node) -> None:
     node.halt("the test has crashed this member")
-    node._applier.crash()
+    node.group.failures.crash()
     if isinstance(node.engine, NativeEngine):
         node.engine.crash()
 

@@ -85,7 +85,8 @@ TOPICS = {
     "testing": Topic("Testing", "consensus.testing", "ReplicaGroup check_lifecycle"),
     "nodes": Topic(
         "Nodes and plain state machines",
-        "consensus.node consensus.statemachine consensus.hosting consensus.sync",
+        "consensus.node consensus.group.node "
+        "consensus.statemachine consensus.hosting consensus.sync",
         "StateMachine Node SyncNode",
     ),
     "engines": Topic(

@@ -11,7 +11,7 @@ from typing import Any, Final
 from google.protobuf.message import DecodeError, Message
 
 from consensus.errors import ConsensusError
-from consensus.node.node import Node
+from consensus.group.node import Node
 from consensus.types import Consistency, EngineStatus
 from kvstore.apply.machine import KVStateMachine
 from kvstore.auth.authenticator import Authenticator

@@ -10,7 +10,7 @@ from typing import Final
 
 from consensus.engine import Engine
 from consensus.errors import ConsensusError, DataDamaged, Halted, Removed
-from consensus.node.node import Node
+from consensus.group.node import Node
 from consensus.runtime.certificates import Certificates
 from consensus.runtime.logoutput import retry_outputs_forever
 from consensus.runtime.logs import get_logger

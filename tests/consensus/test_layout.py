@@ -49,5 +49,5 @@ def test_different_classes_have_different_names():
         # A client raises subclasses with the released names, and PySyncObj's API has a Node.
         "CommandTooLarge": ["errors.py", "remote/wire.py"],
         "InvalidCommand": ["errors.py", "remote/wire.py"],
-        "Node": ["node/node.py", "syncobj/node.py"],
+        "Node": ["group/node.py", "syncobj/node.py"],
     }

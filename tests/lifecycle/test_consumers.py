@@ -10,7 +10,7 @@ import pytest
 from consensus import MethodMachine, command, context, with_options
 from consensus.group.machine import GroupMachine
 from consensus.group.member import GroupMember
-from consensus.node import applier
+from consensus.node import scheduler
 from consensus.testing.lifecycle import Setup, Step, Subject
 from consensus.testing.lifecycle.registry import OPERATIONS, Choices
 from consensus.testing.lifecycle.run import Run
@@ -51,7 +51,7 @@ def waits(monkeypatch):
 
     monkeypatch.setattr(GroupMember, "wait_changed", counted)
     monkeypatch.setattr(GroupMachine, "part_entries", 2)
-    monkeypatch.setattr(applier, "SLICE_S", 0)
+    monkeypatch.setattr(scheduler, "SLICE_S", 0)
     return counter
 
 

@@ -21,7 +21,7 @@ from consensus import (
 )
 from consensus.calls.proxies import channel_of
 from consensus.engines.local import LocalEngine
-from consensus.node import applier
+from consensus.node import scheduler
 from statemachines import Locks, Queue, Semaphores, consume, hold, subscribe
 from statemachines.recipes import leases
 from statemachines.recipes.leases import Lease
@@ -211,7 +211,7 @@ async def test_a_waiting_loop_does_not_block_a_member_that_applies_a_batch_in_pa
             return await wait_changed(*arguments)
 
         monkeypatch.setattr(node.group, "wait_changed", counted)
-        monkeypatch.setattr(applier, "SLICE_S", 0)
+        monkeypatch.setattr(scheduler, "SLICE_S", 0)
         node.group.machine.part_entries = 1
         loop = aiter(consume(jobs) if waits_for == "job" else subscribe(bell, name="a"))
         waiting = asyncio.ensure_future(anext(loop))

@@ -19,9 +19,10 @@ from consensus.calls.retries import Retry
 from consensus.errors import ConsensusError, Halted, ReadFailed, Stopped
 from consensus.machines.memory_queries import Answer, can_leave_loop
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.query_threads import CHECK_S, PendingAnswer
+from consensus.machines.query_threads import CHECK_S
 from consensus.node.node import Node
 from consensus.runtime.portal import Portal, TaskJob
+from consensus.statemachine import PendingAnswer
 from consensus.types import Consistency
 
 if TYPE_CHECKING:

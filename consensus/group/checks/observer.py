@@ -8,7 +8,6 @@ from functools import partial
 from typing import Any, Final
 
 from consensus.codec import NeedsUpgrade
-from consensus.codec.snapshot import snapshot_error
 from consensus.errors import SnapshotFailed
 from consensus.group.checks import checking
 from consensus.group.checks.outside import OutsideVariables
@@ -20,7 +19,7 @@ from consensus.machines.signatures import Method
 from consensus.machines.state import lost_slots, renamed_attributes
 from consensus.problems import Code, Problem
 from consensus.runtime.logs import get_logger
-from consensus.statemachine import Hashes, StateSnapshot, Step, Steps, digest_steps
+from consensus.statemachine import Hashes, StateSnapshot, Step, Steps, digest_steps, snapshot_error
 
 log = get_logger("consensus.methods")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from consensus.errors import EventsCompacted, FeatureUnavailable, InvalidCommand
 from consensus.group.calls import headers
@@ -20,8 +20,10 @@ from consensus.group.events.history import describe_missed
 from consensus.group.events.kinds import EventJudge
 from consensus.group.names import current_name
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.node.node import Node
 from consensus.runtime.releases import RELEASE_0_4
+
+if TYPE_CHECKING:
+    from consensus.group.node import Node
 
 EVENTS_PER_POLL: Final = 256
 POLL_CHARACTERS: Final = 1024 * 1024

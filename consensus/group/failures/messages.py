@@ -7,11 +7,12 @@ from pathlib import Path
 
 from consensus.group.failures.notes import SKIP_WARNING
 from consensus.group.failures.votes import Ballot
+from consensus.problems import Code, Problem
 
 
 def undecided(
     index: int, cause: str, ballot: Ballot, members: Collection[str], obstacle: str
-) -> str:
+) -> Problem:
     """Return the problem of a member that waits for the votes of the others."""
     reasons, remedies = [], []
     if silent := ", ".join(each for each in ballot.silent if each in members):
@@ -23,9 +24,11 @@ def undecided(
         reasons.append(f"{', '.join(ballot.unsure)} may have applied it before a restart")
         remedies.append("If the host is the cause, as with too little memory, correct it.")
     reason = "; ".join(reasons) or obstacle or "the members have not voted yet"
-    return (
+    return Problem(
+        Code.VOTE_UNDECIDABLE if removed or ballot.unsure else Code.VOTE_PENDING,
         f"this member is paused at index {index}: the command has failed here with {cause}, and "
-        f"{reason}. {' '.join([*remedies, after_halt(range(index, index + 1))])}"
+        f"{reason}. {' '.join([*remedies, after_halt(range(index, index + 1))])}",
+        subjects=ballot.silent,
     )
 
 
@@ -34,45 +37,50 @@ def unsettled(index: int) -> str:
     return f"this member answers no query until the members have decided about index {index}"
 
 
-def needs_state(index: int, cause: str, obstacle: str) -> str:
+def needs_state(index: int, cause: str, obstacle: str) -> Problem:
     """Return the problem of a member whose state is not that of its group."""
     waits = f"It cannot take it: {obstacle}" if obstacle else "It waits for a voter that has it"
-    return (
+    return Problem(
+        Code.STATE_NEEDED,
         f"this member is paused at index {index} after {cause}, and needs the state of the other "
         f"members. {waits}. If the host is the cause, as with too little memory, correct it and "
-        f"start this member again. If no member has that state: {how_to_skip(index)}"
+        f"start this member again. If no member has that state: {how_to_skip(index)}",
     )
 
 
-def has_applied_skipped(index: int, skipped_index: int, obstacle: str) -> str:
+def has_applied_skipped(index: int, skipped_index: int, obstacle: str) -> Problem:
     """Return the problem of a member that has applied a command before the group skipped it."""
     waits = f"It cannot take it: {obstacle}" if obstacle else "It waits for a member that has it"
-    return (
+    return Problem(
+        Code.SKIPPED_COMMAND_APPLIED,
         f"this member is paused at index {index}, because it may have the command at index "
         f"{skipped_index}, which the group has decided against. It needs the state of the other "
         f"members. {waits}. If no member has that state, call skip_entry({index}) or run "
         f"`raftyard skip {index}`: the group then continues with the state of this member, which "
-        "includes the command"
+        "includes the command",
     )
 
 
-def learner_skipping(index: int, obstacle: str) -> str:
+def learner_skipping(index: int, obstacle: str) -> Problem:
     """Return the problem of a learner that an operator has asked to skip a command."""
-    return (
+    attempt = f"{obstacle}. " if obstacle else ""
+    return Problem(
+        Code.SKIP_PENDING,
         f"this member is paused at index {index} until it has the leader's state, because a "
-        f"learner cannot skip a command for the group. {obstacle and f'{obstacle}. '}If the "
-        "command has stopped the voters too, skip it there"
+        f"learner cannot skip a command for the group. {attempt}If the "
+        "command has stopped the voters too, skip it there",
     )
 
 
-def awaits_repair(damage: str, kept: Collection[Path]) -> str:
+def awaits_repair(damage: str, kept: Collection[Path]) -> Problem:
     """Return the problem of a member that has discarded its state and has no other yet."""
     files = f" Its earlier files are kept in {', '.join(map(str, kept))}." if kept else ""
-    return (
+    return Problem(
+        Code.STATE_DISCARDED,
         f"this member has discarded its state, and waits for that of an intact member: "
         f"{damage.rstrip('.')}.{files} If all members report this, stop them and copy their "
         "directories. Then start one with force_new_cluster (--force-new-cluster), which rebuilds "
-        "the state from its own snapshot and log if they are complete. Otherwise restore a backup"
+        "the state from its own snapshot and log if they are complete. Otherwise restore a backup",
     )
 
 
@@ -84,21 +92,24 @@ def leader_is_paused(index: int) -> str:
     )
 
 
-def paused_on_request(index: int) -> str:
+def paused_on_request(index: int) -> Problem:
     """Return the problem of a member with ``pause_at``."""
-    return (
+    return Problem(
+        Code.PAUSED_ON_REQUEST,
         f"this member is paused at index {index} on request. It answers serializable queries and "
         f"backups with the state before that command. To continue, start it without pause_at. "
-        f"{how_to_skip(index)}"
+        f"{how_to_skip(index)}",
     )
 
 
-def skipping(index: int, obstacle: str) -> str:
+def skipping(index: int, obstacle: str) -> Problem:
     """Return the problem of a member whose request to skip a command is not committed yet."""
-    return (
+    attempt = f"The last attempt failed: {obstacle}. " if obstacle else ""
+    return Problem(
+        Code.SKIP_PENDING,
         f"this member is paused at index {index} until the group has agreed to skip that command. "
-        f"{obstacle and f'The last attempt failed: {obstacle}. '}A majority must run: skip the "
-        "command on each member that it has stopped"
+        f"{attempt}A majority must run: skip the "
+        "command on each member that it has stopped",
     )
 
 
@@ -115,6 +126,16 @@ def how_to_skip(index: int) -> str:
     return (
         f"To continue without the command, call skip_entry({index}) or run "
         f"`raftyard skip {index}`, with --data-dir for a stopped member. Warning: {SKIP_WARNING}"
+    )
+
+
+def halted(indexes: range) -> str:
+    """Return why one of these commands has halted the member, with ``{}`` for the error."""
+    place = "at" if len(indexes) == 1 else "in the batch that begins at"
+    return (
+        f"the state machine failed {place} index {indexes[0]}: {{}}. Nothing later was applied. "
+        "Fix the machine's code and start the node again: it continues from there. "
+        + after_halt(indexes)
     )
 
 

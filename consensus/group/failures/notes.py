@@ -8,7 +8,6 @@ member has stopped, also if one of them has killed the process.
 from __future__ import annotations
 
 import contextlib
-import json
 from pathlib import Path
 from typing import Any, Final
 
@@ -16,11 +15,16 @@ import attrs
 
 from consensus.errors import ConfigError, StorageError
 from consensus.group.failures.votes import NO_EFFECT, Verdict
-from consensus.storage.durable import lock_file, replace_text, unlock_file, write_private
+from consensus.storage.durable import lock_file, unlock_file
+from consensus.storage.json_file import JsonFile
 
-FILE_NAME: Final = "failures.json"
+FILE: Final = JsonFile(
+    "failures.json",
+    remedy="Without it, this member could apply a command that the group has skipped. Remove the "
+    "file, start the member and rebuild it",
+)
 FORMAT: Final = 1
-APPLYING_FILE_NAME: Final = "applying.json"
+APPLYING_FILE: Final = JsonFile("applying.json", is_synced=False)
 OLD_NOTES_MAX: Final = 100
 """Notes that are kept although no replay reaches their commands, to recognize repeated votes."""
 
@@ -62,25 +66,18 @@ class Notes:
     @classmethod
     def read(cls, directory: Path | None) -> Notes:
         """Return the notes of a directory; raise ``StorageError`` if they cannot be read."""
-        if directory is None:
-            return cls()
-        path = directory / FILE_NAME
-        try:
-            stored = json.loads(path.read_bytes())
+
+        def parse(stored: dict[str, Any]) -> Notes:
             if stored["format"] != FORMAT:
-                raise StorageError(f"{path} needs a later release of Raftyard")
+                raise StorageError(f"{directory}/{FILE.name} needs a later release of Raftyard")
             notes = {int(index): _note(**fields) for index, fields in stored["by_index"].items()}
             return cls(notes, stored["applied_max"])
-        except (FileNotFoundError, NotADirectoryError):
-            return cls()
-        except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
-            raise StorageError(
-                f"{path} cannot be read: {error!r}. Without it, this member could apply a command "
-                "that the group has skipped. Remove the file, start the member and rebuild it"
-            ) from None
 
-    def text(self) -> str:
-        return json.dumps({"format": FORMAT, **attrs.asdict(self)})
+        return FILE.read(directory, parse) or cls()
+
+    def content(self) -> dict[str, Any]:
+        """Return a copy as JSON values, for ``FILE.write``."""
+        return {"format": FORMAT, **attrs.asdict(self)}
 
     def request_skip(self, index: int, skips: int = 0) -> None:
         """Note an operator's request; ``skips`` is that of the latest verdict, if it is known."""
@@ -99,11 +96,7 @@ def _note(verdict: dict[str, Any] | None, **fields: Any) -> Note:
 
 def read_applying(directory: Path | None) -> range:
     """Return the indexes of the commands at one of which the member has stopped."""
-    if directory is not None:
-        with contextlib.suppress(OSError, ValueError, TypeError):
-            first, last = json.loads((directory / APPLYING_FILE_NAME).read_bytes())
-            return range(first, last + 1)
-    return range(0)
+    return APPLYING_FILE.read(directory, lambda ends: range(ends[0], ends[1] + 1)) or range(0)
 
 
 def write_applying(directory: Path | None, indexes: range) -> None:
@@ -111,9 +104,9 @@ def write_applying(directory: Path | None, indexes: range) -> None:
     if directory is not None:
         with contextlib.suppress(OSError):
             if indexes:
-                write_private(directory / APPLYING_FILE_NAME, json.dumps([indexes[0], indexes[-1]]))
+                APPLYING_FILE.write(directory, [indexes[0], indexes[-1]])
             else:
-                (directory / APPLYING_FILE_NAME).unlink()
+                (directory / APPLYING_FILE.name).unlink()
 
 
 def stopped_at(directory: Path | str) -> int:
@@ -159,7 +152,7 @@ def skip_entry(directory: Path | str, index: int, *, force: bool = False) -> Non
                 raise ConfigError(f"{directory} has stopped at index {recorded}, not at {index}")
             notes = Notes.read(directory)
             notes.request_skip(index)
-            replace_text(directory / FILE_NAME, notes.text())
+            FILE.write(directory, notes.content())
         finally:
             unlock_file(lock)
     except OSError as error:

@@ -40,8 +40,8 @@ class ReplayProgress:
         """Return the first of ``indexes`` that can be applied together; ``marked`` ones cannot."""
         first = indexes[0]
         starts = [max(first, each.start) for each in self._singles if each and first < each.stop]
-        single = min(indexes.stop, *starts, *(each for each in marked if each >= first), 2**63)
-        return range(first, max(single, first + 1))
+        stop = min([indexes.stop, *starts, *(each for each in marked if each >= first)])
+        return range(first, max(stop, first + 1))
 
     def record(self, indexes: range) -> None:
         """Record that the member is applying these commands, or none."""

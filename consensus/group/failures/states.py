@@ -13,7 +13,6 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from consensus.machines.adapter import Adapter
-from consensus.machines.method_adapter import MethodAdapter
 from consensus.runtime.logs import get_logger
 from consensus.runtime.threadpool import ThreadPool
 from consensus.statemachine import Steps, freeze, releasing
@@ -34,10 +33,9 @@ class FailedStates:
         """Store a machine's state durably. If that fails, a replay runs the command again."""
         if self._directory is None:
             return
-        take = adapter.trial_snapshot if isinstance(adapter, MethodAdapter) else adapter.snapshot
         try:
             chunks = []
-            with releasing((yield from freeze(take()))) as snapshot:
+            with releasing((yield from freeze(adapter.trial_snapshot()))) as snapshot:
                 for chunk in snapshot.chunks():
                     chunks.append(chunk)
                     yield None

@@ -15,16 +15,21 @@ Machines never see these entries.
 from __future__ import annotations
 
 import enum
+import hashlib
 import json
 from collections import Counter
+from collections.abc import Mapping
 from typing import Final
 
 import attrs
 
+from consensus.node.layer import VOTE_PREFIX
 from consensus.types import NodeId
 
-PREFIX: Final = b"\xffRYv raftyard vote 1 "
+PREFIX: Final = VOTE_PREFIX
 """Beginning of the entry. A JSON object with the fields of ``Vote`` follows."""
+QUESTION: Final = b"\xffRYp"
+"""Asks the leader for the index about which members are voting, or 0. A vote may follow."""
 
 NO_EFFECT: Final = ""
 """The effect of a command that has not run, or whose transaction was rolled back."""
@@ -32,6 +37,11 @@ UNKNOWN_EFFECT: Final = "unknown"
 """The effect on a state that cannot be hashed."""
 FULL_EFFECT: Final = "applied"
 """The effect of a command that has succeeded."""
+
+
+def effect_of(hashes: Mapping[str, str], timers: int | None) -> str:
+    """Return the effect for the hashes of a machine's parts, and for ``Schedule.effect``."""
+    return hashlib.sha256(repr((sorted(hashes.items()), timers)).encode()).hexdigest()[:32]
 
 
 class Outcome(enum.StrEnum):

@@ -15,7 +15,7 @@ from consensus import context
 from consensus.group.checks.hashing import complete_steps
 from consensus.machines.adapter import adapter_of
 from consensus.machines.calls import decode_call
-from consensus.machines.exceptions import UncertainFailure
+from consensus.machines.errors import UncertainFailure
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.results import ErrorResult, decode_result
 from consensus.machines.running import running_command

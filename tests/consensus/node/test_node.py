@@ -41,6 +41,7 @@ from consensus import (
 )
 from consensus.node import applier as applier_module
 from consensus.node import node as node_module
+from consensus.node import scheduler as scheduler_module
 from consensus.testing import BreakableMachine, RecordingMachine
 from consensus.testing.machines import POISON
 from tests.waiting import wait_until
@@ -297,7 +298,8 @@ async def test_slow_apply_warning_is_rate_limited(
             now_s += sum(float(entry.command) for entry in entries)
             return list(super().apply_batch(entries))
 
-    monkeypatch.setattr(applier_module, "time", SimpleNamespace(monotonic=lambda: now_s))
+    for module in (applier_module, scheduler_module):
+        monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: now_s))
     with capture_logs() as logs:
         async with Node(Sleeper(), engine):
             for seconds in ((b"0.2", b"0.2"), (b"0.5", b"1.5"), (b"9",), (b"3",)):

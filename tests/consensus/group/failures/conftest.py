@@ -4,6 +4,7 @@ from functools import partial
 import pytest
 
 from consensus import ConsensusError, Replica, with_options
+from consensus.problems import Code
 from tests.consensus.group.failures.machines import WEAK, on_member
 from tests.consensus.hosting.hosts import TIMING, addresses
 from tests.waiting import wait_until_sync
@@ -51,7 +52,9 @@ class Members(dict):
     def states(self):
         """Return the state of each member, which must be healthy."""
         for name, replica in self.items():
-            assert replica.health(60).problems == (), name
+            # The leader's view of a member that has just taken a state can be out of date.
+            problems = replica.health(60).problems
+            assert [each for each in problems if each.code != Code.REDUNDANCY_LOST] == [], name
         return [self.proxies[name].read() for name in sorted(self)]
 
 

@@ -3,20 +3,27 @@
 import pytest
 
 from consensus.engines.native.log_writer import LogWriter
-from consensus.group.failures.resolver import Resolver
+from consensus.group.failures.decisions import Decisions
 from consensus.testing import ReplicaGroup
 from tests.consensus.group.failures.machines import Shelf
 
 
 @pytest.mark.parametrize("crash", [False, True])
 def test_only_a_clean_stop_records_how_far_the_member_has_come(tmp_path, monkeypatch, crash):
-    calls, close_steps = set(), Resolver.close_steps
+    calls = set()
+
+    def store_steps(self, applied_max):
+        calls.add("notes")
+        yield None
+
     with ReplicaGroup(Shelf, parent=tmp_path) as group:
         group.proxy(Shelf, member="a").add("one")
         monkeypatch.setattr(LogWriter, "tick", lambda _: None)
         monkeypatch.setattr(LogWriter, "store_commit_index", lambda _: calls.add("commit index"))
-        monkeypatch.setattr(
-            Resolver, "close_steps", lambda self: calls.add("notes") or close_steps(self)
+        monkeypatch.setattr(Decisions, "store_steps", store_steps)
+        # As if the log had commands that the member has not applied.
+        group.replicas["a"]._started().read(
+            lambda runner: setattr(runner.node._applier, "delivered_index", 0)
         )
         group.stop("a", crash=crash)
         assert calls == (set() if crash else {"commit index", "notes"})

@@ -219,7 +219,7 @@ def test_the_only_member_that_has_applied_a_command_is_not_rebuilt(members, monk
     group = members(Shelf)
     group["a"].transfer_leadership("b")
     with monkeypatch.context() as patch:
-        patch.setattr("consensus.group.failures.resolver.Resolver._answer", lost)
+        patch.setattr("consensus.group.failures.voter.Voter._vote_applied", lost)
         group.proxies["a"].add_except_on("acknowledged", "bc")
         group.wait_paused(1, names="bc")
         with pytest.raises(GroupUnhealthy, match="leader does not have the latest state"):

@@ -3,8 +3,8 @@
 import pytest
 
 from consensus import Replica
-from consensus.group.failures import resolver
-from consensus.group.failures.resolver import Resolver
+from consensus.group.failures import voter
+from consensus.group.failures.service import FailureService
 from tests.consensus.group.failures.machines import WEAK, Shelf, on_member
 from tests.consensus.hosting.hosts import addresses
 from tests.waiting import wait_until_sync
@@ -12,14 +12,14 @@ from tests.waiting import wait_until_sync
 
 @pytest.mark.slow
 def test_a_joining_member_votes_once_and_names_the_pause(members, monkeypatch):
-    questions, answer = [], Resolver.answer
+    questions, answer = [], FailureService.answer
 
     async def counting(self, request):
         questions.append(request)
         return await answer(self, request)
 
-    monkeypatch.setattr(Resolver, "answer", counting)
-    monkeypatch.setattr(resolver, "ASK_INTERVAL_S", 0.05)
+    monkeypatch.setattr(FailureService, "answer", counting)
+    monkeypatch.setattr(voter, "ASK_INTERVAL_S", 0.05)
     group = members(Shelf)
     group.proxies["a"].add("before")
     group.stop("c")
@@ -33,7 +33,7 @@ def test_a_joining_member_votes_once_and_names_the_pause(members, monkeypatch):
     group["d"].start()
 
     def votes():
-        return [each for each in questions if each != resolver.QUESTION]
+        return [each for each in questions if each]
 
     reason = f"the leader is paused at index {index}"
     wait_until_sync(lambda: reason in " ".join(group["d"].status().problems) and votes(), 60)

@@ -3,15 +3,20 @@
 import json
 from concurrent.futures import wait
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from consensus import ReadFailed
-from consensus.group.failures.resolver import Pause, Resolver
+from consensus.group.failures.decisions import Decisions
+from consensus.group.failures.pauses import Pauses
+from consensus.group.failures.resolver import Resolver
+from consensus.group.failures.voter import Voter
 from consensus.group.failures.votes import Vote
 from consensus.machines.adapter import adapter_of
-from consensus.machines.exceptions import UncertainFailure
+from consensus.machines.errors import UncertainFailure
 from consensus.machines.results import failure_result
+from consensus.node.layer import Pause
 from consensus.types import Entry
 from tests.consensus.group.failures.machines import Shelf
 
@@ -31,13 +36,18 @@ def advance(steps):
 class Member:
     """A resolver and a machine. The test delivers the votes, so there are no background tasks."""
 
-    def __init__(self, directory, *, log_index=0, applied_index=0):
+    def __init__(self, directory, *, log_index=0, applied_index=0, pause_at=0):
         members = [SimpleNamespace(id=name, learner=False) for name in "ab"]
         status = SimpleNamespace(term=1, log_index=log_index, members=members)
         engine = SimpleNamespace(data_directory=directory, node_id="a", status=lambda: status)
-        self.shelf, self.resolver = Shelf(), Resolver(engine, None, bool, int)
-        self.resolver._spawn = lambda key, work: None
-        self.resolver.load()
+        self.decisions = Decisions(directory, pause_at)
+        self.pauses, self.voter = Pauses(engine, self.decisions, lambda _: None), Mock(Voter)
+        self.voter.tasks, parts = Mock(), SimpleNamespace(engine=engine)
+        self.shelf, self.resolver = (
+            Shelf(),
+            Resolver(parts, self.decisions, self.pauses, self.voter),
+        )
+        self.decisions.load()
         advance(self.resolver.open_steps(status, applied_index))
 
     def effect_steps(self):
@@ -75,18 +85,18 @@ def start(tmp_path):
 
     yield start
     for member in members:
-        member.resolver.close()
+        member.decisions.files.close()
 
 
 def test_queries_are_refused_from_the_failure_until_the_verdict_is_on_disk(start, tmp_path):
     member = start()
     for step in member.fail():
         with pytest.raises(ReadFailed, match="index 5"):
-            member.resolver.check_state()
+            member.pauses.check_state()
         if isinstance(step, Pause):
             member.deliver("a", "b")
         wait([step] if step else [])
-    member.resolver.check_state()
+    member.pauses.check_state()
     notes = json.loads((tmp_path / "failures.json").read_text())
     assert notes["by_index"]["5"]["verdict"]["outcome"] == "failed"
 
@@ -114,7 +124,7 @@ def test_a_damaged_state_is_not_loaded(start, tmp_path):
     restarted = start(log_index=7)
     restarted.deliver("a", "b")
     assert isinstance(advance(restarted.settle()), Pause)
-    assert "needs the state" in restarted.resolver.problem()
+    assert "needs the state" in restarted.pauses.problem()
 
 
 def test_a_state_is_removed_when_no_replay_reaches_its_command(start, tmp_path):
@@ -130,7 +140,7 @@ def test_a_member_that_has_never_started_does_not_count_as_failed(start):
     advance(steps := member.fail())
     member.deliver("a", "b", members="abd")
     assert isinstance(advance(steps), Pause)
-    assert "d may have applied it" in member.resolver.problem()
+    assert "d may have applied it" in member.pauses.problem()
 
 
 @pytest.mark.parametrize(

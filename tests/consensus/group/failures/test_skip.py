@@ -241,7 +241,7 @@ def test_unreadable_notes_are_not_ignored(members):
     group, index = halted_group(members)
     group["a"].skip_entry(index)
     group.stop()
-    (group.directory / "a" / notes.FILE_NAME).write_text(json.dumps({"format": 1}))
+    (group.directory / "a" / notes.FILE.name).write_text(json.dumps({"format": 1}))
     with pytest.raises(StorageError, match="rebuild"):
         group.start()
 

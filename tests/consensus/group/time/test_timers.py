@@ -148,7 +148,7 @@ async def test_a_request_to_run_a_timer_sees_the_commands_before_it_in_its_batch
             await node.propose(machine.encode("set", text=key, key=key, after=1 + (key == "c")))
         a, b, c = (encode_command("run", machine=machine.__name__, timer=n) for n in (1, 2, 3))
         unset = [node.prepare_command(machine.encode("unset", key=key)) for key in "ab"]
-        node._timekeeper.leading.clear()  # so that only these requests are logged
+        node.group.timekeeper.leading.clear()  # so that only these requests are logged
         clock.advance(1)
         await node.propose_batch([unset[0], a, b, b, unset[1], c])
         assert await node.query(machine.encode("read")) == [("b", 1)]

@@ -1,0 +1,157 @@
+"""The vote as a service of the group, and as the ``FailureHandler`` of the node."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Sequence
+from functools import cached_property, partial
+from typing import Any
+
+from consensus.errors import ConsensusError
+from consensus.group.failures import messages
+from consensus.group.failures.decisions import Decisions
+from consensus.group.failures.pauses import Pauses
+from consensus.group.failures.progress import ReplayProgress
+from consensus.group.failures.resolver import Resolver
+from consensus.group.failures.voter import Voter
+from consensus.group.failures.votes import PREFIX, QUESTION, Vote
+from consensus.group.service import LeaderRequest, Service
+from consensus.machines.errors import UncertainFailure
+from consensus.node.layer import Pause
+from consensus.node.parts import NodeParts
+from consensus.runtime.steps import wait_steps
+from consensus.statemachine import Steps, failed_entry
+from consensus.types import EngineStatus, Entry
+
+
+class _Question(LeaderRequest):
+    """A ``QUESTION`` is followed by a vote or by nothing, and its answer is a bare number."""
+
+    def decode(self, message: bytes) -> bytes:
+        return message.removeprefix(self.prefix)
+
+    def encode(self, content: Any) -> bytes:
+        return b"%d" % content
+
+
+class FailureService(Service):
+    """Leads each command that is replayed or marked through the ``Resolver``.
+
+    Args:
+        parts: the node.
+        pause_at: the index of a command before which the member pauses, or 0.
+    """
+
+    request = _Question(QUESTION)
+    expects_votes = False
+    """Whether a member that receives no commands asks the leader if the group is voting."""
+
+    def __init__(self, parts: NodeParts, pause_at: int = 0) -> None:
+        self._parts = parts
+        self.pause_at = pause_at
+        self._decisions = decisions = Decisions(parts.engine.data_directory, pause_at)
+        self._pauses = pauses = Pauses(parts.engine, decisions, self._record)
+        self._voter = Voter(parts, decisions, pauses)
+        self.resolver = Resolver(parts, decisions, pauses, self._voter)
+        self.problem, self.check_state = pauses.problem, pauses.check_state
+        self.read_ahead = self.resolver.read_ahead
+        self.restored_steps = self.resolver.restored_steps
+        self._progress: ReplayProgress | None = None
+        """None until the first batch, and after ``crash``."""
+        self.stopped_at = range(0)
+        """The commands of which one has halted the member."""
+
+    @cached_property
+    def _at_start(self) -> EngineStatus:
+        """Where the log of the member's last run has ended. A batch can precede ``start``."""
+        return self._parts.engine.status()
+
+    def crash(self) -> None:
+        """Record nothing at the stop, like a process that is killed. The node must have halted."""
+        self._progress = None
+
+    def _record(self, indexes: range) -> None:
+        if self._progress is not None:
+            self._progress.record(indexes)
+
+    # -- Service -------------------------------------------------------------------------------
+
+    def open(self) -> None:
+        self._decisions.load()
+
+    def start(self) -> None:
+        work = partial(self._voter.vote_while_behind, self._at_start.log_index, self.expects_votes)
+        self._voter.tasks.run_once("vote while behind", work)
+
+    def problems(self) -> Iterable[str]:
+        return filter(None, [self.problem()])
+
+    async def answer(self, request: bytes) -> int:
+        """Propose the request's vote, if any; return the index about which members vote, or 0."""
+        if request:
+            await self._parts.proposals.propose_vote(Vote.decode(request).encode())
+        return self.paused_index if self.paused_index in self._decisions.ballots else 0
+
+    # -- FailureHandler ------------------------------------------------------------------------
+
+    @property
+    def paused_index(self) -> int:
+        return self._pauses.index
+
+    def needs_parts(self, index: int) -> bool:
+        progress = self._progress
+        return progress is None or index <= progress.last_index or bool(self._decisions.marked)
+
+    def next_part(self, indexes: range) -> Steps[range | Pause]:
+        if (progress := self._progress) is None:
+            directory = self._parts.engine.data_directory
+            progress = self._progress = ReplayProgress(directory, self._at_start.log_index)
+            yield from self.resolver.open_steps(self._at_start, indexes[0] - 1)
+        marked = self._decisions.marked
+        pause = self.resolver.hold(indexes[0]) if indexes[0] in marked else None
+        return pause or progress.next_part(indexes, marked)
+
+    def apply_part(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
+        part = range(entries[0].index, entries[-1].index + 1)
+        is_replay = self._progress is not None and part[0] <= self._progress.last_index
+        if is_replay:
+            self._record(part)
+        results: list[Any] = [None]
+        try:
+            if entries[0].command.startswith(PREFIX):
+                yield from self.resolver.vote_steps(entries[0])
+            else:
+                results = yield from self._parts.applier.layer.machine.apply_steps(entries)
+        except (Exception, SystemExit):
+            self.stopped_at = part
+            raise
+        if is_replay:
+            self._record(range(0))
+        self._decisions.marked.difference_update(part)
+        return results
+
+    def halt_at(self, error: BaseException, indexes: range) -> None:
+        indexes = self.stopped_at or indexes
+        if (failed := failed_entry(error)) is not None and failed.entry.index in indexes:
+            indexes = range(failed.entry.index, failed.entry.index + 1)
+        self.stopped_at = indexes
+        self._record(indexes)
+        cause = error.error if isinstance(error, UncertainFailure) else error
+        self._parts.state.halt_after(cause, messages.halted(indexes))
+
+    async def record_stop(self) -> None:
+        """Note that the rest of the log was not applied: the next start may vote about it."""
+        if self._progress is None or self.paused_index:
+            return
+        applied_max = max(self._decisions.applied_max, self._parts.applier.delivered_index)
+        with contextlib.suppress(ConsensusError):  # the disk has failed
+            if applied_max < self._parts.engine.status().log_index:
+                await wait_steps(self._decisions.store_steps(int(applied_max)))
+
+    def cancel(self) -> None:
+        self._voter.tasks.cancel()
+        self._decisions.files.close()
+
+    def finish(self) -> None:
+        if not (self.stopped_at or self.paused_index):
+            self._record(range(0))

@@ -1,0 +1,183 @@
+"""What a member tells the others about failed commands, in background tasks.
+
+| the member | sends |
+|---|---|
+| has failed at its first attempt | ``FAILED``, with the effect |
+| has failed, and may have applied the command before a restart | ``UNSURE`` |
+| has passed the command | ``APPLIED`` |
+| cannot reach the command, because it waits for a state | ``ABSTAINED``, through the leader |
+| was asked by an operator | ``SKIPPED``; a learner requests the leader's state instead |
+| does not have the verdict's effect | a request for the leader's state |
+
+A task repeats its message until the verdict is known, so a lost vote only delays the verdict.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from functools import partial
+from typing import Final
+
+from consensus.errors import ConsensusError, Unsupported
+from consensus.group.failures.decisions import Decisions
+from consensus.group.failures.notes import Note
+from consensus.group.failures.pauses import PausedAt, Pauses, is_learner
+from consensus.group.failures.votes import NO_EFFECT, QUESTION, Outcome, Vote
+from consensus.node.parts import NodeParts
+from consensus.runtime.steps import wait_steps
+from consensus.runtime.supervisor import TaskSupervisor
+
+RETRY_S: Final = 0.1
+REPEAT_S: Final = 30.0
+"""A paused member repeats its vote so often, for members that have started since."""
+
+ASK_TIMEOUT_S: Final = 3.0
+ASK_INTERVAL_S: Final = 0.5
+STALLED_S: Final = 2.0
+"""A member with a state asks after so long without a new command. Like ``ASK_TIMEOUT_S``, it grows
+with the election timeout."""
+
+_END_PAUSE: Final = "end the pause"
+
+
+class Voter:
+    """Sends the votes of one member. Its ``tasks`` run until the node stops, also after a halt."""
+
+    def __init__(self, parts: NodeParts, decisions: Decisions, pauses: Pauses) -> None:
+        self._parts = parts
+        self._engine = parts.engine
+        self._decisions = decisions
+        self._pauses = pauses
+        self.tasks = TaskSupervisor(parts.state.task_failed)
+
+    def pause_began(self, paused: PausedAt) -> None:
+        """Do what ends this pause, instead of what was done for the pause before."""
+        self.pause_ended()
+        self.tasks.run_once(_END_PAUSE, partial(self._end_pause, paused))
+        if paused.needs_state:
+            self.tasks.run_once("abstain", self._abstain_while_paused)
+        self.answer_earlier_ballots()
+
+    def pause_ended(self) -> None:
+        """Stop repeating the vote, or the request for a state."""
+        self.tasks.cancel(_END_PAUSE)
+
+    def answer_ballot(self, index: int) -> None:
+        """Tell the paused members that this member has applied the command at ``index``."""
+        self.tasks.run_once(f"answer {index}", partial(self._vote_applied, index))
+
+    def answer_earlier_ballots(self) -> None:
+        """Answer the votes about commands before a pause: the member does not reach those votes."""
+        for index in self._decisions.ballots if self._pauses.current else ():
+            if index < self._pauses.index and self._decisions.verdict(index) is None:
+                self.answer_ballot(index)
+
+    async def vote_while_behind(self, log_index: int, expects_votes: bool) -> None:
+        """Vote where the leader is paused. It sends this member no snapshot before the verdict.
+
+        Args:
+            log_index: the end of the member's log at its start.
+            expects_votes: False if the member asks only while it has no state at all.
+        """
+        engine, applier, decisions = self._engine, self._parts.applier, self._decisions
+        noted_max = decisions.notes.applied_max
+        applied_max = min(log_index if noted_max is None else noted_max, decisions.applied_max)
+        voted = {0}
+        while expects_votes or not engine.has_state:
+            before = applier.delivered_index
+            stalled_s = engine.scaled_timeout_s(STALLED_S)
+            await asyncio.sleep(stalled_s if engine.has_state else ASK_INTERVAL_S)
+            with contextlib.suppress(ConsensusError, ValueError):
+                if engine.has_state and not (expects_votes and self._may_be_behind(before)):
+                    continue
+                index = int(await self._ask_leader())
+                if index in voted or index <= applier.delivered_index:
+                    continue
+                if index > applied_max or decisions.awaits_verdict(index):
+                    await self._abstain(index)
+                else:
+                    await self._vote_through_leader(index, Outcome.UNSURE)
+                voted.add(index)
+
+    async def _end_pause(self, paused: PausedAt) -> None:
+        """Vote or request a state, until the pause ends and cancels this task."""
+        index, decisions = paused.index, self._decisions
+        note = decisions.note(index)
+        while True:
+            try:
+                if decisions.wants_skip(index) and is_learner(self._engine):
+                    # A learner cannot lead, so it could not send its state to the voters.
+                    await self._engine.request_state(max(index, paused.needs_state))
+                elif decisions.wants_skip(index):
+                    await self._catch_up()
+                    await self._vote(index, Outcome.SKIPPED, paused.effect, note.skips)
+                elif paused.needs_state:
+                    await self._engine.request_state(paused.needs_state)
+                elif decisions.awaits_verdict(index):
+                    outcome = Outcome.FAILED if note.result else Outcome.ABSTAINED
+                    await self._vote(index, outcome, note.effect)
+                elif paused.cause and decisions.verdict(index) is None:
+                    await self._vote(index, Outcome.UNSURE)
+                paused.obstacle, delay_s = "", REPEAT_S
+            except ConsensusError as error:
+                paused.obstacle = str(error)
+                delay_s = REPEAT_S if isinstance(error, Unsupported) else RETRY_S
+            await asyncio.sleep(delay_s)
+
+    async def _catch_up(self) -> None:
+        """Wait for the committed commands. A snapshot that arrives instead ends the pause.
+
+        After a skip the other members may need this member's state, so it must have their log.
+        """
+        applier = self._parts.applier
+        index = await self._engine.read_index(self._engine.scaled_timeout_s(ASK_TIMEOUT_S))
+        while applier.delivered_index < index:  # noqa: ASYNC110 (an event would slow each batch)
+            await asyncio.sleep(RETRY_S)
+
+    async def _vote_applied(self, index: int) -> None:
+        while index in self._decisions.ballots and self._decisions.verdict(index) is None:
+            with contextlib.suppress(ConsensusError):
+                await self._vote(index, Outcome.APPLIED)
+            await asyncio.sleep(RETRY_S)
+
+    async def _abstain_while_paused(self) -> None:
+        """Abstain about later commands. The members that have the state may be paused at one."""
+        while (paused := self._pauses.current) is not None and paused.needs_state:
+            for index, ballot in self._decisions.ballots.items():
+                is_later = index > max(paused.index, self._decisions.applied_max)
+                if is_later and not ballot.verdict and self._engine.node_id in ballot.silent:
+                    with contextlib.suppress(ConsensusError):
+                        await self._abstain(index)
+                    break
+            await asyncio.sleep(RETRY_S)
+
+    def _may_be_behind(self, earlier_index: int) -> bool:
+        """Return whether no command has followed ``earlier_index``, and the leader can say why."""
+        is_follower = self._engine.status().leader not in (None, self._engine.node_id)
+        return self._parts.applier.delivered_index == earlier_index and is_follower
+
+    async def _abstain(self, index: int) -> None:
+        """Promise not to apply a command before its verdict, which this member has not reached."""
+        decisions = self._decisions
+        if index not in decisions.notes.by_index:
+            decisions.notes.by_index[index] = Note(voted=True)
+            decisions.marked.add(index)
+            await wait_steps(decisions.store_steps(decisions.notes.applied_max))
+        if decisions.awaits_verdict(index):
+            await self._vote_through_leader(index, Outcome.ABSTAINED)
+
+    async def _vote_through_leader(self, index: int, outcome: Outcome) -> None:
+        """Let the leader propose a vote, because a member that waits for a snapshot cannot."""
+        await self._ask_leader(Vote(index, self._engine.node_id, outcome).encode())
+
+    async def _ask_leader(self, vote: bytes = b"") -> bytes:
+        timeout_s = self._engine.scaled_timeout_s(ASK_TIMEOUT_S)
+        return await self._engine.ask_leader(QUESTION + vote, timeout_s)
+
+    async def _vote(
+        self, index: int, outcome: Outcome, effect: str = NO_EFFECT, skips: int = 0
+    ) -> None:
+        members = [member.id for member in self._engine.status().members]
+        vote = Vote(index, self._engine.node_id, outcome, effect, members, skips)
+        await self._parts.proposals.propose_vote(vote.encode())

@@ -1,0 +1,227 @@
+"""The public node: a ``BaseNode`` with the layer that its machine needs.
+
+A plain machine gets a ``PlainMember``. The framework for Python objects is loaded only for other
+machines, or when ``Node.group`` is used, so this module imports it inside functions.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from functools import cached_property
+from typing import TYPE_CHECKING, Any
+
+from consensus.engine import Engine
+from consensus.errors import ConsensusError, Unsupported
+from consensus.group.plain import PlainMember, is_plain, was_in_set
+from consensus.node.layer import Layer
+from consensus.node.lifecycle import AnswerHandler
+from consensus.node.node import BaseNode
+from consensus.node.parts import NodeParts
+from consensus.runtime.clock import Clock
+from consensus.runtime.steps import wait_steps
+from consensus.runtime.timeouts import CHANGE_TIMEOUT_S, PROPOSE_TIMEOUT_S
+from consensus.statemachine import StateMachine, Steps
+
+if TYPE_CHECKING:
+    from consensus.group.layer import GroupLayer
+    from consensus.group.time.timers import TimerRunner
+    from consensus.machines.memory_queries import MemoryQueries
+
+
+class Node(BaseNode):
+    """One member of a group that replicates a state machine.
+
+    Example::
+
+        async with Node(Counter(), engine) as node:
+            applied = await node.propose(Counter.encode("add", amount=5))
+            value = await node.query(Counter.encode("read"))
+
+    Args:
+        machine: the state machine. Only the node may call it from now on.
+        engine: replicates the commands; the node starts and stops it.
+        answer: answers ``ask_leader`` requests of other members while this node leads.
+        answer_waits: call ``answer`` only after ``wait_delivered``.
+        skip_calls: names of logged calls that a ``MethodMachine`` skips if it does not know them;
+            otherwise such a call halts the node. Set the same names on all members.
+        checking: check each call against the rules for commands, at a cost that grows with the
+            state. A call that breaks one raises ``AssertionError``.
+        compare: let the members also compare the states of a machine that is neither a
+            ``MethodMachine`` nor a ``MachineSet``.
+        pause_at: apply no command from this index on, to read the state before that command.
+        clock: wall clock for the timestamps of commands; simulations replace it.
+
+    Raises:
+        TypeError: ``machine`` is a class instead of an instance.
+    """
+
+    _layer: PlainMember | GroupLayer
+
+    def __init__(
+        self,
+        machine: StateMachine,
+        engine: Engine,
+        *,
+        answer: AnswerHandler | None = None,
+        answer_waits: bool = True,
+        skip_calls: Sequence[str] = (),
+        checking: bool = False,
+        compare: bool = False,
+        pause_at: int = 0,
+        clock: Clock | None = None,
+    ) -> None:
+        if isinstance(machine, type):
+            raise TypeError(
+                f"{machine.__name__} is a class; pass an instance of it, {machine.__name__}()"
+            )
+        self._options: dict[str, Any] = {
+            "skip_calls": skip_calls,
+            "checking": checking,
+            "compare": compare,
+            "pause_at": pause_at,
+        }
+
+        def new_layer(parts: NodeParts) -> Layer:
+            if is_plain(machine) and not compare:
+                return PlainMember(parts, machine, pause_at)
+            self.group = self._load_group()
+            return self.group
+
+        super().__init__(
+            machine, engine, new_layer, answer=answer, answer_waits=answer_waits, clock=clock
+        )
+
+    def _load_group(self) -> GroupLayer:
+        from consensus.group.layer import GroupLayer
+
+        return GroupLayer(self._parts, self.machine, self.check_serializable, **self._options)
+
+    @cached_property
+    def group(self) -> GroupLayer:
+        """The machine with the framework's services. For a plain machine, the first use loads it.
+
+        Before the start, the group then replaces the ``PlainMember``. Afterwards it only observes:
+        without ``compare``, no service of a plain machine has a state or does any work.
+        """
+        group, state = self._load_group(), self._state
+        if state.is_running:
+            group.machine.continue_at(self._applier.applied)
+            asyncio.run_coroutine_threadsafe(self._observe(group), self._loop)
+        elif state.is_stopped or state.halt_reason:
+            group.fail(state.error())
+        else:
+            self._layer = self._applier.layer = group
+        return group
+
+    async def _observe(self, group: GroupLayer) -> None:
+        """Wake the watches of a group that applies no commands itself, until the node ends."""
+        try:
+            while True:
+                await self._applier.wait_applied(group.machine.applied_index + 1)
+                group.machine.continue_at(self._applier.applied)
+        except ConsensusError as error:
+            group.fail(error)
+
+    async def start(self) -> None:
+        """Start the engine and begin to apply commands.
+
+        Raises:
+            StorageError: the data directory cannot be used.
+            ConfigError: an address or setting is wrong.
+        """
+        if isinstance(self._layer, PlainMember) and was_in_set(self.machine, self.engine):
+            self._layer = self.group
+        await super().start()
+
+    @property
+    def timers(self) -> TimerRunner:
+        """Proposes the commands whose time has come."""
+        return self.group.timers
+
+    @property
+    def queries(self) -> MemoryQueries:
+        """The queries of the method machines in memory."""
+        return self.group.queries
+
+    def begin_query(self, request: Any, ends_s: float) -> Any:
+        """Return the answer to a query from the current state, or a future.
+
+        A ``MemoryAnswer`` needs a call of ``queries.run``, and fails at the time ``ends_s``.
+        """
+        return self.group.begin_query(request, ends_s)
+
+    def visible_index(self) -> int:
+        """Return the highest index whose effect a query may have seen, also within a batch."""
+        return max(self._applier.applied.index, self._layer.machine.visible_index())
+
+    def date_ms(self) -> int:
+        """Return ``context.now()`` of a command proposed now, in milliseconds since the epoch."""
+        return self._clock.now_ms() + self.group.offset_ms
+
+    def clock_deviation_s(self) -> float:
+        """Return how far this member's wall clock is ahead of the time of its group."""
+        return self.group.deviation_ms / 1000
+
+    async def correct_time(self, timeout_s: float = CHANGE_TIMEOUT_S) -> float:
+        """Set ``context.now()`` back to the wall clocks of a majority, if it is ahead of them.
+
+        Durations, such as those of locks, are not affected. It is safe to repeat the call.
+
+        Returns:
+            the step in seconds, which is negative or 0.
+
+        Raises:
+            NotLeader, ReadFailed: the leader has not confirmed the correction.
+            Unsupported: the machine is a plain ``StateMachine``, or the leader is too old.
+            Halted, Stopped: this node takes no part in its group any more.
+        """
+        if not self._state.is_running:
+            raise self._state.error()
+        if not self.group.deduplicates:
+            raise Unsupported("a plain StateMachine has only Entry.clock_ms, which never goes back")
+        step_ms = await self.group.correct_time(timeout_s)
+        await self.read_index(timeout_s)
+        return step_ms / 1000
+
+    async def activate_versions(self, timeout_s: float = PROPOSE_TIMEOUT_S) -> None:
+        """Activate the declared version of each machine; see ``Replica.activate_versions``."""
+
+        async def propose(command: bytes) -> Any:
+            return (await self.propose(command, timeout_s)).result
+
+        await self.read_index(timeout_s)
+        await self.group.activate_versions(propose)
+
+    def state_hash(self) -> tuple[int, bytes]:
+        """Return the applied index and the hash of the machine's state, equal on all members.
+
+        For tests: it reads the whole state and blocks the event loop meanwhile.
+        """
+        self._applier.scheduler.finish_batch()
+        return self._applier.applied.index, self._layer.adapter.state_hash()
+
+    async def compute_state_hash(self) -> tuple[int, bytes]:
+        """Return the same as ``state_hash``, without blocking the event loop for long."""
+        from consensus.machines.state_hash import state_hash_steps
+
+        def steps() -> Steps[tuple[int, bytes]]:
+            index = self._applier.applied.index
+            return index, (yield from state_hash_steps(self._layer.adapter))
+
+        return await self._applier.run_between_batches(steps())
+
+    @property
+    def stopped_at(self) -> range:
+        """The indexes of the commands of which one has halted the node; usually one or none."""
+        return self._layer.failures.stopped_at
+
+    async def wait_paused(self) -> None:
+        """Wait until the node is paused or has passed ``pause_at``; see ``wait_applied``."""
+        await self._applier.wait_paused(self._layer.failures.pause_at)
+
+    async def skip_entry(self, index: int) -> None:
+        """Ask the group to skip the command at which this node is paused; see ``Replica``."""
+        if not self._state.is_running:
+            raise self._state.error()
+        await wait_steps(self._layer.failures.resolver.skip_steps(index))

@@ -1,0 +1,155 @@
+"""What a node needs from the packages above it. It imports none of them.
+
+A ``Layer`` stands between a node and the user's machine. It gives the node one ``StateMachine`` to
+apply, and may check commands, delay reads and answer requests of other members. Its
+``FailureHandler`` decides how the member continues at a command that fails or is skipped.
+
+A layer uses the node through ``NodeParts``. All methods run in the node's event loop.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
+from concurrent.futures import Future
+from typing import Any, Final, Protocol
+
+from consensus.errors import ConsensusError
+from consensus.problems import Problem
+from consensus.statemachine import StateMachine, Steps
+from consensus.types import Entry, MachineVersion
+
+VOTE_PREFIX: Final = b"\xffRYv raftyard vote 1 "
+"""Begins the log entries of the ``FailureHandler``. No caller may propose such an entry."""
+
+NO_HANDLER: Final = "the leader's node has no `answer` handler"
+"""The error that a leader sends for an unknown request. It is part of the members' protocol."""
+
+
+class Pause(Future[None]):
+    """The step of a member that waits for other members or an operator, perhaps for long."""
+
+
+class FailureHandler(Protocol):
+    """Decides which commands the applier may apply, and where the member pauses."""
+
+    pause_at: int
+    """The index of a command before which the member pauses on request, or 0."""
+
+    @property
+    def paused_index(self) -> int:
+        """The index of the command at which the member is paused, or 0."""
+
+    def problem(self) -> Problem | None:
+        """Return why the member is paused."""
+
+    def check_state(self) -> None:
+        """Raise ``ReadFailed`` if the member's state may not be one that the group has had."""
+
+    def read_ahead(self, vote: bytes, index: int) -> None:
+        """Take a committed entry with ``VOTE_PREFIX``, before earlier commands are applied."""
+
+    def needs_parts(self, index: int) -> bool:
+        """Return whether the batch that begins at ``index`` must pass through ``next_part``."""
+
+    def next_part(self, indexes: range) -> Steps[range | Pause]:
+        """Return the first of ``indexes`` that can be applied together, or a pause before them."""
+
+    def apply_part(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
+        """Apply the entries of ``next_part``, and return their results. A step can be a pause."""
+
+    def halt_at(self, error: BaseException, indexes: range) -> None:
+        """Halt the node, because the machine has raised ``error`` in one of these commands."""
+
+    def restored_steps(self, index: int) -> Steps[None]:
+        """End a pause, because a snapshot up to ``index`` has replaced the state."""
+
+    async def record_stop(self) -> None:
+        """Record that the applier takes no further batch. The engine still runs."""
+
+    def cancel(self) -> None:
+        """End the background work, before the engine stops."""
+
+    def finish(self) -> None:
+        """Record that no command is being applied any more."""
+
+
+class Layer:
+    """A user's machine as its node sees it. A subclass overrides only what it needs.
+
+    The node calls ``open``, ``open_storage``, ``start``, ``stop`` and ``close`` once each, in this
+    order. A start that fails omits the steps after the failure, up to ``stop``.
+    """
+
+    machine: StateMachine
+    """What the node applies, snapshots and restores."""
+    failures: FailureHandler
+    prepare: Callable[[bytes], bytes | Coroutine[Any, Any, bytes]] | None = None
+    """Checks a command and returns the bytes to log, with a coroutine if that takes long. It is
+    None if any bytes are logged unchanged, because a call would slow down every proposal."""
+
+    @property
+    def admits_commands(self) -> bool:
+        """False while commands must pass through ``admit``."""
+        return True
+
+    @property
+    def admits_reads(self) -> bool:
+        """False while linearizable reads must pass through ``admit_read``."""
+        return True
+
+    def open(self) -> None:
+        """Match the machine with the data directory, before the engine starts."""
+
+    def open_storage(self) -> None:
+        """Open the state on disk. The engine has locked the data directory."""
+
+    def start(self) -> None:
+        """Begin the background work, after the engine has started. The node may have halted."""
+
+    def fail(self, error: ConsensusError) -> None:
+        """Raise ``error`` in all who wait, because the node has halted or stopped."""
+
+    async def stop(self, finish_commands: Callable[[], Awaitable[None]]) -> None:
+        """End the background work, and save the state. The engine still runs.
+
+        ``finish_commands`` returns when this member acknowledges no further command.
+        """
+
+    def close(self) -> None:
+        """Close the machine, after the engine has stopped."""
+
+    def damage(self, after_index: int) -> str:
+        """See ``EngineHost.damage``."""
+        return ""
+
+    def discard(self) -> None:
+        """Discard the machine's state, and keep its files."""
+
+    async def admit(
+        self, commands: Sequence[bytes], timeout_s: float
+    ) -> tuple[dict[int, ConsensusError], float]:
+        """Return the errors of the refused commands by their places, and the time that is left."""
+        return {}, timeout_s
+
+    async def admit_read(self, timeout_s: float) -> None:
+        """Wait until a confirmed read may see the state; raise ``ReadFailed`` if that is late."""
+
+    def query(self, request: Any, ends_s: float) -> Any:
+        """Return the answer to a query, or a future. ``ends_s`` is a time of ``monotonic``."""
+        return self.machine.query(request)
+
+    async def answer(self, request: bytes) -> bytes | None:
+        """Return the leader's answer to ``ask_leader``; None if the request is the program's."""
+        return None
+
+    def can_lead(self) -> bool:
+        """Return False while the layer keeps the machine from applying commands."""
+        return True
+
+    def problems(self) -> Iterable[str]:
+        """Return ``NodeStatus.problems``."""
+        return filter(None, [self.failures.problem()])
+
+    def versions(self) -> Mapping[str, MachineVersion]:
+        """Return ``NodeStatus.versions``."""
+        return {}

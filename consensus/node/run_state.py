@@ -1,0 +1,95 @@
+"""Whether a node runs, and why it has ended."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from consensus.engine import Engine
+from consensus.errors import (
+    ConsensusError,
+    DataDamaged,
+    Halted,
+    Removed,
+    Stopped,
+    StorageError,
+    Unsupported,
+)
+from consensus.runtime.logs import get_logger, without_message
+
+log = get_logger("consensus.node.node")
+
+
+class RunState:
+    """A node runs from its start until its program stops it, or until it halts by itself.
+
+    A node never runs again. Only the first reason for a halt counts.
+
+    Args:
+        engine: records that the machine's state is damaged.
+        on_halt: fails the node's pending calls.
+    """
+
+    def __init__(self, engine: Engine, on_halt: Callable[[], None]) -> None:
+        self._engine = engine
+        self._on_halt = on_halt
+        self.is_running = False
+        self.is_stopped = False
+        self.is_removed = False
+        self.wants_restart = False
+        self.halt_reason = ""
+        self.logged_halt_reason = ""
+        self.halted = asyncio.Event()
+
+    def error(self) -> ConsensusError:
+        """Return the error for a call of a node that does not run."""
+        if self.halt_reason:
+            return (Removed if self.is_removed else Halted)(self.halt_reason)
+        if self.is_stopped:
+            return Stopped("the node was stopped")
+        return ConsensusError("the node was not started: use `async with`, or await start()")
+
+    def halt(self, reason: str, logged_reason: str = "") -> None:
+        """Halt the node. ``logged_reason`` replaces a reason with user data in the log."""
+        if self.halt_reason:
+            return
+        self.halt_reason = reason
+        self.is_running = False
+        self.logged_halt_reason = logged_reason or reason
+        log.error("node halted", reason=self.logged_halt_reason)
+        self._on_halt()
+        self.halted.set()
+
+    def halt_after(self, error: BaseException, template: str) -> None:
+        """Halt because of an error of the machine, which replaces the ``{}`` in ``template``.
+
+        The error's message may quote user data. So it is logged only if it comes from the system
+        or from this library, or if the error has a true attribute ``is_loggable``.
+        """
+        log.error("the state machine failed", exc_info=without_message(error))
+        kind = type(error).__name__
+        is_of_system = isinstance(error, OSError) and error.errno is not None
+        is_own = isinstance(error, ConsensusError) or getattr(error, "is_loggable", False)
+        logged_reason = "" if is_of_system or is_own else template.format(kind)
+        self.halt(template.format(f"{kind}: {error}"), logged_reason)
+
+    def rebuild(self, reason: str) -> None:
+        """Halt because the machine's data are damaged, and let the next start replace them."""
+        if self.halt_reason:
+            return
+        try:
+            self._engine.distrust(reason)
+        except (Unsupported, StorageError) as error:
+            self.halt(f"{reason} {error}")
+            return
+        self.wants_restart = True
+        self.halt(f"{reason} At the next start it is rebuilt from the other members")
+
+    def task_failed(self, error: Exception) -> None:
+        """Halt because a background task has raised ``error``."""
+        if isinstance(error, DataDamaged):
+            self.rebuild(str(error))
+        else:
+            log.error("a task of the node failed", exc_info=without_message(error))
+            reason = f"a task of the node failed: {type(error).__name__}"
+            self.halt(f"{reason}: {error}", reason)

@@ -1,0 +1,200 @@
+"""Decides which work uses the machine's state next, and runs that work in slices.
+
+A *task* is a generator of steps: it applies a batch, freezes a snapshot, or does other work during
+which the state must not change. Invariants:
+
+1. One task runs at a time, from its first step to its last. So a task never sees a part of a batch.
+2. A batch begins only when no other task waits. So a task that is added now sees the state after
+   the running batch, and a busy log cannot starve it.
+3. Batches begin in the order of ``submit``.
+4. No step runs while another thread reads the state (``guard``).
+5. After ``SLICE_S`` the scheduler returns to the event loop, which must send heartbeats.
+
+| state | condition | ends when |
+|---|---|---|
+| idle | no task, no batch | work is added |
+| running | a task has a next step | the slice ends; the next slice is scheduled |
+| waiting | the running task has yielded the future ``_awaited`` | that future is done |
+| held | a batch was put back with ``hold``; other tasks still run | its pause is done |
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Future, wait
+from functools import partial
+from typing import Any, Final
+
+from consensus.node.layer import Pause
+from consensus.runtime.state_guard import StateGuard
+from consensus.runtime.steps import call_when_done, is_waiting
+from consensus.statemachine import SLICE_S, Step, Steps
+from consensus.types import Committed
+
+MERGED_COMMANDS_MAX: Final = 1000
+"""Batches that waited for another thread are applied together, up to this many commands."""
+
+Batch = Sequence[Committed]
+
+
+class Scheduler:
+    """The tasks and the waiting batches of one applier.
+
+    Args:
+        apply_steps: returns the task that applies a batch.
+        on_pause: called when a step is a ``Pause``.
+    """
+
+    def __init__(
+        self, apply_steps: Callable[[Batch], Steps[None]], on_pause: Callable[[], None]
+    ) -> None:
+        self._apply_steps = apply_steps
+        self._on_pause = on_pause
+        self.guard = StateGuard()
+        self.applying: Batch = ()
+        """The commands of which the state may contain a part."""
+        self.step_began_s = 0.0
+        self._tasks: deque[Steps[None]] = deque()
+        """The running task, and those that run before the next batch."""
+        self._deferred: deque[Batch] = deque()
+        self._awaited: Step = None
+        self._held: Pause | None = None
+        self._has_waited = False
+        """Whether a step has waited for a future since the last ``_next_batch``."""
+        self._has_failed = False
+        self._next_slice: asyncio.Handle | None = None
+
+    @property
+    def has_batches(self) -> bool:
+        """Whether a submitted batch is not completely applied."""
+        return bool(self.applying or self._deferred)
+
+    @property
+    def is_paused_in_batch(self) -> bool:
+        """Whether the running batch waits for a ``Pause``, so that no other task can run."""
+        return type(self._awaited) is Pause
+
+    def unapplied(self) -> Batch:
+        """Return the submitted commands that are not completely applied, in log order."""
+        return [run for batch in (self.applying, *self._deferred) for run in batch]
+
+    def submit(self, batch: Batch) -> None:
+        """Apply a batch after the other work. Without other work, its first step runs at once."""
+        if self._tasks or self._deferred:
+            self._deferred.append(batch)
+            return
+        self._begin_batch(batch)
+        self._step()
+        self._schedule()
+
+    def add_task(self, task: Steps[None], *, at_once: bool = False) -> None:
+        """Run a task before the next batch; ``at_once`` begins before the call returns."""
+        self._tasks.append(task)
+        if at_once and self._next_slice is None:
+            self._run_slice()
+        self._schedule()
+
+    def hold(self, pause: Pause) -> None:
+        """Begin the rest of the running batch again after ``pause``. Its task must end now."""
+        self._deferred.appendleft(self.applying)
+        self._held = pause
+        call_when_done(pause, asyncio.get_running_loop(), self._schedule)
+
+    def finish_batch(self) -> None:
+        """Apply the rest of the running batch, or up to a pause. It blocks the event loop."""
+        while self._can_finish_batch():
+            if self._awaited is not None:
+                wait([self._awaited])
+            self._step()
+        self._schedule()
+
+    def clear_steps(self) -> Iterator[Step]:
+        """Like ``clear``, but first end a batch that another thread may be committing."""
+        if self.applying and self._awaited is not None:
+            self._deferred.clear()
+            while self._can_finish_batch():
+                yield self._awaited
+                if self.applying and not is_waiting(self._awaited):
+                    self._step()
+        self.clear()
+
+    def clear(self) -> None:
+        """Close all tasks, also the running one, and forget all batches."""
+        while self._tasks:
+            self._tasks.popleft().close()
+        self.applying = ()
+        self._awaited = self._held = None
+        self._deferred.clear()
+        if self._next_slice is not None:
+            self._next_slice.cancel()
+            self._next_slice = None
+
+    def fail(self) -> None:
+        """Run no further step. The next slice closes the tasks: the caller may be one of them."""
+        self._has_failed = True
+        self._schedule()
+
+    def _can_finish_batch(self) -> bool:
+        return bool(self.applying) and not (self._has_failed or self.is_paused_in_batch)
+
+    def _has_work(self) -> bool:
+        has_batch = bool(self._deferred) and not is_waiting(self._held)
+        return (bool(self._tasks) or has_batch) and self._awaited is None
+
+    def _schedule(self) -> None:
+        if (self._tasks or self._deferred) and self._next_slice is None and self._has_work():
+            self._next_slice = asyncio.get_running_loop().call_soon(self._run_slice)
+
+    def _run_slice(self) -> None:
+        """Run tasks, then apply deferred batches, for up to ``SLICE_S``."""
+        self._next_slice = None
+        deadline_s = time.monotonic() + SLICE_S
+        while self._has_work():
+            if self._has_failed:
+                self.clear()
+                return
+            if not self._tasks:
+                self._begin_batch(self._next_batch())
+            self._step()
+            if time.monotonic() >= deadline_s:
+                break
+        self._schedule()
+
+    def _next_batch(self) -> Batch:
+        batch = list(self._deferred.popleft())
+        end = batch[0].index + (MERGED_COMMANDS_MAX if self._has_waited else 0)
+        while self._deferred and self._deferred[0][-1].last_index < end:
+            batch += self._deferred.popleft()
+        self._has_waited = False
+        return batch
+
+    def _begin_batch(self, batch: Batch) -> None:
+        self.applying = batch
+        self._tasks.append(self._apply_steps(batch))
+
+    def _step(self) -> None:
+        """Run the next step of the first task."""
+        self.step_began_s = time.monotonic()
+        self._awaited = None
+        try:
+            self._awaited = self.guard.reading() or next(self._tasks[0])
+        except BaseException as error:
+            self._tasks.popleft()
+            self.applying = ()
+            if not isinstance(error, StopIteration):
+                raise
+        if self._awaited is not None:
+            self._has_waited = True
+            if self.is_paused_in_batch:
+                self._on_pause()
+            resume = partial(self._resume, self._awaited)
+            call_when_done(self._awaited, asyncio.get_running_loop(), resume)
+
+    def _resume(self, done: Future[Any]) -> None:
+        if self._awaited is done:
+            self._awaited = None
+            if self._next_slice is None:
+                self._run_slice()

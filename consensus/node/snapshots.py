@@ -1,0 +1,84 @@
+"""Takes snapshots of a node's machine between two batches, and replaces its whole state."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from consensus.errors import ConsensusError, OutcomeUnknown, SnapshotFailed, StateUnavailable
+from consensus.node.parts import NodeParts
+from consensus.runtime.logs import get_logger
+from consensus.statemachine import StateSnapshot, Step, Steps, freeze, snapshot_error
+from consensus.types import Position
+
+log = get_logger(__name__)
+
+
+class Snapshots:
+    """The snapshots of one node. Errors call its machine ``name``."""
+
+    def __init__(self, name: str, parts: NodeParts) -> None:
+        self._name = name
+        self._parts = parts
+        self._applier = parts.applier
+
+    def take(self) -> tuple[Position, StateSnapshot]:
+        """Return a snapshot and its position. No batch begins before the snapshot is frozen.
+
+        Raises:
+            SnapshotFailed: the machine's ``snapshot`` raised an exception, or the node halted.
+        """
+        applier = self._applier
+        if applier.guard.reading():
+            raise StateUnavailable("a query is running")
+        applier.scheduler.finish_batch()
+        if applier.failure:  # the state may contain a part of a batch
+            raise SnapshotFailed("the node has halted")
+        if applier.paused.is_set():
+            index = applier.layer.failures.paused_index
+            raise StateUnavailable(f"this member is paused at index {index}")
+        position, snapshot = applier.applied, self._begin()
+        applier.scheduler.add_task((step for step in snapshot.freeze_steps()), at_once=True)
+        return position, snapshot
+
+    def frozen_steps(self) -> Steps[tuple[Position, StateSnapshot]]:
+        """Return a frozen snapshot and its position; for ``Applier.run_between_batches``."""
+        snapshot = yield from freeze(self._begin())
+        return self._applier.applied, snapshot
+
+    def restore_steps(self, position: Position, chunks: Iterable[bytes]) -> Iterator[Step]:
+        """Replace the machine's state with a snapshot, in steps.
+
+        Pending proposals fail with ``OutcomeUnknown``: the snapshot may contain them.
+        """
+        applier, layer = self._applier, self._applier.layer
+        yield from applier.scheduler.clear_steps()
+        applier.is_restoring = True
+        try:
+            yield from applier.guard.between_reads(layer.machine.restore_steps(chunks, position))
+            applier.delivered_index = max(applier.delivered_index, position.index)
+            yield from layer.failures.restored_steps(position.index)
+        except Exception as error:
+            reason = f"the snapshot at index {position.index} could not be restored: {{}}"
+            self._parts.state.halt_after(error, reason)
+            return
+        finally:
+            applier.is_restoring = False
+        self._parts.proposals.fail_sent(
+            OutcomeUnknown("a snapshot replaced the part of the log that may hold the proposal")
+        )
+        applier.continue_at(position)
+
+    def discard(self, reason: str) -> None:
+        """Discard the machine's state, which is damaged or belongs to another log."""
+        log.warning("discarding local state", reason=reason)
+        self._applier.scheduler.clear()
+        self._applier.layer.discard()
+        self._applier.applied = Position()
+
+    def _begin(self) -> StateSnapshot:
+        try:
+            return self._applier.layer.machine.snapshot()
+        except ConsensusError:
+            raise
+        except Exception as error:
+            raise snapshot_error(self._name, error) from error
