@@ -36,7 +36,7 @@ from consensus.backup.history import StoredHistory, StoredState, read_history
 from consensus.backup.replay_node import ReplayNode
 from consensus.backup.times import LogTimes
 from consensus.backup.untagged import loads_untagged
-from consensus.codec.table import replaying
+from consensus.codec.table.mapping import replaying
 from consensus.errors import ConfigError, DataDamaged, Stopped
 from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY
 from consensus.group.failures import notes
@@ -237,7 +237,7 @@ class Replay(Generic[M]):
             else:
                 raise self._unavailable(index)
         decided = {k: notes.Note(verdict=each) for k, each in self._describer.verdicts.items()}
-        (self._directory / notes.FILE_NAME).write_text(notes.Notes(decided).text())
+        notes.FILE.write(self._directory, notes.Notes(decided).content())
         self._node = node = ReplayNode(self.machine, self._directory, base, skip_calls)
         self._resources.callback(lambda: self._run(node.stop()))
         self._run(node.start())

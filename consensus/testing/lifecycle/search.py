@@ -7,20 +7,30 @@ import itertools
 import time
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from importlib.util import find_spec
 from random import Random
 from typing import Any, Final
 
 import attrs
 
 from consensus.errors import ConfigError
-from consensus.testing.lifecycle import administration, calls, divergence, faults, reading
+from consensus.testing.lifecycle import (
+    administration,
+    calls,
+    divergence,
+    faults,
+    reading,
+    unattended,
+)
 from consensus.testing.lifecycle.history import History, Setup, Step, Violation
 from consensus.testing.lifecycle.invariants import check_invariants
 from consensus.testing.lifecycle.registry import OPERATIONS, Choices
 from consensus.testing.lifecycle.run import TIMEOUT_S, Run, Skip
 from consensus.testing.lifecycle.subject import Subject
 
-OPERATION_MODULES: Final = (calls, reading, faults, administration, divergence)
+SECRET_EVERY: Final = 6
+"""The members have a secret in one of so many histories."""
+OPERATION_MODULES: Final = (calls, reading, faults, administration, unattended, divergence)
 """Importing them fills ``OPERATIONS``."""
 
 PATIENCE_S: Final = 60.0
@@ -38,7 +48,7 @@ FAVOURED: Final = (
     ("join", "remove", "rebuild"),
     ("rebuild", "remove", "transfer_leadership"),
     ("snapshot", "lose_power", "crash"),
-    ("backup", "restore", "snapshot"),
+    ("backup", "schedule_backups", "restore", "snapshot"),
     ("upgrade_member", "roll_back", "watch", "subscribe"),
 )
 """Operations that are four times as frequent in some histories."""
@@ -99,6 +109,7 @@ class Lifecycle:
             founders,
             snapshot_entries=random.choice([None, None, 3, 10]),
             earlier=any(subject.earlier for subject in subjects) and random.random() < 0.8,
+            secret=seed % SECRET_EVERY == 1 and find_spec("cryptography") is not None,
         )
         choices = Choices(random, subjects, seed // SEEDS_PER_EXAMPLES)
         for examples in (each for subject in subjects for each in subject.examples.values()):

@@ -1,0 +1,420 @@
+"""``Table``: a mapping whose rows are kept encoded.
+
+A row that a command uses is *open*: it exists as an object, and its text may be out of date. The
+open rows are encoded and closed when the command ends.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import threading
+from collections.abc import (
+    ItemsView,
+    Iterable,
+    Iterator,
+    KeysView,
+    Mapping,
+    MutableMapping,
+    ValuesView,
+)
+from contextvars import Context
+from itertools import islice
+from typing import Any, Final, Self, TypeVar
+
+from consensus.codec.corrections import are_corrected
+from consensus.codec.current import CURRENT, TableUser
+from consensus.codec.table import keys, rowtree
+from consensus.codec.table.keys import HIGHEST, LOWEST, order_in, order_of
+from consensus.codec.table.rows import SEPARATOR, UNWRITTEN, RowCodec, RowGroup, Rows
+from consensus.codec.table.rowtree import Order
+from consensus.runtime.logs import get_logger
+
+log = get_logger("consensus.methods")
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+READS_MAX: Final = 1000
+"""A query that reads more keys and ranges than this counts as reading its tables completely."""
+_FIRST_ROWS_CHECKED: Final = 100
+_replay: Final = threading.local()
+
+
+class _ItemsView(ItemsView[K, V]):
+    _mapping: Table[K, V]
+
+    def __reversed__(self) -> Iterator[tuple[K, V]]:
+        return self._mapping.range(reverse=True)
+
+
+class _KeysView(KeysView[K]):
+    _mapping: Table[K, Any]
+
+    def __reversed__(self) -> Iterator[K]:
+        return reversed(self._mapping)
+
+
+class _ValuesView(ValuesView[V]):
+    _mapping: Table[Any, V]
+
+    def __reversed__(self) -> Iterator[V]:
+        return (row for _, row in self._mapping.range(reverse=True))
+
+
+class Table(MutableMapping[K, V]):
+    """A mapping for an attribute with many rows. No cost of a command grows with its size.
+
+    ::
+
+        class Shop(MethodMachine):
+            def __init__(self) -> None:
+                self.orders: Table[int, Order] = Table()
+
+            @command
+            def pay(self, number: int) -> None:
+                self.orders[number].paid = True
+
+    It differs from a ``dict`` mainly in two ways. Iteration is in the order of the keys. A row
+    belongs to the table only until the command ends; the next command gets a new object.
+
+    Args:
+        rows: the first rows, as a mapping or as pairs of key and row.
+    """
+
+    __slots__ = ("_before", "_codec", "_is_replicated", "_open", "_rows", "_shares", "_writer")
+
+    def __init__(self, rows: Mapping[K, V] | Iterable[tuple[K, V]] = (), /) -> None:
+        self._open: dict[Order, tuple[K, V]] = {}
+        self._codec: RowCodec | None = None
+        self._writer: TableUser | None = None
+        self._is_replicated = False
+        """Whether other threads may read it, so that no row is opened outside a command."""
+        self._shares = False
+        """Whether rows that are encoded outside a command can be graphs. The rows of a machine's
+        ``__init__`` cannot: members encode them at different indexes, before or after the group's
+        activation, and must get the same result."""
+        first_orders: dict[Order, Order] = {}
+        for key, row in rows.items() if isinstance(rows, Mapping) else rows:
+            order = order_of(key)
+            if keys.classes_in(order) and not are_corrected():
+                order = first_orders.setdefault(keys.without_classes(order), order)
+            self._open[order] = self._open.get(order, (key,))[0], row
+        self._rows = Rows.of_texts(sorted(self._open), [UNWRITTEN] * len(self._open), 0)
+        if (running := CURRENT.get()) is not None and running.may_change:
+            self._join(running)
+        self._before = Rows()
+        """The content to which a command returns if one of its rows cannot be encoded."""
+
+    def __getitem__(self, key: K) -> V:
+        order = order_in(self._rows.tree, key)
+        opens = self._use(order)
+        if (text := rowtree.find(self._rows.tree, order)) is None:
+            raise KeyError(key)
+        if order in self._open:
+            return self._open[order][1]
+        assert self._codec is not None
+        row_text = text.partition(SEPARATOR)[2]
+        row: V = self._codec.loads(row_text)
+        if opens and row_text[0] in "[{":
+            self._open[order] = key, row
+        return row
+
+    def __setitem__(self, key: K, row: V) -> None:
+        self._use_to_change(order := order_in(self._rows.tree, key))
+        if rowtree.find(self._rows.tree, order) is None:
+            self._rows = self._rows.with_text(order, None, UNWRITTEN)
+        self._open[order] = self._open.get(order, (key,))[0], row
+
+    def __delitem__(self, key: K) -> None:
+        self._use_to_change(order := order_in(self._rows.tree, key))
+        if (text := rowtree.find(self._rows.tree, order)) is None:
+            raise KeyError(key)
+        self._rows = self._rows.with_text(order, text, None)
+        self._open.pop(order, None)
+
+    def __contains__(self, key: object) -> bool:
+        self._use(order := order_in(self._rows.tree, key))
+        return rowtree.find(self._rows.tree, order) is not None
+
+    def __len__(self) -> int:
+        self._use(None)
+        return self._rows.size
+
+    def __iter__(self) -> Iterator[K]:
+        return self._keys(LOWEST, HIGHEST, False)
+
+    def __reversed__(self) -> Iterator[K]:
+        return self._keys(LOWEST, HIGHEST, True)
+
+    def __repr__(self) -> str:
+        return f"<Table with {len(self)} rows>"
+
+    def range(
+        self, start: Any = None, stop: Any = None, *, reverse: bool = False
+    ) -> Iterator[tuple[K, V]]:
+        """Yield the keys from ``start`` to before ``stop``, each with its row.
+
+        Args:
+            start: the lowest key; None for no limit. It need not exist.
+            stop: the key after the highest one; None for no limit. It need not exist.
+            reverse: begin with the highest key.
+
+        Raises:
+            TypeError: the table has keys, and none of them is of the kind of a limit.
+        """
+        first = LOWEST if start is None else self._limit(start)
+        end = HIGHEST if stop is None else self._limit(stop)
+        classes = keys.common_classes(start, stop) if keys.classes_in(first) else ()
+        return ((key, self[key]) for key in self._keys(first, end, reverse, classes))
+
+    def prefix(self, *parts: Any, reverse: bool = False) -> Iterator[tuple[K, V]]:
+        """Yield the keys that are tuples and begin with ``parts``, each with its row.
+
+        Raises:
+            TypeError: the table has keys, and none of them has parts of these kinds.
+        """
+        order = self._limit(parts)
+        first, classes = keys.without_classes(order), keys.classes_in(order)
+        return ((key, self[key]) for key in self._keys(first, (*first, HIGHEST), reverse, classes))
+
+    def keys(self) -> _KeysView[K]:
+        """Return a view of the keys."""
+        return _KeysView(self)
+
+    def values(self) -> _ValuesView[V]:
+        """Return a view of the rows."""
+        return _ValuesView(self)
+
+    def items(self) -> _ItemsView[K, V]:
+        """Return a view of the pairs of key and row."""
+        return _ItemsView(self)
+
+    @classmethod
+    def fromkeys(cls, iterable: Iterable[K], value: Any = None, /) -> Self:
+        """Return a table with the same row under each key."""
+        return cls((key, value) for key in iterable)
+
+    def copy(self) -> Self:
+        """Return a table with copies of the rows."""
+        return copy.copy(self)
+
+    def __or__(self, other: Mapping[K, V]) -> Self:
+        return self.copy().__ior__(other) if isinstance(other, Mapping) else NotImplemented
+
+    def __ror__(self, other: Mapping[K, V]) -> Self:
+        return type(self)(other).__ior__(self) if isinstance(other, Mapping) else NotImplemented
+
+    def __ior__(self, other: Mapping[K, V]) -> Self:
+        self.update(other)
+        return self
+
+    def clear(self) -> None:
+        """Remove all rows."""
+        self._use_to_change(LOWEST)
+        self._rows, self._open = Rows(), {}
+
+    def __copy__(self) -> Self:
+        return self.__deepcopy__({})
+
+    def __deepcopy__(self, copies: dict[int, Any]) -> Self:
+        """Return a table that shares the encoded rows."""
+        _note_read(self, (LOWEST, HIGHEST))
+        other = copies[id(self)] = object.__new__(type(self))
+        other._rows, other._before, other._codec = self._rows, self._rows, self._codec
+        other._shares = self._shares
+        other._open = copy.deepcopy(self._open, copies) if self._open else {}
+        running: TableUser | None = CURRENT.get()
+        is_of_command = running is not None and running.may_change
+        other._writer, other._is_replicated = None, self._is_replicated and is_of_command
+        if running is not None and self._writer is running:
+            other._join(running)
+            other._before = self._before
+        return other
+
+    def _limit(self, key: Any) -> Order:
+        """Return the order of a limit or prefix."""
+        order = order_of(key)
+        if not are_corrected():
+            return keys.without_classes(order)
+        try:
+            keys.check_limit(self._rows.tree, order)
+        except TypeError:
+            _note_read(self, (LOWEST, HIGHEST))
+            raise
+        return order
+
+    def _keys(
+        self, start: Order, stop: Order, reverse: bool, classes: tuple[str, ...] = ()
+    ) -> Iterator[K]:
+        """Yield the keys that existed at the first step and still exist.
+
+        ``classes`` selects the keys whose first enumerations have these names.
+        """
+        self._use((start, stop), is_range=True)
+        tree = self._rows.tree
+        for order, first_text in rowtree.items(tree, start, stop, reverse):
+            if classes and keys.classes_in(order)[: len(classes)] != classes:
+                continue
+            rows = self._rows
+            text = first_text if rows.tree is tree else rowtree.find(rows.tree, order)
+            if text:
+                assert self._codec is not None
+                yield self._codec.loads(text.partition(SEPARATOR)[0])
+            elif text is not None:
+                yield self._open[order][0]
+
+    def _use(self, what: Any, *, is_range: bool = False) -> bool:
+        """Note a read of a key, a range, or None for the size; return whether rows are opened."""
+        running: TableUser | None = CURRENT.get()
+        if running is None:
+            return not self._is_replicated
+        if not running.may_change:
+            _note_read(self, what if is_range or what is None else (what, None))
+        elif self._writer is not running:
+            if self._open:  # of a constructor or a unit test
+                self._close(running)
+            self._join(running)
+        else:
+            running.tables._is_encoded = False
+        return running.may_change
+
+    def _use_to_change(self, order: Order) -> None:
+        if not self._use(order) and self._is_replicated:
+            raise RuntimeError("only a command can change a Table of a machine's state")
+
+    def _join(self, running: TableUser) -> None:
+        self._writer, self._before = running, self._rows
+        if running.tables is None:
+            running.tables = UsedTables(running)
+        running.tables.tables.append(self)
+        running.tables._is_encoded = False
+
+    def _close(self, running: TableUser) -> None:
+        codec = self._codec or type(running.machine)._raftyard_methods.codec.for_rows()
+        Context().run(encoded_rows, self, codec)  # as a snapshot or hash would have encoded them
+
+    def _with_open_rows(self, codec: RowCodec) -> Rows:
+        shares = self._shares if self._writer is None else are_corrected()
+        return self._rows.with_rows(self._open, codec, shares)
+
+
+Read = tuple[Order, Order | None] | None
+"""A range of keys, one key with None, or None for the size."""
+
+
+def _note_read(table: Table[Any, Any], read: Read) -> None:
+    """Tell the running query what it has read, so that its watch sleeps until that changes."""
+    if (running := CURRENT.get()) is not None and not running.may_change:
+        if running.reads is None:
+            running.reads = {}
+        reads = running.reads.setdefault(id(table), set())
+        reads.add(read if len(reads) < READS_MAX else (LOWEST, HIGHEST))
+
+
+def table_of(content: list[Any], codec: RowCodec, shares: bool) -> Table[Any, Any]:
+    """Return the table for the content of its tag; see ``Table._shares``."""
+    table: Table[Any, Any]
+    if not content or type(content[0]) is not RowGroup:
+        table = Table(content)
+        table._shares = shares
+        return table
+    table = Table()
+    table._rows = table._before = Rows.of_groups(content)
+    table._codec, table._shares = codec, True
+    mark_replicated(table)
+    return table
+
+
+def encoded_rows(table: Table[Any, Any], codec: RowCodec) -> Rows:
+    """Return the content of a table. Open rows are closed unless a command is using them.
+
+    Raises:
+        TypeError: an open row cannot be encoded.
+    """
+    _note_read(table, (LOWEST, HIGHEST))
+    rows = table._with_open_rows(codec) if table._open else table._rows
+    if table._writer is None:
+        first_rows = () if table._shares else islice(table._open.values(), _FIRST_ROWS_CHECKED)
+        if any(codec.graph_text(row)[0] for _, row in first_rows):
+            log.warning(
+                "a row that no command has stored, such as one from __init__, has one object "
+                "in several places. The Table stores copies. Store that row in a command"
+            )
+        table._rows, table._open, table._codec = rows, {}, codec
+    return rows
+
+
+def mark_replicated(table: Table[Any, Any]) -> None:
+    """Note that a table is a part of a member's state, unless this thread runs a replay."""
+    table._is_replicated = not getattr(_replay, "is_running", False)
+
+
+@contextlib.contextmanager
+def replaying() -> Iterator[None]:
+    """Let the program change the tables that this thread loads or uses in the block.
+
+    No other thread reads the state of a replay, so its rows can stay open outside commands.
+    """
+    _replay.is_running = True
+    try:
+        yield
+    finally:
+        _replay.is_running = False
+
+
+def current_rows(table: Table[Any, Any]) -> Rows | None:
+    """Return the content of a table, or None while it has open rows."""
+    return None if table._open else table._rows
+
+
+class UsedTables:
+    """The tables that one command has used."""
+
+    def __init__(self, running: TableUser) -> None:
+        self._running = running
+        self.tables: list[Table[Any, Any]] = []
+        self._is_encoded = False
+        """Whether no table was used since ``encode``."""
+
+    def encode(self) -> None:
+        """Write the open rows to their tables, and leave them open.
+
+        Raises:
+            TypeError: a row cannot be encoded.
+        """
+        codec = type(self._running.machine)._raftyard_methods.codec.for_rows()
+        for table in self.tables:  # grows with the tables inside rows
+            table._codec = table._codec or codec
+            table._rows = table._with_open_rows(table._codec)
+        self._is_encoded = True
+
+    def undo(self) -> None:
+        """Return all tables to their contents before the command."""
+        for table in self.tables:
+            table._rows, table._open = table._before, {}
+
+    def finish(self) -> None:
+        """Encode and close the open rows.
+
+        Raises:
+            TypeError: a row cannot be encoded. All tables are then as before the command.
+        """
+        running, opened = self._running, []
+        adapter = running.machine._raftyard_adapter
+        try:
+            if not self._is_encoded:
+                self.encode()
+        except BaseException:
+            self.undo()
+            raise
+        finally:
+            running.tables = None
+            for table in self.tables:
+                opened += [row for _, row in table._open.values()]
+                table._before, table._open, table._writer = table._rows, {}, None
+                table._is_replicated, table._shares = False, True
+                if adapter.context is not None:
+                    mark_replicated(table)
+        if opened:
+            adapter.kept_rows.check(running.machine, opened)
