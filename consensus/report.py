@@ -25,7 +25,7 @@ __all__ = [
     "GroupReport",
     "Histogram",
     "MemberDetails",
-    "MemberReport",
+    "MemberView",
     "PendingTimer",
     "SlowCall",
 ]
@@ -175,6 +175,7 @@ class MemberDetails:
         uptime_s: its time since the start then. Divide by its change to get a counter's rate.
         role, term, commit_index, applied_index, halted, paused_index, versions, problems: as in
             ``NodeStatus``.
+        paused_s: for how long it has been paused.
         has_state: false while it joins or is rebuilt.
         leader_priority: its argument of that name.
         backup: None without scheduled backups.
@@ -193,6 +194,7 @@ class MemberDetails:
     uptime_s: float = 0.0
     halted: str = ""
     paused_index: int = 0
+    paused_s: float = 0.0
     versions: dict[str, MachineVersion] = attrs.field(factory=dict, hash=False)
     problems: tuple[Problem, ...] = ()
     has_state: bool = True
@@ -209,7 +211,7 @@ class MemberDetails:
 
 
 @attrs.frozen
-class MemberReport:
+class MemberView:
     """One member as the leader sees it, or else as the reporting member does.
 
     Args:
@@ -217,7 +219,7 @@ class MemberReport:
         role: "leader", "follower", "learner", "candidate" or "pre_candidate".
         release: of Raftyard; "" if it is not known.
         reachable: whether it answers its peers; None if that is not known.
-        available: whether it is reachable, has its state and applies commands.
+        available: whether it is reachable, has its state, and has not stopped applying commands.
         last_contact_s: the time since its last message; None if there was none.
         lag: the committed commands that it has not applied; None if that is not known. For a member
             of release 0.3.0, the entries that its log lacks.
@@ -255,7 +257,7 @@ class GroupReport:
     reporter: str
     leader: str | None
     term: int
-    members: tuple[MemberReport, ...]
+    members: tuple[MemberView, ...]
     from_leader: bool = False
     time_ms: int = 0
     active_release: str = ""
@@ -334,7 +336,7 @@ class GroupReport:
                 )
                 yield Problem(Code.CONSUMER_STUCK, text, [each.name])
 
-    def _voters(self) -> list[MemberReport]:
+    def _voters(self) -> list[MemberView]:
         return [each for each in self.members if each.role != "learner"]
 
     def _current(self) -> dict[str, MemberDetails]:

@@ -16,7 +16,7 @@ from consensus.cli.output import duration, print_table, print_wrapped
 from consensus.errors import ReadFailed
 from consensus.operations import LISTED_TIMERS_MAX
 from consensus.remote.client import SyncClient
-from consensus.report import GroupReport, MemberReport, to_json
+from consensus.report import GroupReport, MemberView, to_json
 
 NAMED_CONSUMERS_MAX: Final = 5
 
@@ -85,7 +85,7 @@ def _headline(report: GroupReport) -> str:
     return text
 
 
-def _member_row(member: MemberReport) -> list[object]:
+def _member_row(member: MemberView) -> list[object]:
     contact = "-" if member.last_contact_s is None else duration(member.last_contact_s)
     lag = "-" if member.lag is None else member.lag
     applied = member.details.applied_index if member.details else "-"
@@ -93,7 +93,7 @@ def _member_row(member: MemberReport) -> list[object]:
     return [member.name, member.role, release, contact, lag, applied, member_state(member)]
 
 
-def member_state(member: MemberReport) -> str:
+def member_state(member: MemberView) -> str:
     """Return a member's condition in a word or two."""
     details = member.details
     if details and details.halted:

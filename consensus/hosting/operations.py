@@ -39,6 +39,9 @@ HEALTH_TIMEOUT_S: Final = 0.8
 READ_S: Final = 2.0
 """A check waits this much longer for each second of the election timeout above its default."""
 
+CONFIRM_S: Final = 0.15
+"""A check that has used its time still waits this long for the leader to confirm a warning."""
+
 
 class LocalOperations(Operations):
     """Operates the member of ``runner``, in its event loop."""
@@ -79,7 +82,7 @@ class LocalOperations(Operations):
             problems = dict.fromkeys((str(error), *runner.status().problems))
             return Health(runner.is_live, False, tuple(problems))
         if warnings := [*runner.reporter.report().group_warnings()]:  # they may have just ended
-            report = await self.report(max(leader.POLL_S, ends_s - time.monotonic()))
+            report = await self.report(max(CONFIRM_S, ends_s - time.monotonic()))
             warnings = [*report.group_warnings()]
         return Health(True, True, (*runner.status().problems, *warnings))
 

@@ -26,7 +26,7 @@ from consensus.report import (
     GroupReport,
     Histogram,
     MemberDetails,
-    MemberReport,
+    MemberView,
     PendingTimer,
     SlowCall,
     from_json,
@@ -60,7 +60,9 @@ class Reporter:
         self._started_s = monotonic()
         self._heard: dict[NodeId, tuple[float, MemberDetails]] = {}
         """The details of each other member, after the time at which it has taken them."""
-        self._leaders_view: tuple[float, tuple[MemberReport, ...]] = -math.inf, ()
+        self._leaders_view: tuple[float, tuple[MemberView, ...]] = -math.inf, ()
+        self._paused = 0, 0.0
+        """The index at which this member is paused, and since when."""
         self._stalled: dict[tuple[str, str, int], float] = {}
         """Since when a consumer, named with its machine and its position, has had a lag."""
 
@@ -81,7 +83,7 @@ class Reporter:
             request = engine.node_id, to_json(self.details())
             timeout_s = timeout_s or engine.scaled_timeout_s(ASK_TIMEOUT_S)
             answer = await REQUEST.ask(engine, request, timeout_s)
-            now_s, members = monotonic(), from_json(tuple[MemberReport, ...], answer)
+            now_s, members = monotonic(), from_json(tuple[MemberView, ...], answer)
             self._leaders_view = now_s, members
             self._heard |= {
                 each.name: (now_s - each.details.age_s, each.details)
@@ -137,38 +139,54 @@ class Reporter:
             for due_ms, name, timer in first[offset : offset + limit]
         )
 
-    def _own_view(self, status: EngineStatus) -> tuple[MemberReport, ...]:
+    def _own_view(self, status: EngineStatus) -> tuple[MemberView, ...]:
         members = sorted(status.members, key=lambda each: each.id)
         return tuple(self._member(each, status) for each in members)
 
-    def _member(self, member: Member, status: EngineStatus) -> MemberReport:
+    def _member(self, member: Member, status: EngineStatus) -> MemberView:
         name, engine, details = member.id, self._runner.node.engine, self._details_of(member.id)
         is_own, leads = name == status.node_id, status.leader == status.node_id
-        silence_s, now_s = engine.scaled_timeout_s(SILENCE_S), monotonic()
-        traffic = engine.stats().peers.get(name)
+        silence_s = engine.scaled_timeout_s(SILENCE_S)
+        reachable, contact_s = self._contact(name, details, hears_it=leads or is_own)
+        role = "learner" if member.learner else "leader" if name == status.leader else "follower"
+        matches = engine.match_indexes() if leads else None
+        # Details can be a second old. A leader knows at once when it can rely on a member again.
+        has_state, lag = matches is not None and name in matches, None
+        if details and details.age_s < silence_s:
+            lag = max(0, details.commit_index - details.applied_index)
+            has_state |= details.has_state
+            role = details.role if is_own and not member.learner else role
+        elif matches and name in matches:
+            lag = max(0, matches.get(status.node_id, 0) - matches[name])
+        else:
+            lag = max(0, status.commit_index - details.applied_index) if details else None
+            has_state = matches is None or monotonic() - self._started_s < silence_s
+        # A vote pauses a member for a moment, which loses no redundancy.
+        is_stopped = details is not None and bool(details.halted or details.paused_s > silence_s)
+        available = bool(reachable) and has_state and not is_stopped
+        release = __version__ if is_own else (engine.peer_releases() or {}).get(name, "")
+        return MemberView(
+            name, member.address, role, release, reachable, available, contact_s, lag, details
+        )
+
+    def _contact(
+        self, name: NodeId, details: MemberDetails | None, *, hears_it: bool
+    ) -> tuple[bool | None, float | None]:
+        """Return ``reachable`` and ``last_contact_s``.
+
+        ``hears_it`` tells whether the member's details come to this member directly. Otherwise only
+        an engine that counts its traffic knows whether the member answers.
+        """
+        engine, now_s = self._runner.node.engine, monotonic()
+        traffic, silence_s = engine.stats().peers.get(name), engine.scaled_timeout_s(SILENCE_S)
         contacts_s = [details.age_s] if details else []
         if traffic and traffic.received_s is not None:
             contacts_s.append(now_s - traffic.received_s)
         contact_s = min(contacts_s, default=None)
-        reachable: bool | None = None
-        if contact_s is not None and (traffic or leads or is_own):
-            reachable = contact_s < silence_s and (traffic is None or traffic.connected)
-        elif (traffic or (leads and self._asks_leader)) and now_s - self._started_s > silence_s:
-            reachable = False
-        role = "learner" if member.learner else "leader" if name == status.leader else "follower"
-        available, lag = bool(reachable), None
-        if details and details.age_s < silence_s:
-            lag = max(0, details.commit_index - details.applied_index)
-            available &= details.has_state and not (details.halted or details.paused_index)
-            role = details.role if is_own and not member.learner else role
-        elif leads and name in (matches := engine.match_indexes() or {}):
-            lag = max(0, matches.get(status.node_id, 0) - matches[name])
-        elif details:
-            lag = max(0, status.commit_index - details.applied_index)
-        release = __version__ if is_own else (engine.peer_releases() or {}).get(name, "")
-        return MemberReport(
-            name, member.address, role, release, reachable, available, contact_s, lag, details
-        )
+        if contact_s is not None and (traffic or hears_it):
+            return contact_s < silence_s and (traffic is None or traffic.connected), contact_s
+        would_know = traffic or (hears_it and self._asks_leader)
+        return False if would_know and now_s - self._started_s > silence_s else None, contact_s
 
     def _details_of(self, name: NodeId) -> MemberDetails | None:
         if name == self._runner.node.engine.node_id:
@@ -182,6 +200,8 @@ class Reporter:
         """Return what this member says about itself."""
         runner, node = self._runner, self._runner.node
         status, query = runner.status(), node.queries.long_query()
+        if status.paused_index != self._paused[0]:
+            self._paused = status.paused_index, monotonic()
         return MemberDetails(
             status.engine.role.value,
             status.engine.term,
@@ -190,6 +210,7 @@ class Reporter:
             uptime_s=monotonic() - self._started_s,
             halted=status.halted,
             paused_index=status.paused_index,
+            paused_s=monotonic() - self._paused[1] if status.paused_index else 0.0,
             versions=dict(status.versions),
             problems=tuple(map(Problem.of, status.problems)),
             has_state=node.engine.has_state and not runner.is_catching_up,

@@ -9,7 +9,7 @@ import attrs
 
 from consensus.errors import ReadFailed
 from consensus.problems import Problem
-from consensus.report import GroupReport, MemberDetails, MemberReport, from_json
+from consensus.report import GroupReport, MemberDetails, MemberView, from_json
 
 Answers = Mapping[str, Mapping[str, Any]]
 """The answer of each endpoint, or ``{"error": reason}``."""
@@ -51,7 +51,7 @@ def _knowledge(report: GroupReport) -> tuple[Any, ...]:
     return has_leader, report.from_leader, bool(report.active_release), report.term, applied_index
 
 
-def _completed(seen: MemberReport, own: MemberReport) -> MemberReport:
+def _completed(seen: MemberView, own: MemberView) -> MemberView:
     """Return a member as its group sees it, and as it sees itself where the group knows less."""
     reachable = own.reachable if seen.reachable is None else seen.reachable
     return attrs.evolve(
@@ -71,7 +71,7 @@ def _report_of_status(status: Mapping[str, Any]) -> GroupReport:
     members = []
     for fields in sorted(status["members"], key=lambda each: each["id"]):
         name, role = fields["id"], "leader" if fields["id"] == status["leader"] else "follower"
-        member = MemberReport(name, fields["address"], "learner" if fields["learner"] else role)
+        member = MemberView(name, fields["address"], "learner" if fields["learner"] else role)
         if name == status["name"]:
             member = attrs.evolve(
                 member,
