@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from functools import partial
 from typing import Any, Final
 
 from consensus.errors import Unsupported
@@ -56,7 +55,10 @@ class StateBrowser:
         adapter, tables = adapter_of(machine), getattr(machine, "_raftyard_tables", None)
         if not isinstance(adapter, MethodAdapter) or (adapter.is_durable and tables is None):
             raise Unsupported(f"only {type(machine).__name__} knows its state: call its queries")
-        page = partial(page_of, path=steps, codec=adapter.table.codec, **options)
+
+        def page(root: Any, work_s: float) -> dict[str, Any]:
+            return page_of(root, steps, adapter.table.codec, work_s=work_s, **options)
+
         if tables is not None:
             async with self._reading_disk:
                 return await in_thread(
@@ -64,6 +66,4 @@ class StateBrowser:
                 )
         # Commands run on the event loop too, so the state does not change during this call.
         state = {name: getattr(machine, name) for name in attributes_in_class(type(machine))}
-        return adapter.queries.run(
-            partial(page, state | attributes_of(machine), work_s=LOOP_WORK_S)
-        )
+        return adapter.queries.run(lambda: page(state | attributes_of(machine), work_s=LOOP_WORK_S))

@@ -22,7 +22,7 @@ from uuid import UUID
 
 from consensus.codec import ValueCodec
 from consensus.codec.errors import InvalidValue
-from consensus.codec.table import Table
+from consensus.codec.table.mapping import Table
 from consensus.errors import InvalidCommand
 from consensus.machines.state import attributes_of
 
@@ -130,7 +130,7 @@ def _child(contents: Any, step: str, codec: ValueCodec) -> tuple[Any, Any]:
     """Return the key and the item for a step, or for a key as a person types it."""
     for read_key in (codec.loads, str, UUID, lambda text: tuple(codec.loads(text))):
         with contextlib.suppress(InvalidValue, LookupError, TypeError, ValueError, StopIteration):
-            key = read_key(step)
+            key: Any = read_key(step)
             if isinstance(contents, _COLLECTIONS):
                 return key, next(islice(contents, key, key + 1))
             if isinstance(contents, StoredTable) or key in contents:  # a defaultdict would grow

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from consensus.plugins import StoredTable
-from statemachines.sqlite.connection import Connection
+from statemachines.sqlite.store.connection import Connection
 from statemachines.sqlite.syntax import quoted
 
 COUNTED_MAX: Final = 2_000_000

@@ -45,7 +45,8 @@ class Console:
 
     def call(self, operation: str, **fields: Any) -> dict[str, Any]:
         url = f"{self.url}api/{operation}"
-        return httpx.post(url, json=fields, timeout=TIMEOUT_S, trust_env=False).json()
+        # Plain HTTP needs no certificates, and loading them takes long.
+        return httpx.post(url, json=fields, timeout=TIMEOUT_S, trust_env=False, verify=False).json()
 
 
 @contextlib.contextmanager
