@@ -12,18 +12,18 @@ Neither rule is part of the replicated state.
 
 from __future__ import annotations
 
-import asyncio
+from collections.abc import Callable
 from typing import Final
 
 SIGNALLED: Final = "signalled"
 IN_LINE: Final = "in line"
 
 SignalKey = tuple[int, tuple[str, ...]]
-listeners: Final[dict[SignalKey, set[asyncio.Event]]] = {}
+listeners: Final[dict[SignalKey, set[Callable[[], object]]]] = {}
 """By the ``id`` of a machine, which may be unhashable, and the arguments of a query."""
 
 
 def signal(machine: object, *arguments: str) -> None:
-    """Repeat the signalled queries with these arguments. A command of ``machine`` calls it."""
-    for woken in listeners.get((id(machine), arguments), ()):
-        woken.set()
+    """Repeat the signalled queries with these arguments. Any thread of ``machine`` may call it."""
+    for wake in tuple(listeners.get((id(machine), arguments), ())):
+        wake()

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, TypedDict, cast
 
 from consensus import command
 from consensus import query as _query
+from consensus.calls.wakeups import SIGNALLED
 from consensus.plugins import command_bytes_max
 from statemachines.sqlite import protocol, transactions
 from statemachines.sqlite.definitions import uses
@@ -59,6 +60,7 @@ class Database(SqliteMachine):
     transaction_timeout_s: ClassVar[float] = _TRANSACTION_TIMEOUT_S
     """For how long a transaction can renew its lease, from the time when it began to wait."""
 
+    _raftyard_wakeups: ClassVar = {"transaction_turn": (SIGNALLED, ("ticket",))}
     _raftyard_writing_queries = frozenset({"transaction_execute", "transaction_execute_part"})
 
     def environment(self) -> str:

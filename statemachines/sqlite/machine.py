@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, cast
 
 from consensus import Position, StateSnapshot, command, problems
+from consensus.calls.wakeups import signal
 from consensus.errors import StorageError
 from consensus.plugins import DurableMethodMachine, Hashes, RolledBack, Step, Steps, run_steps
 from statemachines.sqlite import store
@@ -142,7 +143,7 @@ class SqliteMachine(DurableMethodMachine):
 
     def commit_batch(self, position: Position, outcomes: bytes, obsolete_index: int) -> None:
         opened, migrations = _store(self), self._raftyard_sqlite.migrations
-        batches, writer = opened.batches, opened.writer
+        batches, writer, queue = opened.batches, opened.writer, opened.batches.leases
         if batches.has_writer and not writer.in_transaction:
             raise RolledBack
         with writer.storage_errors():
@@ -159,6 +160,9 @@ class SqliteMachine(DurableMethodMachine):
             if migrations.running:
                 opened.read_migrations()
         batches.end()
+        if queue is not batches.leases:  # wakes only the writers whose turn has come
+            for ticket in store.changed_turns(queue, batches.leases):
+                signal(self, ticket)
 
     def abort_batch(self) -> None:
         _store(self).batches.end()

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Iterator
+from functools import partial
 from typing import Any, Final
 
 import attrs
@@ -49,12 +50,13 @@ class Signals:
             self._machines[node, name] = events, task
         events, task = self._machines[node, name]
         events.add(woken := asyncio.Event())
-        listeners.setdefault(key, set()).add(woken)
+        wake = partial(asyncio.get_running_loop().call_soon_threadsafe, woken.set)
+        listeners.setdefault(key, set()).add(wake)
         try:
             yield woken
         finally:
             events.remove(woken)
-            listeners[key].remove(woken)
+            listeners[key].remove(wake)
             if not listeners[key]:
                 del listeners[key]
             if not events:

@@ -20,8 +20,8 @@ from statemachines.sqlite.protocol import Status, Turn
 _QUEUED: Final[WeakValueDictionary[str, Future[str | None]]] = WeakValueDictionary()
 """For each ticket of this process, the next holder after it has left the queue, if that is known.
 
-A connection watches the queue only after the earlier tickets of its process have left, because a
-member repeats the query of every watch after each commit.
+A connection watches the queue only after the earlier tickets of its process have left. The reply to
+the last of their commits usually makes the watch unnecessary.
 """
 call_in_children(_QUEUED.clear)
 

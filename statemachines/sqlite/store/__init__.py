@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from statemachines.sqlite.store.directory import Directory
     from statemachines.sqlite.store.errors import is_statement_error
     from statemachines.sqlite.store.hashing import combined
+    from statemachines.sqlite.store.leases import changed_turns
     from statemachines.sqlite.store.migrations import Migrations, command_name
     from statemachines.sqlite.store.scopes import CURRENT, CommandScope, QueryScope
     from statemachines.sqlite.store.session import SessionSettings
@@ -26,6 +27,7 @@ __all__ = [
     "Migrations",
     "QueryScope",
     "SessionSettings",
+    "changed_turns",
     "combined",
     "command_name",
     "is_statement_error",
@@ -37,6 +39,7 @@ export_lazily(
         f"{__name__}.directory": ("Directory",),
         f"{__name__}.errors": ("is_statement_error",),
         f"{__name__}.hashing": ("combined",),
+        f"{__name__}.leases": ("changed_turns",),
         f"{__name__}.migrations": ("Migrations", "command_name"),
         f"{__name__}.scopes": ("CURRENT", "CommandScope", "QueryScope"),
         f"{__name__}.session": ("SessionSettings",),

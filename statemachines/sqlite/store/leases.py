@@ -7,6 +7,8 @@ to the queue. So a transaction that still has the lease at its commit has seen t
 
 from __future__ import annotations
 
+from itertools import takewhile
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from statemachines.sqlite.protocol import Status
@@ -69,3 +71,14 @@ def status_of(queue: Queue, ticket: str) -> Status:
     """Return whether a ticket has the lease, waits for it, or is not in the queue."""
     found = blockers(queue, ticket)
     return Status.LOST if found is None else Status.WAITING if found else Status.GRANTED
+
+
+def changed_turns(before: Queue, after: Queue) -> set[str]:
+    """Return the tickets that have another ``status_of`` in the second queue."""
+    return {ticket for ticket, _ in _turns(before) ^ _turns(after)}
+
+
+def _turns(queue: Queue) -> set[tuple[str, bool]]:
+    """Return each ticket, and whether it has the lease."""
+    granted = len(list(takewhile(attrgetter("shared"), queue))) or 1
+    return {(place.ticket, index < granted) for index, place in enumerate(queue)}

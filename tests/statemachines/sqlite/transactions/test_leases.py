@@ -11,8 +11,13 @@ from pathlib import Path
 
 import pytest
 
+from consensus import Replica
 from consensus.plugins import run_steps
-from tests.statemachines.sqlite.members import Driver
+from statemachines.sqlite import Database
+from statemachines.sqlite.store import leases
+from statemachines.sqlite.transactions import queries
+from tests.statemachines.sqlite.members import TIMEOUT_S, Driver
+from tests.waiting import wait_until_sync
 
 SAMPLE = Path(__file__).parents[3] / "upgrade" / "stored" / "sqlite-leases-1.tar.xz"
 SCHEMA = (
@@ -145,3 +150,37 @@ def test_stored_leases_of_format_1_open(drive, tmp_path, has_pending_file):
     assert b'"waiting' in list(machine.stored_outcomes())[-1].replace(b"\\", b"")
     turns = ["lost", "granted", "waiting" if has_pending_file else "lost"]
     assert list(map(machine.transaction_turn, "abc")) == turns
+
+
+def test_changed_turns_are_those_with_another_status():
+    rng = random.Random(0)
+    for _ in range(500):
+        places = [leases.Place(ticket, rng.random() < 0.5, 0, 0) for ticket in "abcde"]
+        queues = [tuple(each for each in places if rng.random() < 0.7) for _ in range(2)]
+        changed = {it for it in "abcde" if len({leases.status_of(q, it) for q in queues}) == 2}
+        assert leases.changed_turns(*queues) == changed
+
+
+def test_the_end_of_a_lease_repeats_only_the_watches_that_it_concerns(tmp_path, monkeypatch):
+    def turn(store, ticket):
+        asked.append(ticket)
+        return original(store, ticket)
+
+    asked, original = [], queries.turn
+    monkeypatch.setattr(queries, "turn", turn)
+    replica = Replica("127.0.0.1:1", directory=tmp_path / "member", engine="local")
+    database, tickets = replica.replicate(Database()), [str(number) for number in range(12)]
+    with replica:
+        for ticket in tickets:
+            database.transaction_lock(ticket, 600_000, False)
+        streams = [database.transaction_turn.watch(ticket) for ticket in tickets[1:]]
+        for stream in streams:
+            assert stream.get(TIMEOUT_S) == "waiting"
+            with pytest.raises(TimeoutError):
+                stream.get(0)
+        wait_until_sync(lambda: len(asked) == 2 * len(streams), TIMEOUT_S)
+        asked.clear()
+        for ticket, stream in zip(tickets, streams, strict=False):
+            database.transaction_unlock(ticket)
+            assert stream.get(TIMEOUT_S) == "granted"
+    assert asked == tickets[1:]
