@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from consensus.machines.durable_machine import DurableMethodMachine
     from consensus.machines.exceptions import RolledBack, hidden_failure
     from consensus.machines.frames import FileSnapshot
+    from consensus.machines.pages import StoredTable
     from consensus.machines.running import timer_savepoint
     from consensus.machines.versions import logged_migration
     from consensus.runtime.forksafety import call_in_children
@@ -38,6 +39,7 @@ __all__ = [
     "RolledBack",
     "Step",
     "Steps",
+    "StoredTable",
     "call_in_children",
     "channel_of",
     "command_bytes_max",
@@ -68,6 +70,7 @@ export_lazily(
         "consensus.machines.durable_machine": ("DurableMethodMachine",),
         "consensus.machines.exceptions": ("RolledBack", "hidden_failure"),
         "consensus.machines.frames": ("FileSnapshot",),
+        "consensus.machines.pages": ("StoredTable",),
         "consensus.machines.running": ("timer_savepoint",),
         "consensus.machines.versions": ("logged_migration",),
         "consensus.runtime.forksafety": ("call_in_children",),

@@ -17,6 +17,7 @@ from consensus.calls.wakeups import signal
 from consensus.errors import StorageError
 from consensus.plugins import DurableMethodMachine, Hashes, RolledBack, Step, Steps, run_steps
 from statemachines.sqlite import store
+from statemachines.sqlite.browsing import tables_of
 from statemachines.sqlite.definitions import Functions, defined_names, describe
 
 if TYPE_CHECKING:
@@ -209,6 +210,9 @@ class SqliteMachine(DurableMethodMachine):
                 for it in changed
             ),
         ]
+
+    def _raftyard_tables(self) -> object:
+        return tables_of(self.db)
 
     # -- StateMachine --------------------------------------------------------------------------
 

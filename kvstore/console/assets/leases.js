@@ -2,21 +2,10 @@
 
 import { ApiError, call, change } from "./api.js";
 import { confirmDialog, formDialog } from "./dialogs.js";
-import {
-  actions,
-  button,
-  empty,
-  field,
-  form,
-  h,
-  heading,
-  href,
-  keyLink,
-  table,
-  toast,
-} from "./dom.js";
-import { duration, hexId, number, parseLeaseId, plural } from "./format.js";
+import { actions, button, empty, field, form, h, heading, href, table, toast } from "./dom.js";
+import { duration, number, plural } from "./format.js";
 import { liveView } from "./live.js";
+import { hexId, keyLink, parseLeaseId } from "./names.js";
 import { session } from "./session.js";
 
 const INLINE_KEYS_MAX = 3;
