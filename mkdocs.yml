@@ -9,7 +9,7 @@ exclude_docs: |
   __pycache__/
 not_in_nav: |
   /repository/
-  /decisions/0*
+  /project/decisions/0*
 validation:
   omitted_files: warn
   absolute_links: warn
@@ -75,34 +75,34 @@ plugins:
 nav:
   - Home: README.md
   - Library:
-      - Tutorial: TUTORIAL.md
+      - Tutorial: library/TUTORIAL.md
       - Guides:
-          - MACHINES.md
-          - CALLS.md
-          - TIME.md
-          - RECIPES.md
-          - TABLES.md
-          - SQLITE.md
-          - DBAPI.md
-          - ORM.md
-          - TESTING.md
-          - VERSIONS.md
-          - HOSTING.md
-          - SERVICE.md
-          - MONITORING.md
-          - BACKUP.md
-          - INSPECTION.md
-          - FAILURES.md
-          - TROUBLESHOOTING.md
-          - PYSYNCOBJ.md
-          - EXTENDING.md
+          - library/MACHINES.md
+          - library/CALLS.md
+          - library/TIME.md
+          - library/RECIPES.md
+          - library/TABLES.md
+          - library/SQLITE.md
+          - library/DBAPI.md
+          - library/ORM.md
+          - library/TESTING.md
+          - library/VERSIONS.md
+          - library/HOSTING.md
+          - library/SERVICE.md
+          - library/MONITORING.md
+          - library/BACKUP.md
+          - library/INSPECTION.md
+          - library/FAILURES.md
+          - library/TROUBLESHOOTING.md
+          - library/PYSYNCOBJ.md
+          - library/EXTENDING.md
           - Examples: repository/examples/README.md
       - Explanations:
-          - CONCEPTS.md
-          - GUARANTEES.md
-          - ALTERNATIVES.md
+          - library/CONCEPTS.md
+          - library/GUARANTEES.md
+          - library/ALTERNATIVES.md
       - Reference:
-          - Overview: REFERENCE.md
+          - Overview: library/REFERENCE.md
           - reference/replica.md
           - reference/options.md
           - reference/machines.md
@@ -119,34 +119,34 @@ nav:
           - reference/engines.md
           - reference/syncobj.md
           - The raftyard command: reference/commands.md
-          - TYPES.md
-          - HTTP.md
-          - FILES.md
+          - library/TYPES.md
+          - library/HTTP.md
+          - library/FILES.md
   - kvstore:
       - Tutorial:
-          - Start a cluster: KVSTORE.md
-          - 中文: KVSTORE.zh-CN.md
+          - Start a cluster: kvstore/KVSTORE.md
+          - 中文: kvstore/KVSTORE.zh-CN.md
       - Guides:
-          - DEPLOYMENT.md
-          - OPERATIONS.md
-          - KUBERNETES.md
-          - CONSOLE.md
+          - kvstore/DEPLOYMENT.md
+          - kvstore/OPERATIONS.md
+          - kvstore/KUBERNETES.md
+          - kvstore/CONSOLE.md
       - Reference:
-          - CONFIGURATION.md
-          - COMPATIBILITY.md
+          - kvstore/CONFIGURATION.md
+          - kvstore/COMPATIBILITY.md
           - reference/kvstore.md
   - chaos:
-      - Guide: CHAOS.md
+      - Guide: chaos/CHAOS.md
       - Reference:
           - reference/chaos.md
       - Results:
-          - results/REPLAYED_BUGS.md
+          - chaos/results/REPLAYED_BUGS.md
   - Project:
-      - PERFORMANCE.md
-      - UPGRADING.md
+      - project/PERFORMANCE.md
+      - project/UPGRADING.md
       - repository/CHANGELOG.md
-      - GLOSSARY.md
-      - ARCHITECTURE.md
-      - decisions/README.md
+      - project/GLOSSARY.md
+      - project/ARCHITECTURE.md
+      - project/decisions/README.md
       - repository/CONTRIBUTING.md
       - 中文说明: repository/README.zh-CN.md

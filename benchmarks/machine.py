@@ -52,7 +52,7 @@ def cpu_model() -> str:
 def python() -> str:
     """Return the interpreter's version, and whether it is built as a shared library.
 
-    Builds of one version differ: see docs/PERFORMANCE.md.
+    Builds of one version differ: see docs/project/PERFORMANCE.md.
     """
     shared = "libpython3" in Path("/proc/self/maps").read_text()
     build = "a shared libpython" if shared else "in one piece"

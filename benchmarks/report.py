@@ -1,4 +1,4 @@
-"""Writes the table and the chart of docs/PERFORMANCE.md: ``python -m benchmarks.report``."""
+"""Writes the table and the chart of PERFORMANCE.md: ``python -m benchmarks.report``."""
 
 from __future__ import annotations
 

@@ -3,7 +3,7 @@
 An event loop that is 90 % busy asks again and again for a write of 4 KiB to be synced, and notes
 when it learns of it. Compared are the sync inside the loop, Linux AIO (``io_submit`` of an FDSYNC,
 whose end an eventfd tells), a thread with Python's switch interval and with a hundredth of it, and
-a small process that is told through a pipe. See docs/decisions/0003-log-on-disk.md.
+a small process that is told through a pipe. See docs/project/decisions/0003-log-on-disk.md.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The interface for testing your own state machine; docs/CHAOS.md is the guide.
+"""The interface for testing your own state machine; docs/chaos/CHAOS.md is the guide.
 
 ::
 

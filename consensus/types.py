@@ -99,7 +99,7 @@ class Committed(NamedTuple):
     """Consecutive committed commands of one proposer, at least one.
 
     The fields are columns, because one record for each command would cost more than all other work
-    for the command (docs/decisions/0016-batching.md).
+    for the command (docs/project/decisions/0016-batching.md).
 
     Args:
         term: term of the log entry.

@@ -170,7 +170,7 @@ install_kubernetes() {
     if found="$(PATH="$PATH:$prefix/bin" command -v kube-apiserver)"; then
         say kubernetes "at $found"
     elif ! installer="$(command -v micromamba || command -v mamba || command -v conda)"; then
-        say kubernetes "not installed: install micromamba, or see docs/KUBERNETES.md"
+        say kubernetes "not installed: install micromamba, or see docs/kvstore/KUBERNETES.md"
     elif timeout 600 "$installer" create -q -y -p "$prefix" --override-channels -c conda-forge \
         kubernetes-{server,client}="$KUBERNETES_VERSION" >"$log" 2>&1 </dev/null; then
         say kubernetes "installed $KUBERNETES_VERSION in $prefix"

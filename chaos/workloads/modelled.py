@@ -36,7 +36,7 @@ class Call:
 
 
 class ModelWorkload(MachineWorkload):
-    """Clients that make the calls that ``draw`` returns; docs/CHAOS.md has an example.
+    """Clients that make the calls that ``draw`` returns; docs/chaos/CHAOS.md has an example.
 
     The answers must be those of the model in some order that real time allows, and all members must
     end with the same state.

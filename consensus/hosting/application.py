@@ -1,4 +1,4 @@
-"""The HTTP API of the client port and of the metrics port; docs/HTTP.md describes it."""
+"""The HTTP API of the client port and of the metrics port; docs/library/HTTP.md describes it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The routes ``/propose``, ``/query`` and ``/methods`` of the client port (docs/HTTP.md)."""
+"""The routes ``/propose``, ``/query`` and ``/methods`` of the client port (HTTP.md)."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The protocol of Python clients: many concurrent requests on one connection to the client port.
 
 The client sends ``UPGRADE_REQUEST``. A member from 0.2 on answers ``UPGRADE_RESPONSE``; after any
-other answer the client uses the routes of ``docs/HTTP.md``. Then both send frames: two
+other answer the client uses the routes of ``docs/library/HTTP.md``. Then both send frames: two
 little-endian 32-bit lengths, a JSON list, and bytes.
 
 | request | bytes | answer |

@@ -1,4 +1,4 @@
-"""Calls, results and errors as JSON, for the HTTP API (docs/HTTP.md) and for frames."""
+"""Calls, results and errors as JSON, for the HTTP API (docs/library/HTTP.md) and for frames."""
 
 from __future__ import annotations
 

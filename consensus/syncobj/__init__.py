@@ -1,4 +1,4 @@
-"""PySyncObj's API on the native engine; see docs/PYSYNCOBJ.md.
+"""PySyncObj's API on the native engine; see docs/library/PYSYNCOBJ.md.
 
 The modules of this package have PySyncObj's names. The implementation is in the subpackages:
 ``state`` (calls and snapshots), ``net`` (connections) and ``cluster`` (members, read-only nodes).

@@ -76,7 +76,7 @@ _NOT_NEGATIVE: Final = ("commandsQueueSize", "dnsCacheTime", "dnsFailCacheTime")
 
 
 class SyncObjConf:
-    """Settings of a ``SyncObj``, with times in seconds. docs/PYSYNCOBJ.md describes each."""
+    """Settings of a ``SyncObj``, with times in seconds. PYSYNCOBJ.md describes each."""
 
     password: str | bytes | None = None
     """The secret with which nodes authenticate each other and encrypt their traffic.

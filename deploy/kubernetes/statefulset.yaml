@@ -4,7 +4,7 @@ metadata:
   name: kvstore
 spec:
   serviceName: kvstore-members
-  # Changing this number does not add or remove members; see docs/DEPLOYMENT.md.
+  # Changing this number does not add or remove members; see docs/kvstore/DEPLOYMENT.md.
   replicas: 3
   # No member is ready before a majority runs.
   podManagementPolicy: Parallel

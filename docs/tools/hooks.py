@@ -45,7 +45,7 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
 def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
     uri = Path(page.file.src_uri)
     source = DOCS / uri
-    if uri.parts[0] in ("decisions", "reference", "results") and uri.stem != "options":
+    if {"decisions", "reference", "results"} & set(uri.parts) and uri.stem != "options":
         page.meta["search"] = {"boost": 0.4}  # a search shows the guides first
     if uri.parts[0] == OUTSIDE:
         source = ROOT / uri.relative_to(OUTSIDE)

@@ -26,8 +26,8 @@ def pages() -> dict[str, str]:
 
 def contents() -> str:
     """Return a list of links to the topics."""
-    links = [f"- [{topic.title}](reference/{key}.md)" for key, topic in TOPICS.items()]
-    links.insert(1, "- [Options of Replica](reference/options.md)")
+    links = [f"- [{topic.title}](../reference/{key}.md)" for key, topic in TOPICS.items()]
+    links.insert(1, "- [Options of Replica](../reference/options.md)")
     return "\n".join(links)
 
 

@@ -1,1 +1,1 @@
-"""An engine and a store that are not part of Raftyard; see docs/EXTENDING.md."""
+"""An engine and a store that are not part of Raftyard; see docs/library/EXTENDING.md."""

@@ -193,5 +193,7 @@ class ControlPlane:
 def _find(name: str, bin_dir: Path | None) -> str:
     path = shutil.which(name, path=bin_dir) or shutil.which(name)
     if path is None:
-        raise ControlPlaneError(f"{name} was not found: give --bin-dir (see docs/KUBERNETES.md)")
+        raise ControlPlaneError(
+            f"{name} was not found: give --bin-dir (see docs/kvstore/KUBERNETES.md)"
+        )
     return path

@@ -1,4 +1,4 @@
-"""The shop's web application. Each worker is a client; docs/HOSTING.md has the commands."""
+"""The shop's web application. Each worker is a client; docs/library/HOSTING.md has the commands."""
 
 import os
 from collections.abc import AsyncIterator

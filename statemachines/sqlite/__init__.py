@@ -1,4 +1,4 @@
-"""State machines whose state is an SQLite database. See docs/SQLITE.md.
+"""State machines whose state is an SQLite database. See docs/library/SQLITE.md.
 
 | part | role |
 |---|---|

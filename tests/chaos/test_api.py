@@ -1,4 +1,4 @@
-"""The example of docs/CHAOS.md, correct and with bugs."""
+"""The example of docs/chaos/CHAOS.md, correct and with bugs."""
 
 from __future__ import annotations
 

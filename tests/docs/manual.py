@@ -1,4 +1,4 @@
-"""Runs the shell blocks of docs/OPERATIONS.md in one bash, as a reader does.
+"""Runs the shell blocks of docs/kvstore/OPERATIONS.md in one bash, as a reader does.
 
 Only the ports and the directories of the installation are replaced.
 """
@@ -18,7 +18,8 @@ from tests.kvstore.cli.kvctl.running import clean_environment
 
 ROOT = Path(__file__).resolve().parents[2]
 SECTIONS = dict(
-    section.split("\n", 1) for section in (ROOT / "docs/OPERATIONS.md").read_text().split("\n## ")
+    section.split("\n", 1)
+    for section in (ROOT / "docs/kvstore/OPERATIONS.md").read_text().split("\n## ")
 )
 TIMEOUT_S = 300
 

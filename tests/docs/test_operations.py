@@ -1,4 +1,4 @@
-"""Follows each procedure of docs/OPERATIONS.md, and checks its result."""
+"""Follows each procedure of docs/kvstore/OPERATIONS.md, and checks its result."""
 
 from __future__ import annotations
 

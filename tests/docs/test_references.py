@@ -43,5 +43,5 @@ def test_paths_of_the_source_tree_exist(page: Path) -> None:
 
 
 def test_a_broken_link_is_found() -> None:
-    assert "upgrade" in anchors(ROOT / "docs" / "OPERATIONS.md")
-    assert "no-such-heading" not in anchors(ROOT / "docs" / "OPERATIONS.md")
+    assert "upgrade" in anchors(ROOT / "docs/kvstore/OPERATIONS.md")
+    assert "no-such-heading" not in anchors(ROOT / "docs/kvstore/OPERATIONS.md")

@@ -139,12 +139,12 @@ def test_sections_of_docstrings_are_lists(reference):
 
 
 def test_the_manual_imports_only_public_modules():
-    manual = "".join(path.read_text() for path in ROOT.glob("docs/*.md"))
+    manual = "".join(path.read_text() for path in ROOT.glob("docs/*/*.md"))
     imported = set(re.findall(r"^from ([\w.]+) import ", manual, re.MULTILINE))
     own = {name for name in imported if name.partition(".")[0] in PACKAGES}
     assert "consensus" in own
     assert own <= set(MODULES)
-    overview = (ROOT / "docs/REFERENCE.md").read_text()
+    overview = (ROOT / "docs/library/REFERENCE.md").read_text()
     assert [name for name in MODULES if f"`{name}`" not in overview] == []
 
 

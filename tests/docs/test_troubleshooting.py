@@ -1,4 +1,4 @@
-"""docs/TROUBLESHOOTING.md has an entry for each code of a problem, in the catalogue's order."""
+"""TROUBLESHOOTING.md has an entry for each code of a problem, in the catalogue's order."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 from consensus.problems import Code
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = (ROOT / "docs/TROUBLESHOOTING.md").read_text()
+PAGE = (ROOT / "docs/library/TROUBLESHOOTING.md").read_text()
 
 
 def test_the_page_has_each_code_with_its_severity_and_no_other() -> None:

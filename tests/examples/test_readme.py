@@ -1,4 +1,4 @@
-"""The programs in the READMEs and in docs/MACHINES.md run without changes."""
+"""The programs in the READMEs and in docs/library/MACHINES.md run without changes."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def test_the_first_program_keeps_its_count(readme: str, tmp_path: Path) -> None:
 
 
 def test_the_examples_of_ready_made_machines(tmp_path: Path) -> None:
-    text = (ROOT / "docs" / "MACHINES.md").read_text()
+    text = (ROOT / "docs/library/MACHINES.md").read_text()
     rows = re.findall(r"^\| `(\w+)` \| [^|]+ \| `((\w+)\..*)` \|$", text, re.MULTILINE)
     replica = Replica(f"127.0.0.1:{free_ports(1)[0]}", directory=tmp_path)
     proxies = {name: replica.replicate(getattr(statemachines, kind)()) for kind, _, name in rows}
@@ -56,7 +56,7 @@ def test_the_examples_of_ready_made_machines(tmp_path: Path) -> None:
 
 
 def test_a_member_inside_a_program(tmp_path: Path) -> None:
-    machine, program = programs("docs/MACHINES.md")
+    machine, program = programs("docs/library/MACHINES.md")
     for port, free in zip(FIRST_PORTS, free_ports(3), strict=True):
         assert port in program
         program = re.sub(rf"\b{port}\b", str(free), program)
@@ -83,7 +83,7 @@ def test_a_member_inside_a_program(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_the_tutorial(tmp_path: Path) -> None:
     ports = dict(zip((*FIRST_PORTS, "8001", "8002", "8003"), free_ports(6), strict=True))
-    text = (ROOT / "docs" / "TUTORIAL.md").read_text()
+    text = (ROOT / "docs/library/TUTORIAL.md").read_text()
     text = re.sub(r"\b[78]00[123]\b", lambda port: str(ports[port[0]]), text)
     for name, program in re.findall(r"as `(\w+\.py)`:\n\n```python\n(.*?)```", text, re.DOTALL):
         (tmp_path / name).write_text(program)

@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 def blocks(page, title=None, language="sh"):
-    text = (ROOT / "docs" / f"{page}.md").read_text()
+    text = (ROOT / "docs/library" / f"{page}.md").read_text()
     if title:
         text = text.split(f"\n## {title}\n")[1].split("\n## ")[0]
     return re.findall(rf"^```{language}\n(.*?)^```", text, re.MULTILINE | re.DOTALL)

@@ -1,4 +1,4 @@
-"""All bugs that are replayed, in the order of their table in ``docs/results/REPLAYED_BUGS.md``."""
+"""All bugs that are replayed, in the order of their table in ``REPLAYED_BUGS.md``."""
 
 from __future__ import annotations
 

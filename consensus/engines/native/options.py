@@ -43,7 +43,7 @@ class MemberOptions(TypedDict, total=False):
             with the log. Any voter can still be elected, also with the default of 0.
         snapshot_entries: number of applied commands after which the log is compacted.
         history_snapshots: number of earlier snapshots that stay on disk with the log since then,
-            for inspection and repair; see docs/INSPECTION.md.
+            for inspection and repair; see docs/library/INSPECTION.md.
         dial: replaces peers' addresses when connecting to them, for proxies.
         listen: "host:port" to listen on, if it differs from this member's address.
         contexts: the application's data about the founding members, the same on all of them.

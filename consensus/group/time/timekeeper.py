@@ -2,7 +2,7 @@
 
 Each member stamps its own commands, so all clocks must agree. In each term the leader first decides
 the time. A follower asks for it, at once and then every ``INTERVAL_S``, and its request carries a
-``Reading`` of its own clocks. See docs/TIME.md. The invariants:
+``Reading`` of its own clocks. See docs/library/TIME.md. The invariants:
 
 - A member stamps a command only while it has the time of the current term: as the leader after
   ``_decide_time``, as a follower for ``VALID_S`` after an answer. Otherwise its proposals are held.

@@ -1,4 +1,4 @@
-"""A PEP 249 driver for ``statemachines.Database``, modelled on ``sqlite3``. See docs/DBAPI.md.
+"""A PEP 249 driver for ``statemachines.Database``, modelled on ``sqlite3``. See DBAPI.md.
 
 ::
 

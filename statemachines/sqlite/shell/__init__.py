@@ -1,1 +1,1 @@
-"""The shell ``raftyard sql``. See docs/ORM.md."""
+"""The shell ``raftyard sql``. See docs/library/ORM.md."""

@@ -14,7 +14,9 @@ from tests.examples.running import ROOT
 @pytest.mark.slow
 @pytest.mark.parametrize("page", ["CALLS.md", "RECIPES.md"])
 def test_the_code_runs(page, tmp_path):
-    code = "\n".join(re.findall(r"```python\n(.*?)```", (ROOT / "docs" / page).read_text(), re.S))
+    code = "\n".join(
+        re.findall(r"```python\n(.*?)```", (ROOT / "docs/library" / page).read_text(), re.S)
+    )
     peer, client = free_addresses(2)
     (program := tmp_path / "program.py").write_text(
         code.replace("127.0.0.1:7001", peer).replace("127.0.0.1:8001", client)

@@ -1,4 +1,4 @@
-"""The commands and programs of docs/ORM.md run as they are written."""
+"""The commands and programs of docs/library/ORM.md run as they are written."""
 
 import contextlib
 import json
@@ -16,7 +16,7 @@ from tests.waiting import wait_until_sync
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
-PAGE = (ROOT / "docs" / "ORM.md").read_text()
+PAGE = (ROOT / "docs/library/ORM.md").read_text()
 WRITTEN_PORTS = sorted(set(re.findall(r":[78]0\d\d\b", PAGE)))
 
 

@@ -1,6 +1,6 @@
 """Random programs have the same rows, counts, errors and final database as with ``sqlite3``.
 
-A program avoids, or accepts in ``Program.compare``, only differences that docs/DBAPI.md lists.
+A program avoids, or accepts in ``Program.compare``, only differences that DBAPI.md lists.
 ``ORACLE_SEEDS=1000`` runs more programs of each kind in the slow test.
 """
 
