@@ -24,6 +24,8 @@ def connect(target: Any, **options: Unpack[Keywords]) -> Connection:
         name: the name of the machine, if the group has several.
         transactions: with "serializable", the default, any statement begins a transaction. With
             "sqlite3" only INSERT, UPDATE, DELETE and REPLACE do, as in that module.
+        reads: with "linearizable", the default, a read sees every earlier commit. With "local" the
+            connected member answers alone, and may lack recent commits.
         autocommit: True commits each statement, and with False any statement begins a transaction.
             By default ``transactions`` and ``isolation_level`` decide.
         isolation_level: how a statement begins a transaction. With "DEFERRED" the transaction takes

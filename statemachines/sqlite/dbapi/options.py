@@ -38,6 +38,7 @@ class Keywords(TypedDict, total=False):
 
     name: str | None
     transactions: str
+    reads: str
     isolation_level: str | None
     autocommit: bool | int
     timeout: float
@@ -82,6 +83,12 @@ def _transactions(value: str) -> str:
     return value
 
 
+def _reads(value: str) -> str:
+    if value not in ("linearizable", "local"):
+        raise ValueError(f"reads must be 'linearizable' or 'local', not {value!r}")
+    return value
+
+
 def _foreign_keys(value: Any) -> bool | None:
     if value is not None and switch(value) is None:
         raise ValueError(f"foreign_keys must be true or false, not {value!r}")
@@ -94,6 +101,7 @@ class Options:
 
     name: str | None = None
     transactions: str = attrs.field(default="serializable", converter=_transactions)
+    reads: str = attrs.field(default="linearizable", converter=_reads)
     isolation_level: str | None = attrs.field(default="DEFERRED", converter=checked_level)
     autocommit: bool | int = attrs.field(
         default=LEGACY_TRANSACTION_CONTROL, converter=checked_autocommit
@@ -111,6 +119,10 @@ class Options:
     cacert: Path | str | None = None
     cert: Path | str | None = None
     key: Path | str | None = None
+
+    @property
+    def reads_locally(self) -> bool:
+        return self.reads == "local"
 
     @property
     def call_timeout_s(self) -> float:

@@ -42,11 +42,14 @@ class LargeResult:
         send_later: releases the snapshot if the result is garbage collected.
     """
 
-    def __init__(self, statement: Statement, types: bool, transaction: Transaction | None) -> None:
+    def __init__(
+        self, statement: Statement, types: bool, transaction: Transaction | None, is_local: bool
+    ) -> None:
         self.send_later: Callable[[Steps[None]], None] | None = None
         self.transaction = transaction
         self._statement = statement
         self._types = types
+        self._is_local = is_local
         self._snapshot: str | None = None
         """The result's own snapshot, which it has only without a transaction."""
         self._process = os.getpid()
@@ -156,7 +159,7 @@ class LargeResult:
         if position and self._snapshot is None:
             return Answer(status=Status.UNKNOWN)
         arguments = self._snapshot, statement.encode(), position, self._types
-        is_local = self._snapshot is not None
+        is_local = self._is_local or self._snapshot is not None
         part = Answer.decode((yield Call(Database.transaction_part, arguments, is_local)))
         self._snapshot = part.snapshot
         return part
@@ -171,14 +174,15 @@ class FirstPart(Answer):
 class LargeResults:
     """The unfinished results of one connection. A cursor that drops its result ends it."""
 
-    def __init__(self) -> None:
+    def __init__(self, are_local: bool) -> None:
+        self._are_local = are_local
         self._results: weakref.WeakSet[LargeResult] = weakref.WeakSet()
 
     def open(
         self, statement: Statement, types: bool, transaction: Transaction | None
     ) -> Steps[Answer | None]:
         """Return the first part with the result as ``rest``; None if the member is too old."""
-        result = LargeResult(statement, types, transaction)
+        result = LargeResult(statement, types, transaction, self._are_local)
         try:
             first = yield from result.next_part()
         except sqlite3.Error as error:

@@ -45,7 +45,7 @@ class ConnectionState:
         self.trace_callback: Callable[[str], object] | None = None
         self._lease = WriterLease(options)
         self._pragmas = Pragmas()
-        self._large_results = LargeResults()
+        self._large_results = LargeResults(options.reads_locally)
         self._follows_sqlite3 = options.transactions == "sqlite3"
 
     @property
@@ -219,7 +219,8 @@ class ConnectionState:
             elif begins:
                 answer = yield from self._begin_with(statement, kind)
             elif kind == "read":
-                answer = yield from read_once(self._pragmas.applied(statement), self._wants_types)
+                statement, is_local = self._pragmas.applied(statement), self.options.reads_locally
+                answer = yield from read_once(statement, self._wants_types, is_local)
             else:
                 answer = yield from self._autocommit(self._pragmas.applied(statement))
         elif kind == "foreign_keys":

@@ -191,7 +191,9 @@ class Transaction:
         if self._reads is not None:
             earlier = [[each.encode(), digest] for each, digest in self._reads]
             arguments = None, earlier, statement and statement.encode(), self._types
-            answer = Answer.decode((yield Call(Database.transaction_read, arguments)))
+            # Earlier reads are verified on the current state, because a write may depend on them.
+            is_local = self._options.reads_locally and not earlier
+            answer = Answer.decode((yield Call(Database.transaction_read, arguments, is_local)))
         if answer.status is not Status.DONE:
             self.failure = _conflict(_CHANGED)
             raise _conflict(_CHANGED)

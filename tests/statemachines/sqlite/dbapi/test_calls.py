@@ -2,7 +2,7 @@
 
 import pytest
 
-from consensus import Replica
+from consensus import Node, Replica
 from consensus.calls.proxies import ProxyMethod
 from consensus.errors import ReadFailed
 from statemachines.sqlite import Database, dbapi
@@ -65,3 +65,25 @@ def test_a_read_after_a_write_can_ask_for_the_version_of_sqlite(replica):
             with pytest.raises(dbapi.NotSupportedError, match="read it outside a transaction"):
                 connection.execute(sql)
     assert replica.database.query("SELECT * FROM t") == [(1,)]
+
+
+@pytest.mark.parametrize(("reads", "confirmations"), [("linearizable", 2), ("local", 0)])
+def test_local_reads_ask_the_group_only_before_a_write(replica, monkeypatch, reads, confirmations):
+    def record(node, *arguments):
+        asked.append(node)
+        return read_index(node, *arguments)
+
+    asked, read_index = [], Node.read_index
+    monkeypatch.setattr(Node, "read_index", record)
+    connection = dbapi.connect(replica, reads=reads, isolation_level=None)
+    connection.executescript("SELECT * FROM t; BEGIN; SELECT * FROM t")
+    assert len(asked) == confirmations
+    replica.database.execute("INSERT INTO t VALUES (1)")
+    with pytest.raises(dbapi.SerializationFailure):
+        connection.execute("INSERT INTO t VALUES (2)")
+    assert len(asked) == confirmations + 1
+
+
+def test_an_unknown_kind_of_reads_is_refused():
+    with pytest.raises(dbapi.InterfaceError, match="reads must be 'linearizable' or 'local'"):
+        dbapi.connect("raftyard://127.0.0.1:1?reads=fast")
