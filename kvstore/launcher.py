@@ -27,5 +27,5 @@ class Program(cluster.Program):
         """
         path = shutil.which("etcd")
         if path is None:
-            raise FileNotFoundError("etcd is not installed; `make setup` tries to install it")
+            raise FileNotFoundError("etcd is not installed; install it in a directory of PATH")
         return cls("etcd", (path,), ends_with=signal.SIGKILL)

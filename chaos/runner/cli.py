@@ -79,7 +79,7 @@ def _find_target(
     elif machine:
         raise click.BadParameter(
             f"the workload {workload.name} uses etcd's API, not a state machine; give a "
-            "--workload for the machine (docs/chaos/CHAOS.md has an example)",
+            "--workload for the machine (`pydoc chaos.api` describes how to write one)",
             param_hint="--machine",
         )
     try:

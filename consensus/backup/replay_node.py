@@ -115,10 +115,9 @@ class ReplayNode(Node):
             raise Halted(self._state.halt_reason.partition(_MEMBER_ADVICE)[0])
         if (index := self.group.failures.paused_index) in self._activations:
             raise Halted(
-                f"the replay cannot pass index {index}: the group has run another migration there "
-                "than this release has, or the migration has failed only here. Use the release of "
-                "that time. If the log has a later entry for the same version, the attempt has "
-                f"failed and changed nothing: then skip it (--skip {index})"
+                f"the replay cannot pass index {index}: the group ran another migration there, or "
+                "it has failed only here. Use the release of that time. If the log has a later "
+                f"entry for the same version, this attempt changed nothing: pass --skip {index}"
             )
         if index:
             raise Halted(

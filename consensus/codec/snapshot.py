@@ -493,7 +493,7 @@ class JsonSnapshot(StateSnapshot):
             self._codec.classes.large_attributes.add(name)
             log.warning(
                 f"commands have waited for a snapshot of {self._machine}.{name}, a large "
-                "dictionary. They would not wait for a Table: see docs/library/TABLES.md",
+                "dictionary. Make it a consensus.Table, for which they do not wait",
                 seconds=round(self._freeze_s, 2),
             )
 

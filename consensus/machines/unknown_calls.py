@@ -53,10 +53,9 @@ def refuse_logged_call(
             declaration = '@command(renamed_arguments={"former": "present"})'
         raise UnknownCall(
             f"the log holds a call of {call.method!r} that this program cannot apply: {reason}. "
-            "If this member's program is older than that of others, upgrade it. If the command or "
-            f"its arguments were renamed, declare it: {declaration}. To skip such calls and "
-            f"lose their effects, start every member with --skip-call {call.method}, or "
-            f'Node(..., skip_calls=["{call.method}"])'
+            f"Upgrade an outdated program, or declare a rename: {declaration}. To discard such "
+            f"calls, start every member with --skip-call {call.method} or "
+            f'skip_calls=["{call.method}"]'
         )
     log.warning("refused a logged call that an older release did not check", reason=reason)
     return refusal_result(reason)

@@ -93,11 +93,9 @@ def _describe(hashes: Mapping[NodeId, StateHashes], index: int, machine: str, pa
     return Problem(
         Code.STATE_DIFFERS,
         f"the state differs between members at index {index}: {machine}{part and '.'}{part} on "
-        f"{fewest} is not as on {' or '.join(others)}. A command is not deterministic, or the "
-        "state was changed outside a command: find the call with checking=True and correct it. "
-        "The majority is not always right, because each member has answered callers from its own "
-        "state. A rebuild discards a member's state for good: first back up every member, and "
-        "decide which state to keep",
+        f"{fewest} is not as on {' or '.join(others)}. Find the call that is not deterministic "
+        "with checking=True, and correct it. A rebuild discards a member's state, and the "
+        "majority is not always right: first back up every member",
         [f"{machine}.{part}"],
     )
 

@@ -178,8 +178,7 @@ class Monitor:
                         f"the code of {machine}.{method} has changed, and its calls from index "
                         f"{entry.index} on were applied again with the new code. If its effect has "
                         "changed, this member's state is wrong: start it with the former code and "
-                        "stop it cleanly. A rebuild discards this member's state and log, so use "
-                        "it only if the other members have the right state",
+                        "stop it cleanly",
                     )
 
     def _trace(self, index: int, call: str, before: int, after: int) -> None:

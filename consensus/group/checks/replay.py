@@ -74,10 +74,9 @@ class ReplayCheck:
             self._problems.report(
                 "replay",
                 f"the log was applied again, and at index {self.index} {', '.join(names)} is not "
-                "as before the restart. If code or a constant has changed, stop this member "
-                "before the next command, start it with the former program and stop that cleanly. "
-                "Otherwise __init__ or a command is not deterministic, or the state was changed "
-                "outside a command: find the call with checking=True",
+                "as before the restart. If the program has changed, stop this member before the "
+                "next command, start the former program and stop it cleanly. Otherwise find the "
+                "code that is not deterministic with checking=True",
             )
         self.cancel()
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection
 from pathlib import Path
 
-from consensus.group.failures.notes import SKIP_WARNING
 from consensus.group.failures.votes import Ballot
 from consensus.problems import Code, Problem
 
@@ -22,12 +21,12 @@ def undecided(
         reasons.append(f"{removed} may have applied it and was removed")
     if ballot.unsure:
         reasons.append(f"{', '.join(ballot.unsure)} may have applied it before a restart")
-        remedies.append("If the host is the cause, as with too little memory, correct it.")
+        remedies.append("Check the host, such as its memory.")
     reason = "; ".join(reasons) or obstacle or "the members have not voted yet"
     return Problem(
         Code.VOTE_UNDECIDABLE if removed or ballot.unsure else Code.VOTE_PENDING,
         f"this member is paused at index {index}: the command has failed here with {cause}, and "
-        f"{reason}. {' '.join([*remedies, after_halt(range(index, index + 1))])}",
+        f"{reason}. {' '.join([*remedies, how_to_skip(index)])}",
         subjects=ballot.silent,
     )
 
@@ -39,25 +38,22 @@ def unsettled(index: int) -> str:
 
 def needs_state(index: int, cause: str, obstacle: str) -> Problem:
     """Return the problem of a member whose state is not that of its group."""
-    waits = f"It cannot take it: {obstacle}" if obstacle else "It waits for a voter that has it"
+    remedy = f"It cannot take it: {obstacle}" if obstacle else "Start a voter that has it"
     return Problem(
         Code.STATE_NEEDED,
-        f"this member is paused at index {index} after {cause}, and needs the state of the other "
-        f"members. {waits}. If the host is the cause, as with too little memory, correct it and "
-        f"start this member again. If no member has that state: {how_to_skip(index)}",
+        f"this member is paused at index {index} after {cause}, and needs the state of the others. "
+        f"{remedy}. Or remove the cause and restart this member. {how_to_skip(index)}",
     )
 
 
 def has_applied_skipped(index: int, skipped_index: int, obstacle: str) -> Problem:
     """Return the problem of a member that has applied a command before the group skipped it."""
-    waits = f"It cannot take it: {obstacle}" if obstacle else "It waits for a member that has it"
+    remedy = f"It cannot take it: {obstacle}" if obstacle else "Start a member that has it"
     return Problem(
         Code.SKIPPED_COMMAND_APPLIED,
-        f"this member is paused at index {index}, because it may have the command at index "
-        f"{skipped_index}, which the group has decided against. It needs the state of the other "
-        f"members. {waits}. If no member has that state, call skip_entry({index}) or run "
-        f"`raftyard skip {index}`: the group then continues with the state of this member, which "
-        "includes the command",
+        f"this member is paused at index {index}: it may have applied the skipped command "
+        f"{skipped_index}, and needs the state of the others. {remedy}. If none has, `raftyard "
+        f"skip {index}` continues with this member's state, including the command",
     )
 
 
@@ -77,10 +73,9 @@ def awaits_repair(damage: str, kept: Collection[Path]) -> Problem:
     files = f" Its earlier files are kept in {', '.join(map(str, kept))}." if kept else ""
     return Problem(
         Code.STATE_DISCARDED,
-        f"this member has discarded its state, and waits for that of an intact member: "
-        f"{damage.rstrip('.')}.{files} If all members report this, stop them and copy their "
-        "directories. Then start one with force_new_cluster (--force-new-cluster), which rebuilds "
-        "the state from its own snapshot and log if they are complete. Otherwise restore a backup",
+        "this member has discarded its state, and waits for that of an intact member: "
+        f"{damage.rstrip('.')}.{files} If all members report this, stop them, copy their "
+        "directories, and start one with --force-new-cluster or restore a backup",
     )
 
 
@@ -123,10 +118,7 @@ def not_stopped_at(index: int, stopped_at: range) -> str:
 
 def how_to_skip(index: int) -> str:
     """Return the advice for an operator who cannot remove the cause."""
-    return (
-        f"To continue without the command, call skip_entry({index}) or run "
-        f"`raftyard skip {index}`, with --data-dir for a stopped member. Warning: {SKIP_WARNING}"
-    )
+    return f"As a last resort, `raftyard skip {index}` discards the command, even if acknowledged"
 
 
 def halted(indexes: range) -> str:
@@ -134,8 +126,7 @@ def halted(indexes: range) -> str:
     place = "at" if len(indexes) == 1 else "in the batch that begins at"
     return (
         f"the state machine failed {place} index {indexes[0]}: {{}}. Nothing later was applied. "
-        "Fix the machine's code and start the node again: it continues from there. "
-        + after_halt(indexes)
+        "Fix the machine's code and restart the member. " + after_halt(indexes)
     )
 
 
@@ -144,6 +135,6 @@ def after_halt(indexes: range) -> str:
     if len(indexes) > 1:
         return "To find the index of the command, start the member once more without a change"
     return (
-        "To read or back up the state before the command, start the member with "
-        f"pause_at={indexes[0]} (--pause-at). {how_to_skip(indexes[0])}"
+        f"With pause_at={indexes[0]} (--pause-at) it serves the state before the command. "
+        f"`raftyard skip {indexes[0]} --data-dir DIR` discards the command, even if acknowledged"
     )

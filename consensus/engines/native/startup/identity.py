@@ -13,12 +13,10 @@ from consensus.types import NodeId
 def lost_data_reason(node_id: NodeId, peer: NodeId, directory: Path) -> str:
     """Return why a member stops that ``peer`` knows with another directory."""
     return (
-        f"{node_id} restarted with a different data directory than the one that {peer} knows, so "
-        f"it has lost the data of its group, and {directory} is not used. Start it with its "
-        "original data; if they are lost, remove it from the group while a majority is running, "
-        "and add it again as a new member with a new name and an empty directory. If instead "
-        f"{peer} is left over from an abandoned group, stop {peer}, and start this member once "
-        "with force_new_cluster (--force-new-cluster)"
+        f"{node_id} restarted with a different data directory ({directory}) than {peer} knows. "
+        "Start it with its original data, or remove it and join with a new name and an empty "
+        f"directory. If {peer} is left over from an abandoned group, stop {peer} and start "
+        f"{node_id} once with force_new_cluster (--force-new-cluster)"
     )
 
 

@@ -91,9 +91,7 @@ def repair_instructions(directory: Path, *, alone: bool) -> str:
             f"{directory} from a backup. (An empty directory starts an empty store.)"
         )
     return (
-        "If the other members have the lost data and a majority runs, remove this member from "
-        f"the group, delete {directory}, add it again and start it. Do not start it "
-        "with an empty directory under its old membership: it would lose its votes and the "
-        "entries that it acknowledged. If no member is intact, keep all directories, because the "
-        "damaged files may be the only copy, and restore a backup"
+        f"If an intact majority runs, first remove this member from the group, delete {directory}, "
+        "add it again and start it. Otherwise keep all directories, which may hold the only copy, "
+        "and restore a backup"
     )

@@ -126,7 +126,7 @@ def test_members_keep_a_skipped_command_if_no_member_has_a_state_without_it(memb
     group["b"]._started().read(
         lambda runner: asyncio.ensure_future(runner.node._proposals.propose_vote(vote))
     )
-    group.wait_paused(2, "call skip_entry(2)")
+    group.wait_paused(2, "raftyard skip 2")
     group["b"].skip_entry(2)
     group.proxies["c"].add("after")
     group.start("a")
@@ -141,7 +141,7 @@ def test_a_paused_member_does_not_ask_for_a_member_that_was_removed(members):
     index = group.send("a", "add_many", 1)
     group.wait_paused(index, "Start c")
     group["a"].remove_member("c")
-    group.wait_paused(index, "c may have applied it and was removed. To read")
+    group.wait_paused(index, "c may have applied it and was removed. As a last resort")
     group["a"].skip_entry(index)
     assert group.states() == [[]] * 2
 
