@@ -34,6 +34,7 @@ T = TypeVar("T")
 
 STUCK_CONSUMER_S: Final = 30.0
 """A consumer that has events and handles none for this time is a problem."""
+KEY_CHARACTERS_MAX: Final = 200
 
 
 @attrs.frozen
@@ -133,7 +134,8 @@ class PendingTimer:
 
     Args:
         machine, command: what it calls.
-        key: the text of its key. A timer without a key has a name that begins with ``#``, or "".
+        key: the text of its key, shortened to 200 characters. A timer without a key has a name that
+            begins with ``#``, or "".
         due_ms: the group's time of its next run, in milliseconds since the epoch.
         every_s: its period; 0 for a single run.
     """
@@ -354,6 +356,11 @@ class GroupReport:
             "last_backup": backup and {"member": backup[0], "age_s": backup[1]},
             "problems": [{**it.to_json(), "members": on} for it, on in self.problems.items()],
         }
+
+
+def shortened_key(key: str) -> str:
+    """Return a timer's key as reports have it. Members exchange reports once a second."""
+    return key if len(key) <= KEY_CHARACTERS_MAX else f"{key[:KEY_CHARACTERS_MAX]}..."
 
 
 def to_json(value: Any) -> Any:

@@ -223,6 +223,7 @@ class GroupMachine(StateMachine):
             indexes = [entry[1] for entry in run]
             for index, result in zip(indexes, outcomes, strict=True):
                 results[index - first] = result
+            self.schedule.note_results(indexes, outcomes)
             codec = self._codecs.get(name, _PLAIN_CODEC)
             if not SCALARS.issuperset(map(type, outcomes)) and any(map(has_many_objects, outcomes)):
                 yield from thread_steps(records.keep_results, indexes, outcomes, codec)

@@ -146,10 +146,10 @@ class GroupMember:
             raise Unsupported("only the commands of a MethodMachine emit events")
         return position_after(self.machine.applied_index)
 
-    def command_stats(self) -> dict[tuple[str, str], tuple[int, int, float]]:
-        """Return the calls, failures and seconds of each machine and command."""
+    def command_stats(self) -> dict[tuple[str, str], tuple[int, int, int, float]]:
+        """Return the calls, failures, errors and seconds of each machine and command."""
         return {
-            (name, method): (stats.calls, stats.failures, stats.seconds)
+            (name, method): (stats.calls, stats.failures, stats.errors, stats.seconds)
             for name, adapter in self._router.adapters.items()
             if isinstance(adapter, MethodAdapter)
             for method, stats in adapter.stats.copy().items()

@@ -30,6 +30,7 @@ from consensus.report import (
     PendingTimer,
     SlowCall,
     from_json,
+    shortened_key,
     to_json,
 )
 from consensus.runtime.releases import release_name
@@ -135,7 +136,9 @@ class Reporter:
             for clock_ms, number in timers.earliest(offset_ms, offset + limit)
         )
         return tuple(
-            PendingTimer(name, timer.method, timer.key, due_ms, timer.every_ms / 1000)
+            PendingTimer(
+                name, timer.method, shortened_key(timer.key), due_ms, timer.every_ms / 1000
+            )
             for due_ms, name, timer in first[offset : offset + limit]
         )
 
@@ -223,11 +226,10 @@ class Reporter:
                 for method, count in sorted(node.group.slow_calls().items())
             ),
             commands=tuple(
-                CommandCounts(*command, calls, failures, failures, seconds)
-                for command, (calls, failures, seconds) in sorted(
-                    node.group.command_stats().items()
-                )
+                CommandCounts(*command, *counts)
+                for command, counts in sorted(node.group.command_stats().items())
             ),
+            failing_timers=node.group.machine.schedule.failing_timers(node.clock_ms()),
             call_seconds=_histogram(runner.link.stats.commands),
             query_seconds=_histogram(runner.link.stats.queries),
             log_sync_seconds=_histogram(node.engine.stats().log_syncs),

@@ -19,12 +19,14 @@ from consensus.codec import SCALARS
 from consensus.codec.corrections import as_release
 from consensus.errors import InvalidCommand, Refused, UncertainError
 from consensus.machines.calls import FORMS_MAX, Call, decode_call, split_call
+from consensus.machines.code import is_own_code
 from consensus.machines.errors import UncertainFailure
 from consensus.machines.exceptions import Origin, origin_of
 from consensus.machines.large import LargeWork
 from consensus.machines.results import (
     ErrorResult,
     encoded_result,
+    is_failure,
     refusal_result,
 )
 from consensus.machines.running import RUNNING, RunningCommand
@@ -50,6 +52,8 @@ class CommandStats:
 
     calls: int = 0
     failures: int = 0
+    errors: int = 0
+    """The failures other than ``Refused``."""
     seconds: float = 0.0
     observe_at: int = 1
     """The observer is called from this number of calls on, and increases it."""
@@ -162,6 +166,7 @@ class CommandRunner:
             self._publish(entry.index, running.events)
         if type(result) is ErrorResult:
             stats.failures += 1
+            stats.errors += is_failure(result)
         elif stats.calls >= stats.observe_at:
             return self._adapter.observer.command(method, call) or result
         return result
@@ -195,7 +200,7 @@ class CommandRunner:
                     raise
                 if origin is Origin.UNCERTAIN and self._adapter.context is None:
                     raise
-                _log_failure(f"{kind.__name__}.{method.name}", error)
+                _log_failure(kind, method.name, error)
                 if origin is Origin.UNCERTAIN:
                     raise self._uncertain_failure(error, call) from None
             return self._adapter.exception_result(error, call)
@@ -221,9 +226,16 @@ def _call(function: Callable[..., Any], /, *args: Any, **options: Any) -> Any:
     return function(*args, **options)
 
 
-def _log_failure(command: str, error: BaseException) -> None:
-    """Log where a command raised, without the message, which may contain arguments."""
-    frames = traceback.extract_tb(error.__traceback__)
-    place = f"{frames[-1].filename}:{frames[-1].lineno}" if frames else ""
-    kind = type(error).__name__
+def _log_failure(machine: type, method: str, error: BaseException) -> None:
+    """Log the program's last line before an error, but no message: it may contain arguments."""
+    frames = list(traceback.walk_tb(error.__traceback__))
+    own = [
+        (frame, line)
+        for frame, line in frames
+        if is_own_code(frame.f_globals, machine)
+        and not frame.f_globals.get("__name__", "").startswith(("consensus.", "statemachines."))
+    ]
+    frame, line = (own or frames)[-1]
+    place = f"{frame.f_code.co_filename}:{line}"
+    command, kind = f"{machine.__name__}.{method}", type(error).__name__
     log.warning("a command raised an exception", command=command, error=kind, at=place)

@@ -121,6 +121,11 @@ def is_failure(result: Any) -> bool:
     return isinstance(failure, dict) and failure.keys() == {"error", "message"}
 
 
+def error_name(result: Any) -> str:
+    """Return the class of the exception that a command has raised; "" if none, or a refusal."""
+    return result[_FAILED]["error"] if type(result) is ErrorResult and is_failure(result) else ""
+
+
 def _has_only(result: dict[Any, Any], key: str) -> bool:
     return key in result and len(result) == 1 + (EXCEPTION_KEY in result)
 

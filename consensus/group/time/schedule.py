@@ -21,10 +21,13 @@ from typing import Any, Final
 from consensus.group import names
 from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
 from consensus.group.time.comparison import FrozenTimers
+from consensus.group.time.failing import FailingTimers, TimerRun
 from consensus.machines.calls import decode_call, encode_call, prefix_of
 from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.results import error_name
 from consensus.machines.router import Router
 from consensus.machines.timers import Timer, Timers
+from consensus.report import FailingTimer
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import RELEASE_0_4
 from consensus.statemachine import GroupTime, StateSnapshot, Steps
@@ -49,8 +52,9 @@ class Schedule:
         self._router = router
         self.time = time
         self.timers: dict[str, Timers] = {}
-        self._periodic = 0, "", 0
-        """The index at which a periodic timer has run last, its machine, and its new number."""
+        self._run: TimerRun | None = None
+        """The run that ``take`` has begun, until its command has a result."""
+        self._failing = FailingTimers()
         self._frozen: FrozenTimers | None = None
         self.missed_runs: deque[int] = deque(maxlen=MISSED_RUNS_MAX)
         """The last entries whose number has found no timer, although a timer was due. In a replay
@@ -97,8 +101,8 @@ class Schedule:
             if is_due and "timer" in call.arguments:
                 self.missed_runs.append(entry.index)
             return None
-        if timer.every_ms:
-            self._periodic = entry.index, name, timers.changes
+        next_number = timers.changes if timer.every_ms else 0
+        self._run = TimerRun(entry.index, name, timer, entry.clock_ms, next_number)
         return name, [entry._replace(command=timer.call.encode())]
 
     def command_failed(self, index: int, *, is_skipped: bool) -> None:
@@ -106,14 +110,25 @@ class Schedule:
 
         A vote ends the command's periodic timer, which would stop the group in each period.
         """
-        run_index, name, number = self._periodic
-        if run_index != index:
+        run = self._run
+        if run is None or run.index != index or not run.next_number:
             return
         if is_skipped and self.time.release >= RELEASE_0_4:
             log.warning("a run of a periodic timer was skipped; the timer continues", index=index)
         else:
-            self.timers[name].remove(number)
+            self.timers[run.machine].remove(run.next_number)
+            self._run = run._replace(next_number=0)
             log.error("a periodic timer has ended with a failed or skipped command", index=index)
+
+    def note_results(self, indexes: Sequence[int], results: Sequence[Any]) -> None:
+        """Take the results of commands that were applied together. A timer's command is alone."""
+        if self._run is not None and self._run.index in indexes:
+            self._failing.note(self._run, error_name(results[0]))
+            self._run = None
+
+    def failing_timers(self, clock_ms: int) -> tuple[FailingTimer, ...]:
+        """Return the timers whose last run on this member has failed."""
+        return tuple(self._failing.current(self.timers, clock_ms, self.time.offset_ms))
 
     def effect(self, machine: str) -> int | None:
         """Return what the timers of a machine add to the effect of a failed command."""
@@ -203,5 +218,6 @@ class Schedule:
 
     def replace(self, loaded: Schedule) -> None:
         """Take the state of another schedule. The machines keep their reference to ``time``."""
-        self.timers, self._periodic, self._frozen = loaded.timers, (0, "", 0), None
+        self.timers, self._run, self._frozen = loaded.timers, None, None
+        self._failing = FailingTimers()  # the snapshot may include successful runs
         self.time.offset_ms, self.time.group_id = loaded.time.offset_ms, loaded.time.group_id

@@ -111,6 +111,7 @@ def url(address, tmp_path_factory):
 def test_the_overview_names_what_needs_attention(tab, url):
     tab.open(url)
     tab.see("shop.statistics took more than 0.5 s", ".problems")
+    tab.see("timer of shop.remind has failed with ZeroDivisionError", ".problems")
     tab.see("No member saves backups", ".problems")
     tab.see("billing\nshop\n\t\nNot running", "tr")
     tab.see("1 event", "td")

@@ -54,7 +54,8 @@ class Members(dict):
         for name, replica in self.items():
             # The leader's view of a member that has just taken a state can be out of date.
             problems = replica.health(60).problems
-            assert [each for each in problems if each.code != Code.REDUNDANCY_LOST] == [], name
+            expected = Code.REDUNDANCY_LOST, Code.TIMER_FAILING
+            assert [each for each in problems if each.code not in expected] == [], name
         return [self.proxies[name].read() for name in sorted(self)]
 
 

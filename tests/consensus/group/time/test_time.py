@@ -221,6 +221,12 @@ def test_a_periodic_timer_ends_on_all_members_when_its_command_fails_by_a_vote(s
     WEAK.update(a=1, b=1, c=1)
     group.proxies["a"].begin("add_many", 3)
     wait_until_sync(lambda: pending(group) == [[0]] * 3, 60)
+
+    async def have_ended(node):
+        failing = node.group.machine.schedule.failing_timers(node.clock_ms())
+        return [each.has_ended for each in failing]
+
+    assert [on_node(each, have_ended) for each in group.values()] == [[True]] * 3
     assert group.states() == [[0]] * 3
     group.stop(crash=True)
     group.start()
