@@ -90,6 +90,7 @@ nav:
           - library/HOSTING.md
           - library/SERVICE.md
           - library/MONITORING.md
+          - library/CONSOLE.md
           - library/BACKUP.md
           - library/INSPECTION.md
           - library/FAILURES.md
