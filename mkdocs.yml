@@ -121,6 +121,10 @@ nav:
           - reference/syncobj.md
           - The raftyard command: reference/commands.md
           - library/TYPES.md
+          - library/LIMITS.md
+          - library/CHECKS.md
+          - library/CLOCKS.md
+          - library/MEMBERS.md
           - library/HTTP.md
           - library/FILES.md
   - kvstore:
