@@ -14,7 +14,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .DEFAULT_GOAL := help
 
 help: ## Show this list
-	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-10s %s\n", $$1, $$2}'
+	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  make %-11s %s\n", $$1, $$2}'
 
 $(BIN)/python:
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "Raftyard needs Python 3.11 or later; $(PYTHON) is $$($(PYTHON) --version). Set PYTHON=... to another."; exit 1; }
@@ -49,7 +49,7 @@ test-all: setup ## Install etcd, Chromium and others, and run all tests (30 minu
 coverage: ## Run the essential tests and measure their branch coverage
 	@$(MAKE) test PYTEST_ARGS="--cov --cov-report=term:skip-covered $(PYTEST_ARGS)"
 
-setup: $(VENV)/.dev ## Install what test-all and bench need: etcd, Chromium, FUSE, Go programs
+setup: $(VENV)/.dev ## Install what test-all needs: etcd, Chromium, FUSE, Go programs
 	@tests/setup.sh
 
 check: $(VENV)/.dev $(ESLINT) ## Format, lint, types and import contracts; never writes
@@ -72,9 +72,14 @@ docs: $(VENV)/.dev ## Build the manual into site/; fails on a warning or a broke
 docs-serve: docs ## Show the manual at http://127.0.0.1:8000; Ctrl-C stops it
 	$(BIN)/python -m http.server --bind 127.0.0.1 --directory site 8000
 
-bench: setup ## Measure kvstore next to etcd, and the library next to its peers
+bench-setup: $(VENV)/.dev ## Like setup, and install PostgreSQL, Valkey and dragonboat
+	$(INSTALL) --constraint constraints.txt --requirement benchmarks/requirements.txt
+	@tests/setup.sh benchmarks
+
+bench: bench-setup ## Measure kvstore next to etcd, and the library next to its peers
 	$(BIN)/python -m benchmarks.report --large-store 10000000 --output .setup/performance
 	$(BIN)/python -m benchmarks.library
+	$(BIN)/python -m benchmarks.clients --output .setup/performance
 	$(BIN)/python -m benchmarks.bulk
 	$(BIN)/python -m benchmarks.workers
 	$(BIN)/python -m benchmarks.startup
@@ -87,4 +92,4 @@ upgrade: $(BIN)/python ## Install the newest packages, and write their versions 
 clean: ## Remove the virtual environment and caches
 	rm -rf $(VENV) .setup .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis *.egg-info build site kvstore/*/*.so .ci/eslint/node_modules
 
-.PHONY: help install demo run test test-all coverage setup check fix proto docs docs-serve bench upgrade clean
+.PHONY: help install demo run test test-all coverage setup check fix proto docs docs-serve bench-setup bench upgrade clean

@@ -139,8 +139,8 @@ unpack_prometheus
 
 GO="$(find_go)"
 build_go interop tests/interop_go
-build_go load benchmarks/go
-build_go hashicorp benchmarks/hashicorp
+build_go load benchmarks/kvstore/go
+build_go hashicorp benchmarks/library/go ./hashicorp
 build_go h2spec tests/h2spec_go github.com/summerwind/h2spec/cmd/h2spec
 build_go etcd-3.7/etcd tests/etcd_go go.etcd.io/etcd/server/v3
 build_go etcd-3.7/etcdctl tests/etcd_go go.etcd.io/etcd/etcdctl/v3
@@ -165,21 +165,22 @@ done
 
 KUBERNETES_VERSION=1.34.3
 
-install_kubernetes() {
-    local prefix="$OUT/kubernetes" log="$PWD/.setup/kubernetes.log" installer found
-    if found="$(PATH="$PATH:$prefix/bin" command -v kube-apiserver)"; then
-        say kubernetes "at $found"
+install_from_conda() { # NAME COMMAND PACKAGE...
+    local name="$1" prefix="$OUT/$1" log="$PWD/.setup/$1.log" installer
+    if [ -x "$prefix/bin/$2" ]; then
+        say "$name" "in $prefix"
     elif ! installer="$(command -v micromamba || command -v mamba || command -v conda)"; then
-        say kubernetes "not installed: install micromamba, or see docs/kvstore/KUBERNETES.md"
+        say "$name" "not installed: install micromamba, or put $2 on PATH"
     elif timeout 600 "$installer" create -q -y -p "$prefix" --override-channels -c conda-forge \
-        kubernetes-{server,client}="$KUBERNETES_VERSION" >"$log" 2>&1 </dev/null; then
-        say kubernetes "installed $KUBERNETES_VERSION in $prefix"
+        "${@:3}" >"$log" 2>&1 </dev/null; then
+        say "$name" "installed in $prefix"
     else
-        say kubernetes "could not be installed, see $log"
+        say "$name" "could not be installed, see $log"
     fi
 }
 
-install_kubernetes
+command -v kube-apiserver >/dev/null ||
+    install_from_conda kubernetes kube-apiserver kubernetes-{server,client}="$KUBERNETES_VERSION"
 install_package openssl openssl openssl
 
 # --- Toxiproxy: the real proxy server that chaos's own is compared with -------------------------
@@ -198,6 +199,14 @@ if ! command -v toxiproxy-server >/dev/null && [ ! -x .setup/bin/toxiproxy-serve
   else
     echo "setup: no Go, so no toxiproxy-server; the tests that compare with it will be skipped"
   fi
+fi
+
+# --- On request, the peers that only benchmarks use: tests/setup.sh benchmarks -------------------
+
+if [ "${1:-}" = benchmarks ]; then
+    build_go dragonboat benchmarks/library/go ./dragonboat
+    install_from_conda postgresql postgres postgresql=18
+    install_from_conda valkey valkey-server valkey-server=9
 fi
 
 exit 0

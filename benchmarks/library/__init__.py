@@ -1,1 +1,1 @@
-"""``Replica`` next to PySyncObj and hashicorp/raft: ``python -m benchmarks.library``."""
+"""Measurements for users of the library. ``python -m benchmarks.library`` runs the counter."""

@@ -9,20 +9,21 @@ from typing import Final
 
 import click
 
-from benchmarks.counts import counts
-from benchmarks.engines import GroupFailed
-from benchmarks.figures import median, ratio
-from benchmarks.interrupts import end_on_signals
+from benchmarks.common.counts import counts
+from benchmarks.common.figures import median, ratio
+from benchmarks.common.interrupts import end_on_signals
+from benchmarks.common.processes import GroupFailed
+from benchmarks.common.tables import Sheet, number
 from benchmarks.library.member import RAFTYARD
 from benchmarks.library.scenarios import (
     CHECKOUT,
+    DRAGONBOAT,
+    GO_PROGRAMS,
     HASHICORP,
-    HASHICORP_PROGRAM,
     OTHER_PYTHON,
     SCENARIOS,
     Run,
 )
-from benchmarks.tables import Sheet, number
 
 PYSYNCOBJ: Final = (
     "PySyncObj",
@@ -30,9 +31,10 @@ PYSYNCOBJ: Final = (
     "PySyncObj, tuned",
     "PySyncObj, tuned, journal",
 )
-SYSTEMS: Final = (RAFTYARD, HASHICORP, *PYSYNCOBJ)
+SYSTEMS: Final = (RAFTYARD, *GO_PROGRAMS, *PYSYNCOBJ)
 PEERS: Final = {
     HASHICORP: (HASHICORP,),
+    DRAGONBOAT: (DRAGONBOAT,),
     "the best PySyncObj": PYSYNCOBJ,
     CHECKOUT: (CHECKOUT,),
     OTHER_PYTHON: (OTHER_PYTHON,),
@@ -104,9 +106,10 @@ def main(
         systems.insert(1, CHECKOUT)
     if python is not None:
         systems.insert(1, OTHER_PYTHON)
-    if HASHICORP in systems and not HASHICORP_PROGRAM.exists():
-        systems.remove(HASHICORP)
-        failures.append(f"{HASHICORP} was not measured: tests/setup.sh builds it")
+    for system, program in GO_PROGRAMS.items():
+        if system in systems and not program.exists():
+            systems.remove(system)
+            failures.append(f"{system} was not measured: `make bench-setup` builds it")
     figures: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     for round_ in range(rounds):
         for scenario in scenarios:

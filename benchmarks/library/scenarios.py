@@ -14,18 +14,20 @@ from typing import Any, Final
 
 import attrs
 
-from benchmarks.engines import MemberProcess
-from benchmarks.figures import cpu_seconds, ratio
-from benchmarks.interrupts import held_back
+from benchmarks.common.figures import cpu_seconds, ratio
+from benchmarks.common.interrupts import held_back
+from benchmarks.common.machine import ROOT
+from benchmarks.common.peers import SETUP_BIN
+from benchmarks.common.processes import MemberProcess
+from benchmarks.common.slowsync import sync_delay_prefix
 from benchmarks.library.member import RAFTYARD, add_in_tasks, counter_class, summarize
-from benchmarks.slowsync import sync_delay_prefix
 from consensus import Client, proxy
 from consensus.launcher.ports import free_addresses
 from consensus.runtime.starvation import RECOMMENDED_S
 
-ROOT: Final = Path(__file__).parents[2]
 HASHICORP: Final = "hashicorp/raft"
-HASHICORP_PROGRAM: Final = ROOT / ".setup/bin/hashicorp"
+DRAGONBOAT: Final = "dragonboat"
+GO_PROGRAMS: Final = {HASHICORP: SETUP_BIN / "hashicorp", DRAGONBOAT: SETUP_BIN / "dragonboat"}
 CHECKOUT: Final = "other checkout"
 OTHER_PYTHON: Final = "other Python"
 THREADS_MAX: Final = 64
@@ -74,8 +76,8 @@ class Run:
         return leader.ask(style, timeout_s, callers=callers, seconds=self.seconds, **reads)
 
     def _program(self, options: dict[str, Any]) -> list[str]:
-        if self.system == HASHICORP:
-            return [str(HASHICORP_PROGRAM)]
+        if self.system in GO_PROGRAMS:
+            return [str(GO_PROGRAMS[self.system])]
         system = RAFTYARD if self.system in (CHECKOUT, OTHER_PYTHON) else self.system
         root = self.checkout if self.system == CHECKOUT else ROOT
         script = str(Path(__file__).with_name("member.py"))
@@ -108,7 +110,7 @@ def idle(run: Run) -> Rows:
 
 def busy(run: Run) -> Rows:
     """One caller inside the leader, next to a thread that computes."""
-    if run.system == HASHICORP:  # Go has no GIL
+    if run.system in GO_PROGRAMS:  # Go has no GIL
         return
     with run.group() as members:
         idle_rate = _rate(run.load(members, "threads", 1))

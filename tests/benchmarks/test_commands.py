@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from benchmarks.bulk import tasks_for
+from benchmarks.kvstore.bulk import tasks_for
 from tests.interop import SETUP_BIN, require_etcd, require_program, unavailable
 from tests.waiting import wait_until_sync
 

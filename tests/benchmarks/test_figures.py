@@ -6,12 +6,11 @@ import os
 
 import pytest
 
-from benchmarks.figures import LoadResult, cpu_seconds, median, quantile, ratio
-from benchmarks.rounds import Measurement, in_turn
-from benchmarks.summary import Row, summarize
-from benchmarks.tables import side_by_side
-from benchmarks.watches import WatchMeasurement, sheet_of
-from benchmarks.watches import summarize as summarize_watches
+from benchmarks.common.figures import LoadResult, cpu_seconds, median, quantile, ratio
+from benchmarks.kvstore.rounds import Measurement, in_turn
+from benchmarks.kvstore.summary import Row, side_by_side, summarize
+from benchmarks.kvstore.watches import WatchMeasurement, sheet_of
+from benchmarks.kvstore.watches import summarize as summarize_watches
 from tests.clusters import Program
 
 

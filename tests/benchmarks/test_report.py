@@ -6,12 +6,12 @@ from xml.etree import ElementTree
 
 import pytest
 
-from benchmarks import report
-from benchmarks.machine import ROOT
-from benchmarks.peers import etcd_path
-from benchmarks.rounds import Client
-from benchmarks.slowsync import sync_delay_prefix
-from benchmarks.workloads import LOADS, SECURE_LOADS, Run, Sample
+from benchmarks.common.machine import ROOT
+from benchmarks.common.peers import etcd_path
+from benchmarks.common.slowsync import sync_delay_prefix
+from benchmarks.kvstore import report
+from benchmarks.kvstore.rounds import Client
+from benchmarks.kvstore.workloads import LOADS, SECURE_LOADS, Run, Sample
 from kvstore.launcher import Program
 from tests.interop import unavailable
 
@@ -31,7 +31,9 @@ def test_ratios_are_of_the_same_round_and_replace_the_marked_part(tmp_path):
         for rate in rates[system]
     )
     page = tmp_path / report.PAGE
-    page.write_text(f"before\n{report.BEGIN}outdated\n{report.END}after\n")
+    page.parent.mkdir()
+    begin, end = "<!-- begin benchmarks.report -->\n", "<!-- end benchmarks.report -->\n"
+    page.write_text(f"before\n{begin}outdated\n{end}after\n")
     report.write_report(tmp_path, report.table_of(groups), "title", groups)
     text = page.read_text()
     assert "| a < b | 300 / 200 | 2.00 (0.50–3.00) | 5.0 / 5.0 | – | – |" in text

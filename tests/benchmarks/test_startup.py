@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 import pytest
 
-from benchmarks.startup import SCRIPTS, measure, run_to_exit
+from benchmarks.project.startup import SCRIPTS, measure, run_to_exit
 
 
 @pytest.mark.slow

@@ -2,7 +2,7 @@
 
 import pytest
 
-from benchmarks.states import MEASUREMENTS
+from benchmarks.library.states import MEASUREMENTS
 
 
 @pytest.mark.slow

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.syncobj import measure
+from benchmarks.library.syncobj import measure
 
 
 @pytest.mark.slow

@@ -1,7 +1,7 @@
 import pytest
 
-from benchmarks.rounds import Client
-from benchmarks.workers import measure, with_workers
+from benchmarks.kvstore.rounds import Client
+from benchmarks.kvstore.workers import measure, with_workers
 
 
 @pytest.mark.slow

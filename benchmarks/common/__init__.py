@@ -1,0 +1,1 @@
+"""What all benchmarks use: processes, statistics, tables and charts."""

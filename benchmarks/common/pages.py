@@ -1,0 +1,20 @@
+"""Writes results into a directory that is laid out like ``docs``."""
+
+from pathlib import Path
+from typing import Final
+
+PAGE: Final = "project/PERFORMANCE.md"
+
+
+def replace_section(directory: Path, name: str, text: str) -> None:
+    """Replace the text between the comments "begin NAME" and "end NAME", or append it."""
+    page = directory / PAGE
+    page.parent.mkdir(parents=True, exist_ok=True)
+    begin, end = f"<!-- begin {name} -->\n", f"<!-- end {name} -->\n"
+    before, _, rest = (page.read_text("utf-8") if page.exists() else "").partition(begin)
+    page.write_text(before + begin + text + end + rest.partition(end)[2], "utf-8")
+
+
+def write_chart(path: Path, svg: str) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(svg, "utf-8")

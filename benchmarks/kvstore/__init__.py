@@ -1,0 +1,1 @@
+"""Measurements for users of kvstore, most of them next to etcd."""

@@ -1,0 +1,1 @@
+"""Client processes next to PostgreSQL and Valkey: ``python -m benchmarks.clients``."""

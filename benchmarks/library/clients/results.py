@@ -1,0 +1,115 @@
+"""Turns samples into tables and a chart."""
+
+from __future__ import annotations
+
+import statistics
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+from benchmarks.common.chart import Spread, ratio_chart
+from benchmarks.common.figures import median
+from benchmarks.common.tables import BESIDE, NOTHING, Sheet, number
+from benchmarks.library.clients.rounds import START, Sample
+from benchmarks.library.clients.servers import SYSTEMS, Methods, Postgres, Sql, Valkey
+
+
+class Comparison(NamedTuple):
+    """A load of Raftyard, and the load of the peers that it is compared with."""
+
+    label: str
+    system: str
+    load: str
+    peer_load: str
+
+
+COMPARISONS: Final = (
+    Comparison(
+        "methods: transfer, against five statements", Methods.name, "transfer", "transaction"
+    ),
+    Comparison("methods: transfer, against one statement", Methods.name, "transfer", "transfer"),
+    Comparison("methods: small write", Methods.name, "write", "write"),
+    Comparison("methods: linearizable read", Methods.name, "read", "read"),
+    Comparison("SQL: insert", Sql.name, "write", "write"),
+    Comparison("SQL: linearizable read", Sql.name, "read", "read"),
+    Comparison("SQL: local read", Sql.name, "local_read", "read"),
+    Comparison("SQL: transaction of five statements", Sql.name, "transaction", "transaction"),
+)
+HEADINGS: Final = (
+    *("load", "calls/s", "÷ PostgreSQL", "Valkey, calls/s"),
+    *("p99 ms", "servers' CPU µs", "client's CPU µs"),
+)
+
+
+class Row(NamedTuple):
+    """The samples of one comparison with one number of clients, in the order of the rounds."""
+
+    label: str
+    ours: list[Sample]
+    postgres: list[Sample]
+    valkey: list[Sample]
+
+    def ratio(self) -> Spread | None:
+        """Return Raftyard's rate divided by PostgreSQL's rate in the same round."""
+        pairs = zip(self.ours, self.postgres, strict=False)
+        ratios = [ours.rate / theirs.rate for ours, theirs in pairs if theirs.rate]
+        return Spread(statistics.median(ratios), min(ratios), max(ratios)) if ratios else None
+
+    def cells(self) -> tuple[str, ...]:
+        return (
+            self.label,
+            self._pair("rate"),
+            str(self.ratio() or NOTHING),
+            _median(self.valkey, "rate"),
+            self._pair("p99_ms"),
+            self._pair("server_us"),
+            self._pair("client_us"),
+        )
+
+    def _pair(self, field: str) -> str:
+        return _median(self.ours, field) + BESIDE + _median(self.postgres, field)
+
+
+def table(samples: Sequence[Sample]) -> Sheet:
+    """Return the medians of the loads, followed by those of a client's start."""
+    lines: list[tuple[str, ...]] = []
+    for comparison in COMPARISONS:
+        lines.append((f"**{comparison.label}**", *[""] * (len(HEADINGS) - 1)))
+        lines += [row.cells() for row in _rows(samples, comparison)]
+    cpu_us = {
+        name: median(each.client_us for each in _select(samples, name, START, 1))
+        for name in SYSTEMS
+    }
+    starts = [f"{name} {us / 1000:.0f} ms" for name, us in cpu_us.items() if us]
+    note = f"CPU time from the start of Python to the first result: {', '.join(starts)}."
+    return Sheet(HEADINGS, tuple(lines), 1, (note,))
+
+
+def chart(samples: Sequence[Sample]) -> str | None:
+    """Return the ratios to PostgreSQL as SVG, if there are any."""
+    groups: dict[str, dict[str, Spread]] = {}
+    for comparison in COMPARISONS:
+        for row in _rows(samples, comparison):
+            if (ratio := row.ratio()) and ratio.low > 0:  # the axis is logarithmic
+                groups.setdefault(row.label, {})[comparison.label] = ratio
+    title = "Rate of Raftyard ÷ rate of PostgreSQL with two standbys: median and range"
+    return ratio_chart(title, groups) if groups else None
+
+
+def _rows(samples: Sequence[Sample], comparison: Comparison) -> Iterator[Row]:
+    for clients in sorted({each.clients for each in samples if each.load != START}):
+        yield Row(
+            "1 client" if clients == 1 else f"{clients} clients",
+            _select(samples, comparison.system, comparison.load, clients),
+            _select(samples, Postgres.name, comparison.peer_load, clients),
+            _select(samples, Valkey.name, comparison.peer_load, clients),
+        )
+
+
+def _select(samples: Sequence[Sample], system: str, load: str, clients: int) -> list[Sample]:
+    wanted = system, load, clients
+    return [each for each in samples if (each.system, each.load, each.clients) == wanted]
+
+
+def _median(samples: Sequence[Sample], field: str) -> str:
+    value = median(getattr(each, field) for each in samples)
+    return number(value, ".1f" if value and value < 10 else ",.0f")

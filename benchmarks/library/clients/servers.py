@@ -1,0 +1,248 @@
+"""Starts three servers of each system on loopback."""
+
+from __future__ import annotations
+
+import abc
+import importlib.util
+import os
+import re
+import secrets
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from benchmarks.common.figures import cpu_seconds, with_children
+from benchmarks.common.interrupts import held_back
+from benchmarks.common.machine import ROOT, first_line
+from benchmarks.common.peers import SETUP_BIN
+from benchmarks.common.processes import GroupFailed
+from benchmarks.library.clients.sessions import (
+    HOST,
+    DatabaseSession,
+    Endpoint,
+    MethodSession,
+    PostgresSession,
+    Session,
+    ValkeySession,
+    postgres_settings,
+)
+from consensus import SyncClient, __version__
+from consensus.launcher.ports import free_addresses, free_ports
+from consensus.launcher.processes import log_tail, stop_all
+
+START_TIMEOUT_S: Final = 60.0
+POLL_S: Final = 0.1
+NOBODY: Final = 65534
+SEARCH_PATH: Final = os.pathsep.join(
+    [f"{SETUP_BIN}/postgresql/bin", f"{SETUP_BIN}/valkey/bin", *os.get_exec_path()]
+)
+
+T = TypeVar("T")
+
+
+class Servers(abc.ABC):
+    """Three servers with their data in one directory. The first is the leader or primary."""
+
+    name: str
+    session: type[Session]
+    program: str
+    driver: str
+    stop_signal = signal.SIGKILL
+
+    def __init__(self, directory: Path, *, secure: bool) -> None:
+        self.directory = directory
+        self.ports = free_ports(3)
+        self.endpoint = Endpoint(self.ports[0], secrets.token_hex() if secure else None, None)
+        self._log = directory / "servers.log"
+        self._processes: list[subprocess.Popen[bytes]] = []
+        self._user: dict[str, Any] = {}
+        self._cpu_s: dict[int, float] = {}
+
+    @classmethod
+    def is_installed(cls) -> bool:
+        """Whether the server's program and the Python client were found."""
+        has_program = shutil.which(cls.program, path=SEARCH_PATH)
+        return bool(has_program and importlib.util.find_spec(cls.driver))
+
+    @classmethod
+    def release(cls) -> str:
+        """Return the name and the version of an installed system."""
+        printed = first_line(str(shutil.which(cls.program, path=SEARCH_PATH)), "--version")
+        version, *_ = re.findall(r"\d+\.[\d.]+|$", printed)
+        return f"{cls.name} {version}"
+
+    @abc.abstractmethod
+    def start(self) -> None:
+        """Return when writes are replicated."""
+
+    def stop(self) -> None:
+        stop_all(self._processes, self.stop_signal)
+
+    def cpu_s(self) -> float:
+        """Return the CPU time so far. A child that has ended counts with its last known time."""
+        for pid in with_children(process.pid for process in self._processes):
+            with suppress(FileNotFoundError):
+                self._cpu_s[pid] = cpu_seconds([pid])
+        return sum(self._cpu_s.values())
+
+    def _spawn(self, *command: str) -> subprocess.Popen[bytes]:
+        environment = {**os.environ, "PATH": SEARCH_PATH, "PYTHONPATH": str(ROOT)}
+        environment["HOME"] = str(self.directory)  # libpq looks for certificates there
+        with held_back(), self._log.open("ab") as log:
+            try:
+                process = subprocess.Popen(
+                    command,
+                    stdout=log,
+                    stderr=log,
+                    cwd=self.directory,
+                    env=environment,
+                    start_new_session=True,
+                    **self._user,
+                )
+            except OSError as error:
+                user = " as the user nobody" if self._user else ""
+                raise GroupFailed(f"cannot run {command[0]}{user}: {error}") from None
+            self._processes.append(process)
+        return process
+
+    def _run(self, *command: str) -> None:
+        process = self._spawn(*command)
+        if process.wait():
+            raise GroupFailed(f"{command[0]} failed: {log_tail(self._log)}")
+        self._processes.remove(process)
+
+    def _wait_for(self, attempt: Callable[[], T]) -> T:
+        deadline, problem = time.monotonic() + START_TIMEOUT_S, ""
+        while time.monotonic() < deadline and all(each.poll() is None for each in self._processes):
+            try:
+                if result := attempt():
+                    return result
+            except Exception as error:  # each driver has its own classes
+                problem = str(error)
+            time.sleep(POLL_S)
+        raise GroupFailed(f"{self.name} did not start: {problem}\n{log_tail(self._log)}")
+
+    def _secret_file(self) -> Path:
+        path = self.directory / "secret"
+        path.touch(0o600)
+        path.write_text(self.endpoint.secret or "")
+        os.chown(path, self._user.get("user", -1), -1)
+        return path
+
+    def _create_certificate(self) -> tuple[str, str]:
+        """Return the files of a new certificate, which clients then trust, and of its key."""
+        certificate, key = f"{self.directory}/server.crt", f"{self.directory}/server.key"
+        self._run(
+            *("openssl", "req", "-x509", "-nodes", "-out", certificate, "-keyout", key),
+            *("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"),
+            *("-subj", f"/CN={HOST}", "-addext", f"subjectAltName=IP:{HOST}"),
+        )
+        self.endpoint = self.endpoint._replace(certificate=certificate)
+        return certificate, key
+
+
+class Raftyard(Servers):
+    """``raftyard serve`` with its default settings."""
+
+    program = sys.executable
+    driver = "consensus"
+    machine: str
+
+    @classmethod
+    def release(cls) -> str:
+        return f"Raftyard {__version__}"
+
+    def start(self) -> None:
+        peers = {f"m{index}": f"http://{each}" for index, each in enumerate(free_addresses(3))}
+        flags = ["--initial-cluster", ",".join(f"{name}={url}" for name, url in peers.items())]
+        if self.endpoint.secret:
+            flags.append(f"--secret-file={self._secret_file()}")
+        urls = [f"http://{HOST}:{port}" for port in self.ports]
+        for name, url in zip(peers, urls, strict=True):
+            self._spawn(
+                *(self.program, "-m", "consensus.cli", "serve", self.machine, f"--name={name}"),
+                *(f"--listen-peer-urls={peers[name]}", f"--listen-client-urls={url}", *flags),
+            )
+        with SyncClient(urls, secret=self.endpoint.secret) as client:
+            self._wait_for(lambda: all("error" not in each for each in client.status().values()))
+            self._wait_for(lambda: client.transfer_leadership("m0"))
+
+
+class Methods(Raftyard):
+    name = "methods"
+    session = MethodSession
+    machine = "benchmarks.library.clients.bank:Bank"
+
+
+class Sql(Raftyard):
+    name = "SQL"
+    session = DatabaseSession
+    machine = "statemachines:Database"
+
+
+class Postgres(Servers):
+    """A commit waits until the primary and one of two standbys have synced it."""
+
+    name = "PostgreSQL"
+    session = PostgresSession
+    program = "postgres"
+    driver = "psycopg"
+    stop_signal = signal.SIGQUIT  # also ends its children, and frees its shared memory
+
+    def start(self) -> None:
+        if os.geteuid() == 0:  # PostgreSQL refuses to run as root
+            self._user = {"user": NOBODY, "group": NOBODY, "extra_groups": []}
+            os.chown(self.directory, NOBODY, NOBODY)
+        flags = ["-h", HOST, "-k", "", "--synchronous_standby_names=ANY 1 (*)"]
+        access = ["--auth=trust"]
+        if self.endpoint.secret:
+            certificate, key = self._create_certificate()
+            flags += ["--ssl=on", f"--ssl_cert_file={certificate}", f"--ssl_key_file={key}"]
+            access = ["--auth=scram-sha-256", f"--pwfile={self._secret_file()}"]
+        self._run("initdb", "-D", "primary", "-U", "bench", "--no-locale", "-E", "UTF8", *access)
+        self._spawn(self.program, "-D", "primary", f"--port={self.ports[0]}", *flags)
+        session = self._wait_for(lambda: PostgresSession(self.endpoint))
+        primary = postgres_settings(self.endpoint)
+        with session.cursor.connection:
+            for port in self.ports[1:]:
+                self._run("pg_basebackup", "-d", primary, "-D", str(port), "-R", "-c", "fast")
+                self._spawn(self.program, "-D", str(port), f"--port={port}", *flags)
+            standbys = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'"
+            self._wait_for(lambda: session.select(standbys) == 2)
+
+
+class Valkey(Servers):
+    """A primary and two replicas, which sync each write."""
+
+    name = "Valkey"
+    session = ValkeySession
+    program = "valkey-server"
+    driver = "valkey"
+    stop_signal = signal.SIGTERM  # also ends a child that rewrites the log
+
+    def start(self) -> None:
+        flags = ["--bind", HOST, "--appendonly", "yes", "--appendfsync", "always", "--save", ""]
+        flags += ["--repl-diskless-sync-delay", "0", "--shutdown-on-sigterm", "now force"]
+        if secret := self.endpoint.secret:
+            certificate, key = self._create_certificate()
+            flags += ["--port", "0", "--requirepass", secret, "--primaryauth", secret]
+            flags += ["--tls-cert-file", certificate, "--tls-key-file", key]
+            flags += ["--tls-ca-cert-file", certificate, "--tls-auth-clients", "no"]
+            flags += ["--tls-replication", "yes"]
+        for port in self.ports:
+            (self.directory / str(port)).mkdir()
+            own = ["--dir", str(port), "--tls-port" if secret else "--port", str(port)]
+            if port != self.endpoint.port:
+                own += ["--replicaof", HOST, str(self.endpoint.port)]
+            self._spawn(self.program, *flags, *own)
+        with self._wait_for(lambda: ValkeySession(self.endpoint)).client as client:
+            self._wait_for(lambda: client.set("ready", 1) and client.waitaof(1, 2, 1000) == [1, 2])
+
+
+SYSTEMS: Final = {each.name: each for each in (Methods, Sql, Postgres, Valkey)}

@@ -1,0 +1,1 @@
+"""Measurements for contributors: engines, syncs and imports."""
