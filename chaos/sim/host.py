@@ -77,6 +77,9 @@ class SimulatedHost:
     def damage(self, after_index: int) -> str:
         return ""
 
+    def can_lead(self, index: int) -> bool:
+        return not self.halted and self.applied.index >= index
+
     def discard(self, reason: str) -> None:
         self.commands, self.applied = [], Position()
         self._flushed, self._flushed_count = Position(), 0
