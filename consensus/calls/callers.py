@@ -73,11 +73,11 @@ class LoopDispatcher:
     def __init__(self, new_route: Callable[[], Route]) -> None:
         self._new_route = new_route
         self._dispatcher: Dispatcher | None = None
-        self._by_thread: dict[LoopThread, Dispatcher] = {}
+        self._by_thread: dict[Portal, Dispatcher] = {}
 
-    def bind(self, thread: LoopThread) -> Dispatcher:
-        """Use the loop of ``thread``. Concurrent calls return the same dispatcher."""
-        self._dispatcher = self._by_thread.setdefault(thread, Dispatcher(self._new_route(), thread))
+    def bind(self, dispatcher: Dispatcher) -> Dispatcher:
+        """Use the dispatcher of a ``LoopThread``. Concurrent calls return the same dispatcher."""
+        self._dispatcher = self._by_thread.setdefault(dispatcher.portal, dispatcher)
         return self._dispatcher
 
     def get(self) -> Dispatcher:
@@ -103,6 +103,7 @@ class blocking(Generic[P, Result]):
         method: gives the name, the signature and the documentation.
         of: the owner's attribute whose method is called.
         on_error: returns the result that replaces a ``ConsensusError``.
+        in_caller: a method of the owner that makes the blocking call without the event loop.
     """
 
     def __init__(
@@ -110,9 +111,11 @@ class blocking(Generic[P, Result]):
         method: Callable[Concatenate[Any, P], Coroutine[Any, Any, Result]],
         of: str = "_operations",
         on_error: Callable[[ConsensusError], Result] | None = None,
+        in_caller: Callable[..., Result] | None = None,
     ) -> None:
         functools.update_wrapper(self, method, updated=())
         self.method, self.of, self.on_error = method, of, on_error
+        self.in_caller = in_caller
 
     def __call__(self, owner: Any, /, *args: P.args, **named: P.kwargs) -> Result:
         return BlockingMethod(self, owner)(*args, **named)
@@ -137,6 +140,8 @@ class BlockingMethod(Generic[P, Result]):
 
     def __call__(self, *args: P.args, **named: P.kwargs) -> Result:
         try:
+            if self._declared.in_caller is not None:
+                return self._declared.in_caller(self._owner, *args, **named)
             return self._portal().run(self._call(args, named))
         except ConsensusError as error:
             if self._declared.on_error is None:

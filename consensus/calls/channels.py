@@ -125,15 +125,14 @@ class MachineChannel(Channel):
         dispatcher = self.dispatcher()
         if method.mark.kind == "query":
             if (queries := dispatcher.queries) is None:
-                reading = dispatcher.read(self.target, request, options)
-                return self.decode(dispatcher.portal.run(reading, writes=False), options)
+                return self.decode(dispatcher.read_blocking(self.target, request, options), options)
             request = queries.addressed(self.target, request)
             is_local = options.consistency is Consistency.SERIALIZABLE
             if is_local and (answer := queries.answer_here(request, options.timeout_s)):
                 return self.decode(answer[0], options)
             return self.decode(queries.pending(request, options).run(), options)
         kind = self.target, options.timeout_s, options.idempotency_key
-        dispatcher.portal.wait(command := PendingCommand(dispatcher, kind, request, checked))
+        dispatcher.replicate_blocking(command := PendingCommand(dispatcher, kind, request, checked))
         return self.decode(command.outcome().result, options)
 
     async def invoke_async(

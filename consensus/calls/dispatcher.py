@@ -77,25 +77,28 @@ class PendingCommand(Job):
         kind = self.kind if self.kind[2] is None else (*self.kind[:2], "")
         batch = self.dispatcher.open_batches.get(kind)
         if batch is None or len(batch.commands) >= BATCH_COMMANDS_MAX:
-            batch = self.dispatcher.open_batches[kind] = _CommandBatch(self.dispatcher, kind)
+            batch = self.dispatcher.open_batch(kind)
         batch.commands.append(self)
 
 
-class _CommandBatch:
-    """Commands that are sent together, in the next iteration of the event loop."""
+class CommandBatch:
+    """Commands that are sent together."""
 
-    def __init__(self, dispatcher: Dispatcher, kind: BatchKind) -> None:
+    task: asyncio.Task[None]
+
+    def __init__(self, kind: BatchKind, commands: list[PendingCommand]) -> None:
         self.kind = kind
-        self.commands: list[PendingCommand] = []
+        self.commands = commands
         self.first_sent_ms: int | None = None
         """When it was first sent with headers."""
-        self.task = dispatcher.portal.loop.create_task(dispatcher._replicate(self))
-        self.task.add_done_callback(dispatcher._end)
-        dispatcher._running[self.task] = self
 
 
 class Dispatcher:
-    """Sends calls over ``route``. Its methods run in the event loop of ``portal``."""
+    """Sends calls over ``route``.
+
+    Its coroutines run in the event loop of ``portal``, unless the route blocks the calling thread
+    (``consensus.remote.blocking``).
+    """
 
     def __init__(self, route: Route, portal: Portal) -> None:
         self.route = route
@@ -104,23 +107,34 @@ class Dispatcher:
         self.queries = route.member_queries(portal, partial(self.read, Target()))
         self._caller = headers.new_caller()
         self._sequence = 0
-        self._first_sequences: dict[_CommandBatch, int] = {}
+        self._first_sequences: dict[CommandBatch, int] = {}
         """Of the unfinished batches, the lowest first."""
-        self.open_batches: dict[BatchKind, _CommandBatch] = {}
-        self._running: dict[asyncio.Task[None], _CommandBatch] = {}
+        self.open_batches: dict[BatchKind, CommandBatch] = {}
+        self._running: dict[asyncio.Task[None], CommandBatch] = {}
         self.on_leave: set[Callable[[], Awaitable[object]]] = set()
         """Functions that ``leave`` awaits, such as one that gives up a place in a queue."""
 
     async def propose(self, command: bytes, timeout_s: float = PROPOSE_TIMEOUT_S) -> Applied:
         """Replicate bytes as they are; repeat them only if they were certainly not applied."""
+        await self.portal.wait_async(job := self.raw_command(command, timeout_s))
+        return cast(Applied, job.outcome())
+
+    def raw_command(self, command: bytes, timeout_s: float) -> PendingCommand:
+        """Check the arguments of ``propose``, and return the command."""
         if not isinstance(command, bytes):
             raise TypeError(
                 f"a command is bytes, not {type(command).__name__}: use the machine's encode()"
             )
         options = CallOptions(Consistency.LINEARIZABLE, timeout_s)
-        job = PendingCommand(self, (None, options.timeout_s, None), command, False)
-        await self.portal.wait_async(job)
-        return cast(Applied, job.outcome())
+        return PendingCommand(self, (None, options.timeout_s, None), command, False)
+
+    def replicate_blocking(self, command: PendingCommand) -> None:
+        """Block the calling thread until a command has an outcome."""
+        self.portal.wait(command)
+
+    def read_blocking(self, target: Target, request: Any, options: CallOptions) -> Any:
+        """Block the calling thread until a query is answered; return the answer."""
+        return self.portal.run(self.read(target, request, options), writes=False)
 
     async def query(
         self,
@@ -153,7 +167,7 @@ class Dispatcher:
                     self.route.failed(link)
                 if not retry.allows(error):
                     raise (error if link else ReadFailed(str(error))) from None
-            await retry.pause()
+            await self.route.pause(retry.pause_s())
 
     async def leave(self) -> None:
         """Make the last calls of a client or member, before its route or node is stopped."""
@@ -166,25 +180,40 @@ class Dispatcher:
         if self._running:
             await asyncio.wait(self._running)
 
-    async def _replicate(self, batch: _CommandBatch) -> None:
+    def open_batch(self, kind: BatchKind) -> CommandBatch:
+        """Return a new batch, which is sent in the next iteration of the event loop."""
+        batch = self.open_batches[kind] = CommandBatch(kind, [])
+        batch.task = self.portal.loop.create_task(self._send(batch))
+        batch.task.add_done_callback(self._end)
+        self._running[batch.task] = batch
+        return batch
+
+    async def replicate(self, batch: CommandBatch) -> None:
+        """Make attempts until each command of a batch has an outcome."""
+        retry = Retry(batch.kind[1])
+        try:
+            while batch.commands:
+                link = None
+                try:
+                    link = self._only_link or await self.route.choose(retry.left_s)
+                    outcomes = await self._attempt(batch, link, retry)
+                except Exception as error:
+                    outcomes = [error] * len(batch.commands)
+                if self._settle(batch, outcomes, retry) and link is not None:
+                    self.route.failed(link)
+                if batch.commands:
+                    await self.route.pause(retry.pause_s())
+        finally:
+            self._first_sequences.pop(batch, None)
+
+    async def _send(self, batch: CommandBatch) -> None:
         if self.open_batches.get(batch.kind) is batch:
             del self.open_batches[batch.kind]
-        retry = Retry(batch.kind[1])
-        while batch.commands:
-            link = None
-            try:
-                link = self._only_link or await self.route.choose(retry.left_s)
-                outcomes = await self._attempt(batch, link, retry)
-            except Exception as error:
-                outcomes = [error] * len(batch.commands)
-            if self._settle(batch, outcomes, retry) and link is not None:
-                self.route.failed(link)
-            if batch.commands:
-                await retry.pause()
+        await self.replicate(batch)
         del self._running[batch.task]
         batch.task.remove_done_callback(self._end)  # it would cost an iteration of the loop
 
-    async def _attempt(self, batch: _CommandBatch, link: Link, retry: Retry) -> Sequence[Outcome]:
+    async def _attempt(self, batch: CommandBatch, link: Link, retry: Retry) -> Sequence[Outcome]:
         target, _, key = batch.kind
         now_ms = None if target is None else await link.deduplication_clock_ms(retry.left_s)
         if time.monotonic() > retry.began_s + 0.001:  # callers have had time to give up
@@ -207,7 +236,7 @@ class Dispatcher:
             data, retry.left_s, checked=checked, deduplicated=now_ms is not None
         )
 
-    def _with_headers(self, batch: _CommandBatch, prefix: bytes, now_ms: int) -> list[bytes]:
+    def _with_headers(self, batch: CommandBatch, prefix: bytes, now_ms: int) -> list[bytes]:
         commands, key = batch.commands, batch.kind[2]
         first_sent_ms = batch.first_sent_ms
         if first_sent_ms is None:
@@ -228,7 +257,7 @@ class Dispatcher:
                     data[place] = headers.repeated(data[place], first_sent_ms)
         return data
 
-    def _settle(self, batch: _CommandBatch, outcomes: Sequence[Outcome], retry: Retry) -> bool:
+    def _settle(self, batch: CommandBatch, outcomes: Sequence[Outcome], retry: Retry) -> bool:
         """Finish the commands that are not repeated; return whether the member failed any."""
         finished, repeated, failed = [], [], False
         for command, outcome in zip(batch.commands, outcomes, strict=True):
@@ -249,8 +278,6 @@ class Dispatcher:
                 command.result = outcome
             finished.append(command)
         batch.commands = repeated
-        if not repeated:
-            self._first_sequences.pop(batch, None)
         self.portal.finish(finished)
         return failed
 

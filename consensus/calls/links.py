@@ -58,6 +58,10 @@ class Route(abc.ABC):
     def failed(self, link: Link) -> None:
         """Prefer another member from now on."""
 
+    async def pause(self, seconds: float) -> None:
+        """Wait between two attempts."""
+        await asyncio.sleep(seconds)
+
     def member_queries(self, portal: Portal, read: Read) -> MemberQueries | None:
         """Return the shorter way for queries that a member in this process offers."""
         return None

@@ -41,11 +41,11 @@ class Retry:
         harmless = isinstance(error, ProposalDropped | ReadFailed) or (
             deduplicated and isinstance(error, OutcomeUnknown)
         )
-        return harmless and time.monotonic() + self._pause_s() < self._ends_s
+        return harmless and time.monotonic() + self.pause_s() < self._ends_s
 
     async def pause(self) -> None:
         """Wait before the next attempt."""
-        await asyncio.sleep(self._pause_s())
+        await asyncio.sleep(self.pause_s())
 
     async def run(self, attempt: Callable[[float], Awaitable[T]]) -> T:
         """Return the first result of ``attempt``, which takes its timeout in seconds."""
@@ -57,5 +57,6 @@ class Retry:
                     raise
             await self.pause()
 
-    def _pause_s(self) -> float:
+    def pause_s(self) -> float:
+        """Return the time to wait before the next attempt."""
         return min(max(RETRY_S, (time.monotonic() - self.began_s) / 50), RETRY_S_MAX)

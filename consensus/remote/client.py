@@ -8,10 +8,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
 from consensus.calls.callers import BlockingCaller, LoopDispatcher, blocking
-from consensus.calls.dispatcher import Dispatcher
+from consensus.calls.dispatcher import Dispatcher, Target
+from consensus.calls.options import CallOptions
 from consensus.errors import ConfigError
 from consensus.machines.results import raise_failure
 from consensus.operations import TIMEOUT_S, BlockingOperations
+from consensus.remote.blocking import PoolDispatcher
 from consensus.remote.endpoints import ClientConfig, Endpoints, endpoint_url
 from consensus.remote.operations import RemoteOperations
 from consensus.runtime.credentials import context_of_client
@@ -70,7 +72,7 @@ class Client(RemoteOperations):
         if not self._endpoints:
             raise ConfigError("a client needs at least one endpoint, host:port")
         self._timeout_s = operation_timeout_s
-        config = _configure(self._endpoints, files, secret)
+        self._config = config = _configure(self._endpoints, files, secret)
         self._dispatcher = LoopDispatcher(lambda: Endpoints(config))
 
     async def __aenter__(self) -> Client:
@@ -174,17 +176,41 @@ class SyncClient(BlockingCaller, BlockingOperations):
             operation_timeout_s=operation_timeout_s,
         )
         self._threads = ProcessLoopThread("raftyard client")
-        self._dispatcher = self._operations._dispatcher.bind(self._threads.get())
+        self._bind()
 
+    def _propose(self, command: bytes, timeout_s: float = PROPOSE_TIMEOUT_S) -> Applied:
+        dispatcher = self._get_dispatcher()
+        dispatcher.replicate_blocking(pending := dispatcher.raw_command(command, timeout_s))
+        applied: Applied = pending.outcome()
+        raise_failure(applied.result)
+        return applied
+
+    def _query(
+        self,
+        request: Any,
+        consistency: Consistency = Consistency.LINEARIZABLE,
+        timeout_s: float = READ_TIMEOUT_S,
+    ) -> Any:
+        options = CallOptions(consistency, timeout_s)
+        return self._get_dispatcher().read_blocking(Target(), request, options)
+
+    propose = blocking(Client.propose, in_caller=_propose)
+    query = blocking(Client.query, in_caller=_query)
     status = blocking(Client.status)
     health = blocking(Client.health)
     save_snapshot = blocking(Client.save_snapshot)
     rebuild = blocking(Client.rebuild)
 
     def _get_dispatcher(self) -> Dispatcher:
-        if self._dispatcher.portal.is_forked:
-            self._dispatcher = self._operations._dispatcher.bind(self._threads.get())
+        portal = self._dispatcher.portal
+        # A server in C may fork without Python's hooks. Its workers must not share a socket.
+        if portal.is_forked or not (portal.closed or portal is self._threads.get()):
+            self._bind()
         return self._dispatcher
+
+    def _bind(self) -> None:
+        created = PoolDispatcher(self._operations._config, self._threads.get())
+        self._dispatcher = self._operations._dispatcher.bind(created)
 
     def __enter__(self) -> SyncClient:
         return self

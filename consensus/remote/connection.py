@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import math
+import socket
+import ssl
 import time
 from collections.abc import Collection, Sequence
 from typing import Any, Final, NamedTuple
@@ -36,7 +38,9 @@ FRAME_BYTES: Final = 1 << 20
 _CHECK_NUMBER: Final = 0
 
 
-class _Pending(NamedTuple):
+class PendingRequest(NamedTuple):
+    """A request that waits for its response."""
+
     response: asyncio.Future[Any]
     ends_s: float
     is_write: bool
@@ -58,36 +62,49 @@ class ClientConnection(FrameProtocol, Link):
         self.endpoint = endpoint
         self._has_alternatives = has_alternatives
         self._greeted = asyncio.Event()
-        self._pending: dict[int, _Pending] = {}
+        self._pending: dict[int, PendingRequest] = {}
         self._number = _CHECK_NUMBER
         self._member: dict[str, Any] = {}
         self._clock: tuple[int | None, float] = None, 0.0
         self._timer: asyncio.TimerHandle | None = None
         self._checking = False
-        self._check_sent_s = 0.0
+        self._refusal: dict[str, Any] | None = None
+        """The error in the answer to the last check."""
+        self._check_sent_s: float | None = None
         self._round_trips_s = 0.0, 0.0
         """Of the last two checks. One alone may be long because the member was frozen."""
         self._silent_checks = self._leaderless_checks = 0
         self._silent_checks_max = FAILOVER_CHECKS
 
-    async def upgrade(self) -> bool:
-        """Switch to frames; return False if the member answers HTTP only.
+    async def open(self, connected: socket.socket, tls: ssl.SSLContext | None, host: str) -> bool:
+        """Switch to frames and get the member's description; return False if it answers HTTP only.
 
         Raises:
-            ConnectionError: it closed the connection.
+            OSError: the handshake of TLS has failed, or the member has closed the connection.
+            ConsensusError: the member is stopping.
         """
-        host = self.endpoint.partition("://")[2]
-        self.transport.write(UPGRADE_REQUEST + f"Host: {host}\r\n\r\n".encode())
-        began_s = time.monotonic()
-        await self._greeted.wait()
-        if self.upgraded:
-            greeted_s = time.monotonic()
-            self._member = await self._request(["describe", 0], b"", math.inf, repeatable=False)
-            self._round_trips_s = greeted_s - began_s, time.monotonic() - greeted_s
+        await self._establish(connected, tls, host)
+        if self._member:
             self._reset_silence_limit()
-        elif not self.received.startswith(b"HTTP/"):
+            return True
+        self.transport.abort()
+        if self._refusal is not None:
+            raise wire.decode_error(self._refusal)
+        if not self.received.startswith(b"HTTP/"):
             raise ConnectionResetError
-        return self.upgraded
+        return False
+
+    async def _establish(
+        self, connected: socket.socket, tls: ssl.SSLContext | None, host: str
+    ) -> None:
+        await self.loop.create_connection(
+            lambda: self, sock=connected, ssl=tls, server_hostname=host if tls else None
+        )
+        try:
+            await self._greeted.wait()
+        except BaseException:
+            self.transport.abort()
+            raise
 
     def machines(self) -> Collection[str]:
         names: list[str] = self._member["machines"]
@@ -138,6 +155,12 @@ class ClientConnection(FrameProtocol, Link):
         items, cursor = await self._request(fields, poll.request, wait_s)
         return items, cursor
 
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        host = self.endpoint.partition("://")[2]
+        self.transport.write(UPGRADE_REQUEST + f"Host: {host}\r\n\r\n".encode())
+        self._check_sent_s = time.monotonic()
+
     def data_received(self, data: bytes) -> None:
         self._silent_checks = 0
         super().data_received(data)
@@ -146,7 +169,8 @@ class ClientConnection(FrameProtocol, Link):
         if self.received.startswith(UPGRADE_RESPONSE):
             del self.received[: len(UPGRADE_RESPONSE)]
             self.upgraded = True
-            self._greeted.set()
+            self._note_round_trip()
+            self._send_check()
         elif not UPGRADE_RESPONSE.startswith(self.received):
             self.transport.abort()
 
@@ -155,8 +179,9 @@ class ClientConnection(FrameProtocol, Link):
         self._clock = clock_ms, time.monotonic()
         if number == _CHECK_NUMBER:
             self._checking = False
-            self._round_trips_s = self._round_trips_s[1], time.monotonic() - self._check_sent_s
-            self._member = answer or self._member
+            self._note_round_trip()
+            self._member, self._refusal = answer or self._member, error
+            self._greeted.set()
             has_leader = self._member.get("has_leader")
             self._leaderless_checks = 0 if has_leader else self._leaderless_checks + 1
             if self._has_alternatives and (digest := self._member.get("busy_with")):
@@ -172,6 +197,9 @@ class ClientConnection(FrameProtocol, Link):
         self._greeted.set()
         if self._timer is not None:
             self._timer.cancel()
+        self._fail_all()
+
+    def _fail_all(self) -> None:
         for pending in self._pending.values():
             self._fail(pending, "did not answer: the connection was closed")
 
@@ -203,17 +231,41 @@ class ClientConnection(FrameProtocol, Link):
         if self.transport.is_closing():
             raise (ProposalDropped if is_write else ReadFailed)(f"{self.endpoint} has disconnected")
         self._number = number = self._number + 1
-        self.send(encode_frame([number, *fields], data))
         response = self.loop.create_future()
         ends_s = time.monotonic() + timeout_s + wire.RESPONSE_MARGIN_S
-        self._pending[number] = _Pending(response, ends_s, is_write, repeatable, fields[0], data)
+        pending = PendingRequest(response, ends_s, is_write, repeatable, fields[0], data)
+        return await self._exchange(number, encode_frame([number, *fields], data), pending)
+
+    async def _exchange(self, number: int, frame: bytes, pending: PendingRequest) -> Any:
+        self._begin(number, frame, pending)
+        try:
+            return await pending.response
+        finally:
+            self._cancel(number)
+
+    def _begin(self, number: int, frame: bytes, pending: PendingRequest) -> None:
+        self.send(frame)
+        self._pending[number] = pending
+        self._schedule_check()
+
+    def _cancel(self, number: int) -> bool:
+        """Cancel a request unless the member has answered it; return whether that was needed."""
+        if self._pending.pop(number, None) is None or self.loop.is_closed():
+            return False
+        self.send(encode_frame([number, "cancel", 0]))
+        return True
+
+    def _schedule_check(self) -> None:
         if self._timer is None:
             self._timer = self.loop.call_later(CHECK_S, self._check)
-        try:
-            return await response
-        finally:
-            if self._pending.pop(number, None) is not None and not self.loop.is_closed():
-                self.send(encode_frame([number, "cancel", 0]))
+
+    def _send_check(self) -> None:
+        self._checking, self._check_sent_s = True, time.monotonic()
+        self.send(encode_frame([_CHECK_NUMBER, "describe", 0]))
+
+    def _note_round_trip(self) -> None:
+        if self._check_sent_s is not None:
+            self._round_trips_s = self._round_trips_s[1], time.monotonic() - self._check_sent_s
 
     def _check(self) -> None:
         """End the requests that are overdue, or that another member would answer sooner."""
@@ -221,11 +273,10 @@ class ClientConnection(FrameProtocol, Link):
         if not self._pending:
             self._leaderless_checks = 0
             return
-        self._timer = self.loop.call_later(CHECK_S, self._check)
+        self._schedule_check()
         self._silent_checks += 1
         if not self._checking:
-            self._checking, self._check_sent_s = True, time.monotonic()
-            self.send(encode_frame([_CHECK_NUMBER, "describe", 0]))
+            self._send_check()
         problem = self._problem() if self._has_alternatives else ""
         now_s = time.monotonic()
         for pending in self._pending.values():
@@ -244,7 +295,7 @@ class ClientConnection(FrameProtocol, Link):
             return "does not answer"
         return "has no leader" if self._leaderless_checks >= FAILOVER_CHECKS else ""
 
-    def _fail(self, pending: _Pending, reason: str) -> None:
+    def _fail(self, pending: PendingRequest, reason: str) -> None:
         if not pending.response.done():
             kind = OutcomeUnknown if pending.is_write else ReadFailed
             pending.response.set_exception(kind(f"{self.endpoint} {reason}"))

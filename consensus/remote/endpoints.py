@@ -7,10 +7,8 @@ import ssl
 import time
 from collections.abc import Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import urlsplit
-
-import attrs
 
 from consensus.calls.links import Link, Route
 from consensus.errors import (
@@ -37,8 +35,7 @@ HTTP_ONLY_S: Final = 10.0
 """Seconds until a member that answered HTTP only is asked again: it may have been upgraded."""
 
 
-@attrs.frozen
-class ClientConfig:
+class ClientConfig(NamedTuple):
     """The URLs of members, the TLS context, and what to check if a member refuses the client."""
 
     endpoints: Sequence[str]
@@ -46,14 +43,21 @@ class ClientConfig:
     credentials_hint: str
 
 
+class _Current:
+    """The place of the member that a client uses, in the list of its endpoints."""
+
+    place = 0
+
+
 class Endpoints(Route):
     """The connections of a client in one process and event loop."""
 
     is_remote = True
+    connection_class = ClientConnection
 
     def __init__(self, config: ClientConfig) -> None:
         self._config = config
-        self._current = 0
+        self._current = _Current()
         self._links: dict[int, ClientConnection | HttpLink] = {}
         self._dialling: dict[int, asyncio.Task[None]] = {}
         self._failures: dict[int, str] = {}
@@ -69,10 +73,10 @@ class Endpoints(Route):
         if self._closed:
             raise Stopped("the client was closed")
 
-    async def choose(self, timeout_s: float) -> ClientConnection | HttpLink:
+    async def choose(self, timeout_s: float) -> Link:
         if self._closed:
             self.check_open()
-        place = self._current
+        place = self._current.place
         if (link := self._usable(place)) is not None:
             return link
         dialling = self._dialling.get(place)
@@ -86,8 +90,8 @@ class Endpoints(Route):
         raise NotLeader(None, f"{self._config.endpoints[place]} {failure}")
 
     def failed(self, link: Link) -> None:
-        if self._links.get(self._current) is link:
-            self._leave(self._current)
+        if self._links.get(place := self._current.place) is link:
+            self._leave(place)
 
     async def close(self) -> None:
         """Close all connections; further calls raise ``Stopped``."""
@@ -103,8 +107,8 @@ class Endpoints(Route):
         await asyncio.sleep(0)
 
     def _leave(self, place: int) -> None:
-        if self._current == place:  # once for all calls that fail together
-            self._current = (place + 1) % len(self._config.endpoints)
+        if self._current.place == place:  # once for all calls that fail together
+            self._current.place = (place + 1) % len(self._config.endpoints)
 
     def _usable(self, place: int) -> ClientConnection | HttpLink | None:
         link = self._links.get(place)
@@ -130,22 +134,15 @@ class Endpoints(Route):
 
     async def _connect(self, endpoint: str, timeout_s: float) -> ClientConnection | HttpLink:
         url, began_s = urlsplit(endpoint), time.monotonic()
-        connection = ClientConnection(endpoint, len(self._config.endpoints) > 1)
+        connection = self.connection_class(endpoint, len(self._config.endpoints) > 1)
         tls = self._config.tls if url.scheme == "https" else None
         host = url.hostname or ""
         # TCP's handshake is one of four round trips, and a new one notices a repaired link sooner.
         tcp_timeout_s = max(DIAL_TIMEOUT_S / 2, timeout_s / 4)
         connected = await open_socket(await resolve(host), url.port or 0, tcp_timeout_s)
-        await connection.loop.create_connection(
-            lambda: connection, sock=connected, ssl=tls, server_hostname=host if tls else None
-        )
-        try:
-            if await connection.upgrade():
-                return connection
-            return HttpLink(self.http, endpoint, CONNECT_TIMEOUT_S + time.monotonic() - began_s)
-        except BaseException:
-            connection.transport.abort()
-            raise
+        if await connection.open(connected, tls, host):
+            return connection
+        return HttpLink(self.http, endpoint, CONNECT_TIMEOUT_S + time.monotonic() - began_s)
 
 
 def endpoint_url(endpoint: str, tls: bool) -> str:

@@ -145,13 +145,13 @@ class Portal:
 
         If the loop ends first, it raises ``OutcomeUnknown``, or ``Stopped`` unless it ``writes``.
         """
-        return cast(T, _CoroutineJob(self, call, writes).run())
+        return cast(T, CoroutineJob(self, call, writes).run())
 
     async def run_async(self, call: Coroutine[Any, Any, T], *, writes: bool = True) -> T:
         """Run a coroutine from any event loop."""
         if asyncio.get_running_loop() is self.loop and not self.closed:
             return await call
-        return cast(T, await _CoroutineJob(self, call, writes).run_async())
+        return cast(T, await CoroutineJob(self, call, writes).run_async())
 
     def call_soon(self, function: Callable[[], object]) -> None:
         """Call a function in the loop, unless the portal is closed by then."""
@@ -268,12 +268,16 @@ class TaskJob(Job):
 
     def run(self) -> Any:
         """Start the job, and block until its result is known."""
+        self.wait()
+        return self.outcome()
+
+    def wait(self) -> None:
+        """Start the job, and block until it has an outcome."""
         try:
             self.portal.wait(self)
         except BaseException:
             self.portal.call_soon(self._cancel)
             raise
-        return self.outcome()
 
     async def run_async(self) -> Any:
         """Like ``run``, from the running event loop."""
@@ -311,7 +315,9 @@ class TaskJob(Job):
             self._task.cancel()
 
 
-class _CoroutineJob(TaskJob):
+class CoroutineJob(TaskJob):
+    """Runs a coroutine; see ``Portal.run``."""
+
     def __init__(self, portal: Portal, call: Coroutine[Any, Any, Any], writes: bool) -> None:
         super().__init__()
         self.writes = writes

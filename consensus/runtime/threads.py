@@ -105,12 +105,18 @@ class Waiter(Protocol):
 
 def new_waiter() -> Waiter:
     """Return a waiter for the current thread or greenlet."""
+    hub = switching_hub()
+    return SimpleQueue() if hub is None else _GreenletWaiter(hub)
+
+
+def switching_hub() -> Any:
+    """Return gevent's hub if the caller must wait by switching to it, or else None."""
     if "gevent.monkey" in sys.modules and under_gevent():
         gevent = sys.modules["gevent"]
         hub = gevent.get_hub()
         if gevent.getcurrent() is not hub:  # a signal handler may run there, and cannot switch
-            return _GreenletWaiter(hub)
-    return SimpleQueue()
+            return hub
+    return None
 
 
 class _GreenletWaiter:

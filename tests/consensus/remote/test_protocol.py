@@ -19,6 +19,7 @@ from consensus.remote.frames import UPGRADE_REQUEST, UPGRADE_RESPONSE, encode_fr
 from consensus.remote.wire import UnsupportedResult
 from consensus.runtime.addresses import split_address
 from tests.consensus.calls.ledger import Booking, Ledger
+from tests.waiting import wait_until_sync
 
 
 async def test_one_refused_command_does_not_affect_its_batch(start_members):
@@ -74,12 +75,15 @@ def test_only_clients_with_the_secret_are_served(start_members):
     secret = "the secret of this test group"
     (member,) = start_members(secret=secret)
     address = member.address.replace("127.0.0.1", "localhost")
+
+    def names_the_secret():  # not before the member has derived the keys of other encodings
+        with pytest.raises(ProposalDropped) as raised:
+            proxy(client, Ledger, timeout_s=0.2).book("a")
+        return "secret" in str(raised.value)
+
     for wrong in (None, secret + "?"):
-        with (
-            SyncClient(address, secret=wrong) as client,
-            pytest.raises(ProposalDropped, match="secret"),
-        ):
-            proxy(client, Ledger, timeout_s=2).book("a")
+        with SyncClient(address, secret=wrong) as client:
+            wait_until_sync(names_the_secret, 60)
     with SyncClient(address, secret=secret) as client:
         assert proxy(client, Ledger, timeout_s=60).book("a") == 1
         assert [each["name"] for each in client.status(60).values()] == ["a"]

@@ -1,0 +1,195 @@
+"""The blocking calls of a ``SyncClient``, which use a socket in the thread of their caller.
+
+A call takes a dispatcher from a pool, and runs that dispatcher's coroutines with ``run_blocking``.
+
+- A dispatcher and its connections belong to one call at a time. So there is no lock, and a signal
+  handler that interrupts a call takes another dispatcher.
+- Each dispatcher is a caller of its own to the group, with its own sequence numbers.
+- An exception during a transfer ends the connection, because a part of a frame may be lost. The
+  member then cancels the request.
+- The client's event loop establishes the connections, so a slow handshake continues while the call
+  tries another member. All dispatchers of a client use the same member.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+import time
+from collections.abc import Coroutine, Sequence
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+
+from consensus.calls.dispatcher import CommandBatch, Dispatcher, PendingCommand, Target
+from consensus.calls.links import Link, Outcome
+from consensus.calls.options import CallOptions
+from consensus.remote.connection import CHECK_S, ClientConnection, PendingRequest
+from consensus.remote.endpoints import ClientConfig, Endpoints
+from consensus.remote.socket_transport import SocketTransport
+from consensus.runtime.blocking import block, run_blocking
+from consensus.runtime.portal import CoroutineJob, Portal
+from consensus.runtime.threads import Flag
+from consensus.types import Consistency
+
+if TYPE_CHECKING:
+    import httpx
+
+T = TypeVar("T")
+
+POOL_SIZE: Final = 4
+"""Further concurrent calls join the batches of the client's event loop. Waiting for the pool could
+deadlock, and a connection for each of thousands of greenlets would exhaust the descriptors."""
+
+
+class PoolDispatcher(Dispatcher):
+    """The dispatcher of a ``SyncClient`` in one process."""
+
+    def __init__(self, config: ClientConfig, portal: Portal) -> None:
+        shared = Endpoints(config)
+        super().__init__(shared, portal)
+        self._routes = [_BlockingEndpoints(shared, portal) for _ in range(POOL_SIZE)]
+        self._idle = [Dispatcher(route, portal) for route in self._routes]
+
+    def read_blocking(self, target: Target, request: Any, options: CallOptions) -> Any:
+        if (own := self._take()) is None:
+            return super().read_blocking(target, request, options)
+        try:
+            return run_blocking(own.read(target, request, options))
+        finally:
+            self._idle.append(own)
+
+    def replicate_blocking(self, command: PendingCommand) -> None:
+        if (own := self._take()) is None:
+            return super().replicate_blocking(command)
+        try:
+            return run_blocking(own.replicate(CommandBatch(command.kind, [command])))
+        finally:
+            self._idle.append(own)
+
+    async def close(self) -> None:
+        await asyncio.gather(*(route.close() for route in self._routes))
+        await super().close()
+
+    def _take(self) -> Dispatcher | None:
+        if self.portal.closed or asyncio._get_running_loop() is self.portal.loop:
+            return None  # the portal refuses the call
+        try:
+            return self._idle.pop()
+        except IndexError:
+            return None
+
+
+class BlockingConnection(ClientConnection):
+    """A connection with one request at a time, whose caller also makes the checks."""
+
+    transport: SocketTransport
+    _check_due_s: float | None = None
+
+    def send(self, frame: bytes) -> None:
+        if not self.transport.is_closing():
+            self.transport.write(frame)
+
+    def refresh(self) -> None:
+        """Notice that the member has closed the idle connection, before a command is sent."""
+        try:
+            self._check_sent_s = None  # its answer may have arrived long ago
+            while self.transport.transfer(0):
+                pass
+            if self._check_due_s is not None and time.monotonic() > self._check_due_s + CHECK_S:
+                self._check_due_s = None  # after a pause, the series of checks begins again
+                self._check()
+        except BaseException:
+            self.transport.abort()
+            raise
+
+    async def _establish(
+        self, connected: socket.socket, tls: ssl.SSLContext | None, host: str
+    ) -> None:
+        await SocketTransport(connected, self, tls, host).establish(self._greeted.is_set)
+
+    def _schedule_check(self) -> None:
+        if self._check_due_s is None:
+            self._check_due_s = time.monotonic() + CHECK_S
+
+    async def _exchange(self, number: int, frame: bytes, pending: PendingRequest) -> Any:
+        await block(self._wait_for_response, number, frame, pending)
+        return pending.response.result()
+
+    def _wait_for_response(self, number: int, frame: bytes, pending: PendingRequest) -> None:
+        transport = self.transport
+        try:
+            self._begin(number, frame, pending)
+            while not pending.response.done():
+                assert self._check_due_s is not None
+                left_s = max(self._check_due_s - time.monotonic(), 0)
+                transport.transfer(left_s)
+                if transport.is_closing():
+                    self._fail_all()
+                elif not left_s:
+                    self._check_due_s = None
+                    self._check()
+            if self._cancel(number):
+                transport.transfer(0)
+                if transport.get_write_buffer_size():  # nobody would send the rest of the request
+                    transport.abort()
+        except BaseException:
+            transport.abort()
+            raise
+
+
+class _BlockingEndpoints(Endpoints):
+    """The connections of one dispatcher of the pool."""
+
+    connection_class = BlockingConnection
+
+    def __init__(self, shared: Endpoints, portal: Portal) -> None:
+        super().__init__(shared._config)
+        self._current = shared._current
+        self._shared = shared
+        self._portal = portal
+
+    @cached_property
+    def http(self) -> httpx.AsyncClient:
+        return self._shared.http
+
+    async def choose(self, timeout_s: float) -> Link:
+        link: Link | None = self._usable(self._current.place)
+        if type(link) is BlockingConnection:
+            await block(link.refresh)
+            if not link.transport.is_closing():
+                return link
+        link = await _in_loop(self._portal, super().choose(timeout_s), writes=False)
+        return link if type(link) is BlockingConnection else _LoopLink(link, self._portal)
+
+    def failed(self, link: Link) -> None:
+        super().failed(link.link if isinstance(link, _LoopLink) else link)
+
+    async def pause(self, seconds: float) -> None:
+        await block(Flag().wait, seconds)  # unlike ``time.sleep``, it works in gevent's hub
+
+
+class _LoopLink(Link):
+    """Makes the attempts of an ``HttpLink`` in the event loop of its connections."""
+
+    def __init__(self, link: Link, portal: Portal) -> None:
+        self.link = link
+        self._portal = portal
+
+    async def propose_batch(
+        self, commands: list[bytes], timeout_s: float, *, checked: bool, deduplicated: bool
+    ) -> Sequence[Outcome]:
+        proposing = self.link.propose_batch(
+            commands, timeout_s, checked=checked, deduplicated=deduplicated
+        )
+        return await _in_loop(self._portal, proposing, writes=True)
+
+    async def query(self, request: Any, consistency: Consistency, timeout_s: float) -> Any:
+        reading = self.link.query(request, consistency, timeout_s)
+        return await _in_loop(self._portal, reading, writes=False)
+
+
+async def _in_loop(portal: Portal, call: Coroutine[Any, Any, T], *, writes: bool) -> T:
+    job = CoroutineJob(portal, call, writes)
+    await block(job.wait)
+    return cast(T, job.outcome())
