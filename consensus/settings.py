@@ -5,16 +5,18 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 import attrs
 
-from consensus.engine import Engine
 from consensus.errors import ConfigError
 from consensus.runtime.addresses import check_address as check_address
 
+if TYPE_CHECKING:
+    from consensus.engine import Engine
+
 EngineName = Literal["native", "pysyncobj", "local"]
-EngineFactory = Callable[["MemberSettings"], Engine]
+EngineFactory = Callable[["MemberSettings"], "Engine"]
 Members = Iterable[str] | Mapping[str, str]
 
 

@@ -26,10 +26,10 @@ from consensus.errors import (
 from consensus.group.failures import messages, notes
 from consensus.hosting import leader
 from consensus.hosting.backups import backup_blocks
+from consensus.hosting.member_operations import MemberOperations, metrics_text
 from consensus.hosting.runner import Runner
-from consensus.operations import TIMEOUT_S, Health, Operations, check_page
+from consensus.operations import TIMEOUT_S, Health, check_page
 from consensus.report import GroupReport, PendingTimer
-from consensus.runtime.extras import needs_extra
 from consensus.runtime.threads import in_thread
 from consensus.types import Consistency, Member, MemberChange, NodeStatus, RemoveMember
 
@@ -43,7 +43,7 @@ CONFIRM_S: Final = 0.15
 """A check that has used its time still waits this long for the leader to confirm a warning."""
 
 
-class LocalOperations(Operations):
+class LocalOperations(MemberOperations):
     """Operates the member of ``runner``, in its event loop."""
 
     def __init__(self, runner: Runner, timeout_s: float = TIMEOUT_S) -> None:
@@ -51,24 +51,12 @@ class LocalOperations(Operations):
         self._timeout_s = timeout_s
 
     async def wait_ready(self, timeout_s: float = TIMEOUT_S) -> None:
-        """Wait until the group has a leader and this member has joined and caught up.
-
-        Raises:
-            ReadFailed: that did not happen within ``timeout_s`` seconds.
-        """
         await self._runner.wait_ready(timeout_s)
 
     async def status(self) -> NodeStatus:
-        """Return the status of this member; ``status().engine.leader`` is the leader's name."""
         return self._runner.status()
 
     async def health(self, timeout_s: float | None = None) -> Health:
-        """Check whether this member runs and can answer calls. It raises no ``ConsensusError``.
-
-        Args:
-            timeout_s: how long to wait for the group; by default 0.8 s. While the member knows a
-                leader, that default grows with an election timeout above 1 s.
-        """
         runner = self._runner
         if timeout_s is None:
             timeout_s, status = HEALTH_TIMEOUT_S, runner.status()
@@ -97,15 +85,9 @@ class LocalOperations(Operations):
         return self._runner.reporter.timers(offset, limit)
 
     async def metrics(self) -> str:
-        """Return this member's metrics in the text format of Prometheus."""
         return metrics_text(self._runner)
 
     async def save_snapshot(self, timeout_s: float | None = None) -> int:
-        """Write a snapshot into this member's directory and shorten its log; return the index.
-
-        Raises:
-            SnapshotFailed: the state cannot be stored, or not within the timeout.
-        """
         node, timeout_s = self._runner.node, timeout_s or self._timeout_s
         if node.is_halted():
             raise Halted(self._runner.status().halted)
@@ -117,14 +99,6 @@ class LocalOperations(Operations):
         return index
 
     async def rebuild(self, timeout_s: float | None = None) -> None:
-        """Discard this member's state and log, and wait until it has the leader's.
-
-        A leader transfers its leadership first. Proxies remain valid.
-
-        Raises:
-            GroupUnhealthy: the other members are no majority. Nothing was discarded.
-            ReadFailed: the member has not caught up in time; it continues to.
-        """
         timeout_s = timeout_s or self._timeout_s
         ends_s = time.monotonic() + timeout_s
         await leader.prepare_rebuild(self._runner.node, timeout_s)
@@ -218,11 +192,3 @@ class LocalOperations(Operations):
     async def _wait_for_members(self) -> Collection[str]:
         await self._runner.node.read_index(self._timeout_s)
         return [self._runner.node.engine.node_id]
-
-
-def metrics_text(runner: Runner | None) -> str:
-    """Return the metrics of a member; ``runner`` is None if it does not run."""
-    with needs_extra("server"):
-        from consensus.hosting.metrics import MemberCollector, read_metrics
-
-    return MemberCollector(lambda: read_metrics(runner)).text().decode()

@@ -1,4 +1,8 @@
-"""A member that runs in its own thread, with any number of machines."""
+"""A member that runs in its own thread, with any number of machines.
+
+The engine and the framework are imported when a replica is created. So clients can import a module
+that defines their machines and also has the code that starts a member.
+"""
 
 from __future__ import annotations
 
@@ -7,25 +11,14 @@ import ssl
 import threading
 from collections.abc import Callable, Coroutine, Sequence
 from pathlib import Path
-from typing import Any, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
 
 from consensus.calls.callers import MachineCaller
 from consensus.calls.options import CallOptions
-from consensus.calls.proxies import Machine, member_proxy
-from consensus.engines.native.options import MemberOptions
 from consensus.errors import ConfigError, Stopped
-from consensus.hosting.backups import create_schedule
-from consensus.hosting.provider import create_provider
-from consensus.hosting.runner import Runner
 from consensus.hosting.threaded import RunnerThread, ThreadedMember
-from consensus.machines.adapter import adapter_of, require_machine
-from consensus.machines.calls import prefix_of
-from consensus.machines.machine_set import MachineSet
-from consensus.machines.method_machine import MethodMachine
-from consensus.node.node import Node
+from consensus.machines.prefixes import prefix_of
 from consensus.operations import TIMEOUT_S as TIMEOUT_S
-from consensus.runtime.clock import Clock
-from consensus.runtime.credentials import context_of_client_port
 from consensus.runtime.extras import needs_extra
 from consensus.runtime.starvation import check_switch_interval
 from consensus.settings import (
@@ -37,8 +30,14 @@ from consensus.settings import (
     data_directory,
     named_members,
 )
-from consensus.statemachine import StateMachine
 from consensus.types import Consistency
+
+if TYPE_CHECKING:
+    from consensus.calls.proxies import Machine
+    from consensus.engines.native.options import MemberOptions
+    from consensus.node.node import Node
+    from consensus.runtime.clock import Clock
+    from consensus.statemachine import StateMachine
 
 T = TypeVar("T")
 
@@ -110,6 +109,12 @@ class Replica(ThreadedMember):
         switch_interval_s: float | None = None,
         **engine_options: Unpack[MemberOptions],
     ) -> None:
+        from consensus.hosting.backups import create_schedule
+        from consensus.hosting.provider import create_provider
+        from consensus.hosting.runner import Runner
+        from consensus.machines.machine_set import MachineSet
+        from consensus.runtime.credentials import context_of_client_port
+
         self.name, members = named_members(name, members)
         self.directory = data_directory(self.name, directory)
         if join and not isinstance(join, int):
@@ -186,6 +191,10 @@ class Replica(ThreadedMember):
             ConfigError: the name is in use, or the replica was started.
             TypeError: ``machine`` is not a state machine, or its state has an unsupported type.
         """
+        from consensus.calls.proxies import member_proxy
+        from consensus.machines.adapter import adapter_of, require_machine
+        from consensus.machines.method_machine import MethodMachine
+
         if self._host is not None:
             raise ConfigError("call replicate() for every machine before the replica is started")
         require_machine(machine)

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Final, Self, TypeVar
 from consensus.calls.callers import blocking
 from consensus.calls.dispatcher import Dispatcher
 from consensus.errors import ConfigError, ConsensusError, StorageError
-from consensus.hosting.operations import LocalOperations, metrics_text
-from consensus.hosting.runner import Runner
+from consensus.hosting.member_operations import MemberOperations, metrics_text
 from consensus.operations import TIMEOUT_S, BlockingOperations, Health
 from consensus.runtime.extras import needs_extra
+from consensus.runtime.forksafety import call_in_children
 from consensus.runtime.loopthread import LoopThread
 from consensus.runtime.starvation import watch_starvation
 from consensus.runtime.threads import in_thread
@@ -24,12 +24,13 @@ if TYPE_CHECKING:
     from prometheus_client import Metric
 
     from consensus.hosting.metrics import MemberCollector
+    from consensus.hosting.runner import Runner
 
 T = TypeVar("T")
 
 _started: Final[set[RunnerThread]] = set()
 """The members of this process that have not been stopped."""
-os.register_at_fork(after_in_child=_started.clear)
+call_in_children(_started.clear)
 
 
 class RunnerThread:
@@ -92,15 +93,15 @@ class ThreadedMember(BlockingOperations, abc.ABC):
     _host: RunnerThread | None = None
     _timeout_s = TIMEOUT_S
 
-    wait_ready = blocking(LocalOperations.wait_ready)
-    status = blocking(LocalOperations.status)
+    wait_ready = blocking(MemberOperations.wait_ready)
+    status = blocking(MemberOperations.status)
     health = blocking(
-        LocalOperations.health,
+        MemberOperations.health,
         on_error=lambda error: Health(False, False, (f"the member does not run: {error}",)),
     )
-    save_snapshot = blocking(LocalOperations.save_snapshot)
-    rebuild = blocking(LocalOperations.rebuild)
-    metrics = blocking(LocalOperations.metrics, on_error=lambda _: metrics_text(None))
+    save_snapshot = blocking(MemberOperations.save_snapshot)
+    rebuild = blocking(MemberOperations.rebuild)
+    metrics = blocking(MemberOperations.metrics, on_error=lambda _: metrics_text(None))
 
     @abc.abstractmethod
     def start(self) -> None:
@@ -151,7 +152,9 @@ class ThreadedMember(BlockingOperations, abc.ABC):
         return MemberCollector(read)
 
     @property
-    def _operations(self) -> LocalOperations:
+    def _operations(self) -> MemberOperations:
+        from consensus.hosting.operations import LocalOperations
+
         return LocalOperations(self._started().runner, self._timeout_s)
 
     def _started(self) -> RunnerThread:

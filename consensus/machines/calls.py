@@ -30,6 +30,7 @@ from consensus.codec.pieces import (
 )
 from consensus.codec.plain import ENCODER, LARGE_CHARACTERS, plain_text
 from consensus.errors import InvalidCommand
+from consensus.machines.prefixes import prefix_of as prefix_of
 
 CALL_DEPTH_MAX: Final = 100
 """Deepest nesting of lists and objects in a call. Python's own limit depends on the stack of the
@@ -103,11 +104,6 @@ class Call:
         if type(arguments) is not dict or not codec.are_names(arguments):
             raise InvalidCommand("not a call: 'values' must be an object")
         return arguments
-
-
-def prefix_of(name: str) -> bytes:
-    """Return the bytes with which requests for the machine ``name`` begin."""
-    return f"{name} ".encode()
 
 
 def encode_call(method: str, arguments: Mapping[str, Any], *, checked: bool = False) -> bytes:

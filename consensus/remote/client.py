@@ -16,7 +16,6 @@ from consensus.operations import TIMEOUT_S, BlockingOperations
 from consensus.remote.blocking import PoolDispatcher
 from consensus.remote.endpoints import ClientConfig, Endpoints, endpoint_url
 from consensus.remote.operations import RemoteOperations
-from consensus.runtime.credentials import context_of_client
 from consensus.runtime.loopthread import LoopThread, ProcessLoopThread
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.runtime.tls import TlsFiles, client_context
@@ -141,6 +140,8 @@ class Client(RemoteOperations):
 
 def _configure(endpoints: list[str], files: TlsFiles, secret: str | bytes | None) -> ClientConfig:
     if secret is not None:
+        from consensus.runtime.credentials import context_of_client
+
         if not files.empty:
             raise ConfigError("pass either secret or cacert, cert and key")
         return ClientConfig(endpoints, context_of_client(secret), "another secret")

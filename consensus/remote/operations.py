@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from consensus import backup, errors
 from consensus.calls.retries import Retry
 from consensus.operations import Health, Operations, check_page
-from consensus.remote import reports
 from consensus.remote.http import reason_of
 from consensus.remote.surveys import PATIENCE_S, Answer, survey
 from consensus.remote.wire import (
@@ -25,7 +24,6 @@ from consensus.remote.wire import (
     decode_result,
     encode_changes,
 )
-from consensus.report import GroupReport, PendingTimer, from_json
 from consensus.runtime.extras import needs_extra
 from consensus.runtime.timeouts import CHANGE_TIMEOUT_S
 from consensus.types import Consistency, Member, MemberChange
@@ -36,6 +34,7 @@ if TYPE_CHECKING:
     from consensus.backup.entries import LogFilter, LoggedCommand
     from consensus.backup.file import BackupInfo
     from consensus.backup.saving import Destination
+    from consensus.report import GroupReport, PendingTimer
 
 T = TypeVar("T")
 
@@ -79,6 +78,8 @@ class RemoteOperations(Operations):
         return {endpoint: _health_of(answer) for endpoint, answer in found.items()}
 
     async def report(self, timeout_s: float | None = None) -> GroupReport:
+        from consensus.remote import reports  # its records would delay the start of each client
+
         answers, statuses = await asyncio.gather(
             self._ask_all("/report", "reporter", timeout_s),
             self.status(timeout_s),
@@ -88,6 +89,8 @@ class RemoteOperations(Operations):
     async def list_timers(
         self, offset: int = 0, limit: int = 100, timeout_s: float | None = None
     ) -> tuple[PendingTimer, ...]:
+        from consensus.report import PendingTimer, from_json
+
         check_page(offset, limit)
         body, unsupported = {"offset": offset, "limit": limit}, set()
 

@@ -18,7 +18,8 @@ SECRET = "4b1d0c6e9a7f4e3d8c2b5a6f7e8d9c0b"
 LINES_MAX = 18_000
 OF_MEMBERS = (
     *("consensus.engine", "consensus.node", "consensus.raft", "consensus.storage"),
-    *("consensus.transport", "consensus.hosting", "consensus.calls.member.", "consensus.backup."),
+    *("consensus.transport", "consensus.hosting.runner", "consensus.report"),
+    *("consensus.calls.member.", "consensus.backup."),
     "consensus.group.machine",
 )
 """The beginnings of the names of modules that only members need."""
@@ -28,7 +29,7 @@ HEAVY = {
 }
 
 CALLS = """
-    from consensus import Client, SyncClient, events, observe, proxy
+    from consensus import Client, Replica, SyncClient, events, observe, proxy
     from tests.consensus.remote.shelf import Shelf
 
     with SyncClient(address, secret=secret) as client:
@@ -102,12 +103,12 @@ def run_client(program, address, secret=None):
     return json.loads(done.stdout)
 
 
-@pytest.mark.parametrize("program", [CALLS], ids=["calls"])
+@pytest.mark.parametrize("program", [CALLS, RECIPES, SQL], ids=["calls", "recipes", "sql"])
 def test_a_client_is_small(program, address):
     lines, modules = run_client(program, address)
     assert [name for name in lines if name.startswith(OF_MEMBERS)] == []
     assert HEAVY.isdisjoint(modules)
-    if program is not RECIPES:
+    if program is CALLS:
         assert 5000 < sum(lines.values()) <= LINES_MAX
 
 
@@ -133,4 +134,4 @@ def test_operations_need_no_posix(address):
 
 def test_the_check_finds_the_modules_of_a_member():
     with pytest.raises(AssertionError, match=r"fcntl|resource|termios"):
-        run_client("from consensus import Replica", "")
+        run_client("from consensus import Replica; Replica('127.0.0.1:1')", "")
