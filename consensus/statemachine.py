@@ -162,7 +162,6 @@ class NodeContext:
         recorded_commands: commands of earlier releases of the machine that used this data
             directory, with their arguments.
         skipped_calls: names of logged calls that are skipped if the machine does not know them.
-        members_are_current: whether all members can read the newest formats of this release.
         clock_ms: the member's clock, for queries.
         group_time: the group's offset and identity, as of the last applied command.
         publish: receives the index of a command, its encoded events and its changes of timers.
@@ -174,7 +173,6 @@ class NodeContext:
 
     recorded_commands: Mapping[str, Sequence[str]] = attrs.field(factory=dict)
     skipped_calls: frozenset[str] = frozenset()
-    members_are_current: Callable[[], bool] = lambda: True
     clock_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000
     publish: Callable[[int, Sequence[str]], None] = lambda index, events: None
     observe: Callable[[Any], Any] = lambda adapter: None

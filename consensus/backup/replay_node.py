@@ -88,7 +88,7 @@ class ReplayNode(Node):
         group.fail(Stopped("a replay has no background work"))
         self._proposals.release(math.inf)
         self.check_running()
-        router = group._router
+        router = group.router
         self._unused = {
             name: hashes_of(adapter)
             for name, adapter in router.in_memory.items()
@@ -100,7 +100,7 @@ class ReplayNode(Node):
 
         A group gives an unused machine the initial state of its declared version.
         """
-        router = self.group._router
+        router = self.group.router
         for name in self._unused.keys() - router.used:
             if hashes_of(router.adapters[name]) != self._unused[name]:
                 router.used.add(name)

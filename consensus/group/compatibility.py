@@ -16,7 +16,6 @@ import contextlib
 import json
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
-from typing import Final
 
 import attrs
 
@@ -25,7 +24,7 @@ from consensus.codec.reader import read_steps
 from consensus.errors import IncompatibleProgram, InvalidCommand, StorageError
 from consensus.group.calls import headers
 from consensus.group.calls.records import CallRecords
-from consensus.group.checks.findings import Change, Findings, Severity, or_drop
+from consensus.group.checks.findings import Change, Findings, Severity
 from consensus.group.checks.programs import (
     MachineDescription,
     Program,
@@ -38,9 +37,10 @@ from consensus.group.checks.stored_values import Inspector, changed_type
 from consensus.group.events.consumers import CONSUMERS
 from consensus.group.events.history import EventHistory
 from consensus.group.snapshots import CALLS, EVENTS, VERSIONS, read_lines
+from consensus.group.time.pending_calls import PENDING_TIMERS, unresolved_call
 from consensus.group.time.schedule import TIME, Schedule
 from consensus.group.versions.activation import split_header
-from consensus.machines.calls import Call, decode_call
+from consensus.machines.calls import decode_call
 from consensus.machines.frames import read_sections
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import PROGRAM, Router, SectionReader, missing_machine
@@ -49,8 +49,6 @@ from consensus.machines.stored_rows import classes_to_decode, replace_groups
 from consensus.machines.versions import PREFIX, missing_version
 from consensus.statemachine import GroupTime, run_steps
 from consensus.types import Entry
-
-PENDING_TIMERS: Final = "pending timers"
 
 
 @attrs.frozen(kw_only=True)
@@ -72,45 +70,14 @@ class StoredData:
     is_paused: bool = False
 
 
-def unresolved_call(adapter: MethodAdapter, call: Call, skipped: Collection[str]) -> Change | None:
-    """Return why a machine would halt at a logged call, or None."""
-    table = adapter.table
-    try:
-        table.resolve(call, "command")
-    except InvalidCommand as error:
-        if call.method in skipped or call.method in table.dropped or not call.checked:
-            return None
-        reason = str(error)
-    else:
-        return None
-    machine, method = table.machine.__name__, table.get(call.method)
-    if method is None or method.mark.kind != "command":
-        return Change(
-            f"{machine} has no command {call.method!r}",
-            f'Keep it, declare @command(renamed_from="{call.method}"), {or_drop(call.method)}',
-        )
-    unknown = [name for name in call.arguments if name not in method.all_arguments]
-    if unknown := [name for name in unknown if name not in method.dropped_arguments]:
-        return Change(
-            f"{machine}.{method.name} has no argument {unknown[0]!r}",
-            f'Declare @command(renamed_arguments={{"{unknown[0]}": "new_name"}}), '
-            f"{or_drop(f'{method.name}.{unknown[0]}')}",
-        )
-    return Change(
-        reason, "Give a new argument a default, and let an annotation accept the former type too"
-    )
-
-
 class CompatibilityCheck:
     """One check of the machines of an open router against stored data."""
 
     def __init__(self, router: Router, stored: StoredData) -> None:
         self._router = router
         self._stored = stored
-        self._program = describe_program(router.adapters)
-        self._adapters = {
-            name: each for name, each in router.adapters.items() if isinstance(each, MethodAdapter)
-        }
+        self._program = describe_program(router)
+        self._adapters = router.with_methods
         self._last = self._by_current_names(stored.last_program)
         self._described: Program = {}
         """The description in the snapshot."""

@@ -21,8 +21,8 @@ import attrs
 
 from consensus.errors import DataDamaged, StateUnavailable, StorageError
 from consensus.group.discarded import MACHINES_DIRECTORY as MACHINES_DIRECTORY
-from consensus.group.discarded import machine_directory as machine_directory
-from consensus.group.discarded import set_aside
+from consensus.group.discarded import machine_directory, set_aside
+from consensus.group.failures.votes import NO_EFFECT
 from consensus.group.machine import GroupMachine
 from consensus.machines.durable import durable_adapters
 from consensus.machines.errors import UncertainFailure
@@ -203,6 +203,10 @@ class DurableGroupMachine(GroupMachine):
 
     def _has_stored(self, name: str, index: int) -> bool:
         return name in self._ahead and self._ahead[name].index >= index
+
+    def _effect_steps(self, name: str) -> Steps[str]:
+        """A store undoes a failed command."""
+        return NO_EFFECT if name in self._stores else (yield from super()._effect_steps(name))
 
     def snapshot(self) -> StateSnapshot:
         if not self.is_consistent():

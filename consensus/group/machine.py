@@ -1,48 +1,35 @@
-"""The machine that a node applies: the user's machines, the records of calls, events and timers."""
+"""The machine that a node applies: the user's machines, and the states of the services."""
 
 from __future__ import annotations
 
 import asyncio
 import bisect
 import contextlib
-import hashlib
 import sys
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import takewhile
 from operator import itemgetter
-from pathlib import Path
 from time import monotonic
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from consensus.codec import SCALARS, ValueCodec
 from consensus.errors import InvalidCommand
 from consensus.group.calls import headers
-from consensus.group.calls.records import CallRecords
-from consensus.group.checks.monitor import Monitor
-from consensus.group.events.consumers import CONSUMERS
 from consensus.group.events.history import EventHistory
-from consensus.group.failures.resolver import Resolver
-from consensus.group.failures.votes import NO_EFFECT, UNKNOWN_EFFECT
-from consensus.group.snapshots import CALLS, EVENTS, VERSIONS, LinesSnapshot, read_lines
-from consensus.group.time.schedule import TIME, Schedule
-from consensus.group.versions.activation import RELEASE, Activation, has_header, supported
+from consensus.group.failures.votes import NO_EFFECT, UNKNOWN_EFFECT, effect_of
+from consensus.group.service import Service
+from consensus.group.time.schedule import TIME
+from consensus.group.versions.activation import has_header
 from consensus.machines.adapter import Adapter
 from consensus.machines.calls import decode_call
-from consensus.machines.durable import DurableAdapter
 from consensus.machines.errors import UncertainFailure
 from consensus.machines.large import LARGE_BYTES, has_many_objects, thread_steps
-from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.results import load_result
-from consensus.machines.router import Router
-from consensus.machines.storage import ReplaceState
 from consensus.machines.timers import CHANGE
-from consensus.machines.unknown_calls import UnknownCall
-from consensus.runtime.releases import RELEASE_0_3
 from consensus.statemachine import (
     SLICE_S,
-    GroupTime,
     StateMachine,
     StateSnapshot,
     Step,
@@ -52,6 +39,9 @@ from consensus.statemachine import (
     run_steps,
 )
 from consensus.types import Entry, Position
+
+if TYPE_CHECKING:
+    from consensus.group.member import GroupMember
 
 PART_ENTRIES: Final = 1000
 """A longer batch is applied in parts, because routing it would take too long for one step."""
@@ -72,44 +62,32 @@ Run = tuple[str, list[Entry]]
 class GroupMachine(StateMachine):
     """All replicated state of a member whose machines are in memory.
 
-    Args:
-        router: the user's machines.
-        monitor: its hashes and comparisons pause the commands at certain entries.
-        resolver: decides about commands that have failed on this member, or are skipped.
-        activation: receives the entries that activate a release.
-        replaced: called after the state was replaced.
+    Commands of a service and sections of snapshots go to the ``services``. Four of them also take
+    part in the user's commands, and are called directly for speed: the records of calls admit a
+    command, the schedule turns the run of a timer into one, the monitor divides batches for its
+    hashes, and the resolver settles a failure.
     """
 
     part_entries = PART_ENTRIES
-    has_headers = True
     lost_state = 0, ""
     """The highest index that a state on disk may have had when it was lost, and the reason."""
 
-    def __init__(
-        self,
-        router: Router,
-        monitor: Monitor,
-        resolver: Resolver,
-        activation: Activation,
-        replaced: Callable[[], None],
-    ) -> None:
-        self._router = router
-        self._activation = activation
-        self._monitor = monitor
-        self._resolver = resolver
+    def __init__(self, group: GroupMember, services: Sequence[Service]) -> None:
+        self._group = group
+        self._router = router = group.router
+        self._services = services
+        self._by_commands = {each.commands: each for each in services if each.commands}
+        self._with_state = [each for each in services if each.section]
+        self._activation = group.activation
+        self._monitor = monitor = group.monitor
+        self._resolver = group.failures.resolver
         self._hasher = monitor.hasher
         self._replay = monitor.replay
-        self._on_replaced = replaced
-        self._durable = {name for name, each in router.adapters.items() if each.is_durable}
-        self._codecs = {
-            name: each.table.codec
-            for name, each in router.adapters.items()
-            if isinstance(each, MethodAdapter)
-        }
-        self.records = CallRecords(router)
-        self.events = EventHistory(router)
-        self.time = GroupTime(release=RELEASE_0_3)
-        self.schedule = Schedule(router, self.time)
+        self._durable = set(router.on_disk)
+        self._codecs = {name: each.table.codec for name, each in router.with_methods.items()}
+        self._calls = group.call_service
+        self.time = group.time
+        self.schedule = group.schedule_service.state
         self.due_changed = asyncio.Event()
         """Set when the time of the next timer or expiry may have changed."""
         self._expiring = sorted(name for name, each in router.adapters.items() if each.has_expiries)
@@ -123,6 +101,18 @@ class GroupMachine(StateMachine):
         self.restored_index = 0
         self.was_used = False
         """Whether there was a command or query since the last hash."""
+
+    @property
+    def events(self) -> EventHistory:
+        """The current history. A restore replaces the object."""
+        return self._group.event_service.state
+
+    def resolve(self, name: str) -> str:
+        """Return the machine that a caller means; "" is the only one."""
+        resolved = name or self._router.default()
+        if resolved not in self._router.adapters:
+            raise InvalidCommand(f"name one of the machines {', '.join(self._router.adapters)}")
+        return resolved
 
     def prepare_command(self, command: bytes) -> bytes:
         header, command = headers.split(command)
@@ -154,7 +144,7 @@ class GroupMachine(StateMachine):
         return self._apply_part(entries)
 
     def _activates(self, entries: Sequence[Entry]) -> bool:
-        return self.has_headers and has_header(entries)
+        return has_header(entries)
 
     def _apply_parts(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         results: list[Any] = []
@@ -190,7 +180,7 @@ class GroupMachine(StateMachine):
         return True
 
     def _apply_part(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
-        first, records = entries[0].index, self.records
+        first, records = entries[0].index, self._calls.state
         results: list[Any] = [None] * len(entries)
         is_large = max(map(len, map(_command_of, entries))) > LARGE_BYTES
         if is_large:  # a call with a key is parsed for its checksum
@@ -254,10 +244,8 @@ class GroupMachine(StateMachine):
                 self._monitor.check_replay(name, run)
 
     def _apply_run(self, name: str, entries: Sequence[Entry]) -> Steps[list[Any]]:
-        if name == CONSUMERS:
-            return apply_in_slices(partial(self.events.apply, group=self.time.group_id), entries)
-        if name == TIME:
-            return apply_in_slices(self._change_time, entries)
+        if name in self._by_commands:
+            return apply_in_slices(self._by_commands[name].apply, entries)
         return self._router.apply_steps(name, entries)
 
     def publish(self, name: str, index: int, texts: Sequence[str]) -> None:
@@ -268,25 +256,19 @@ class GroupMachine(StateMachine):
         if events := [text for text in texts if not text.startswith(CHANGE)]:
             self.events.add(name, index, events, self.time.group_id)
 
-    def _change_time(self, entry: Entry) -> None:
-        call = decode_call(entry.command)
-        if call.method == "set_offset":
-            self.schedule.set_offset(entry.clock_ms, **call.arguments)
-        elif call.method == "resume":
-            self.schedule.resume(entry.clock_ms, **call.arguments)
-            by_ms = entry.clock_ms - call.arguments["from_ms"]
-            self.events.postpone(by_ms)
-            for name in self._expiring:
-                self._router.adapters[name].postpone(by_ms)
-        elif call.method != "run":
-            raise UnknownCall(f"{TIME}.{call.method} needs a later release of Raftyard")
-        self.due_changed.set()
+    def postpone(self, by_ms: int) -> None:
+        """Move the ends of all durations, because ``Entry.clock_ms`` has jumped."""
+        for service in self._services:
+            service.postpone(by_ms)
+        for name in self._expiring:
+            self._router.adapters[name].postpone(by_ms)
 
     def depends_on_clock(self) -> bool:
         """Return whether a jump of ``Entry.clock_ms`` needs the entry ``resume``."""
         expiries = (self._router.adapters[name].next_due_ms() for name in self._expiring)
-        has_claims = any(map(self.events.consumers, self._router.adapters))
-        return bool(self.schedule) or has_claims or any(each is not None for each in expiries)
+        return any(each.depends_on_clock() for each in self._services) or any(
+            each is not None for each in expiries
+        )
 
     def _results_before(self, failure: UncertainFailure, name: str) -> list[Any]:
         """Return the results before a failed command; halt if the machine has its own batches."""
@@ -319,13 +301,10 @@ class GroupMachine(StateMachine):
 
     def _effect_steps(self, name: str) -> Steps[str]:
         """Return what a failed command has left in a machine; see ``Vote.effect``."""
-        if name == TIME or isinstance(self._router.adapters.get(name), DurableAdapter):
+        if name == TIME:
             return NO_EFFECT
         hashes = (yield from self._hasher.memory_steps([name])).get(name)
-        if hashes is None:
-            return UNKNOWN_EFFECT
-        state = sorted(hashes.items()), self.schedule.effect(name)
-        return hashlib.sha256(repr(state).encode()).hexdigest()[:32]
+        return UNKNOWN_EFFECT if hashes is None else effect_of(hashes, self.schedule.effect(name))
 
     def _route(self, entries: Sequence[Entry]) -> tuple[list[Run], list[Any]]:
         """Return the commands to apply, and the others with the result of ``CallRecords.admit``.
@@ -336,7 +315,7 @@ class GroupMachine(StateMachine):
         repetitions = []
         durable_runs: dict[str, list[Entry]] = {}
         run: list[Entry] = []
-        current, route, records = None, self._router.route_logged, self.records
+        current, route, records = None, self._router.route_logged, self._calls.state
         place = 0
         while place < len(entries):
             term, index, clock_ms, logged = entries[place]
@@ -360,7 +339,7 @@ class GroupMachine(StateMachine):
                 continue
             if name != current:
                 current = name
-                if name == CONSUMERS:  # its place among the events must not depend on the batch
+                if name in self._by_commands:  # the events before it must not depend on the batch
                     durable_runs.clear()
                 run = durable_runs.setdefault(name, []) if name in self._durable else []
                 if not run:
@@ -388,10 +367,11 @@ class GroupMachine(StateMachine):
             or not (name in router.adapters if size > headers.NUMBERED.size else router.default())
         ):
             return []
+        # Counts the matching headers without a loop in Python: this runs for most calls under load.
         commands = map(_command_of, map(entries.__getitem__, range(start, len(entries))))
         matches = map(bytes.startswith, commands, headers.successors(logged[: size + 1]))
         found = entries[start : start + sum(takewhile(bool, matches))]
-        if not found or not self.records.admit_successors(
+        if not found or not self._calls.state.admit_successors(
             logged, range(found[0].index, found[-1].index + 1), found[-1].clock_ms
         ):
             return []
@@ -405,83 +385,50 @@ class GroupMachine(StateMachine):
         return self._codecs.get(name, _PLAIN_CODEC)
 
     def snapshot(self) -> StateSnapshot:
-        has_release = self.time.release > RELEASE_0_3
-        if has_release or self.records or self.events or self.schedule or self._activated():
+        if any(each.state for each in self._with_state):
             return self._snapshot_without(())
         return self._router.snapshot()
 
     def _snapshot_without(self, omitted: Collection[str]) -> StateSnapshot:
-        sections: dict[str, StateSnapshot] = {}
-        if (release := self.time.release) > RELEASE_0_3:  # first: other sections depend on it
-            sections[RELEASE] = LinesSnapshot(lambda: [release])
-        sections |= {CALLS: self.records.snapshot(), EVENTS: self.events.snapshot()}
-        if self.schedule:
-            sections[TIME] = self.schedule.snapshot()
-        if activated := self._activated():
-            sections[VERSIONS] = LinesSnapshot(lambda: activated)
+        sections = {
+            each.section: each.state.snapshot()
+            for each in self._with_state
+            if each.state or not each.omits_empty_section
+        }
         return self._router.snapshot(sections, omitted)
-
-    def _activated(self) -> list[tuple[str, int]]:
-        """Return the machines whose active version is not the first, with that version."""
-        versions = sorted(self._router.versions.items())
-        return [(name, each.active) for name, each in versions if each.active > 1]
 
     def restore(self, data: bytes) -> None:
         run_steps(self.restore_steps([data], Position()))
 
     def restore_steps(self, chunks: Iterable[bytes], position: Position) -> Iterator[Step]:
         self._begun_index = position.index
-        records, events = CallRecords(self._router), EventHistory(self._router)
-        loaded_time = GroupTime(release=RELEASE_0_3)
-        schedule = Schedule(self._router, loaded_time)
-        router, active = self._router, dict[str, int]()
-
-        def load_version(stored_name: str, version: int) -> None:
-            if (name := router.current_name(stored_name)) in router.versions:
-                router.versions[name].check(version)  # before the state is decoded
-                active[name] = version
-
-        def load_release(major: int, minor: int) -> None:
-            loaded_time.release = supported((major, minor))
-
-        readers = {
-            RELEASE: lambda lines: read_lines(lines, load_release),
-            CALLS: records.load_steps,
-            EVENTS: events.load_steps,
-            TIME: schedule.load_steps,
-            VERSIONS: lambda lines: read_lines(lines, load_version),
-        }
-        replace_states: ReplaceState = yield from router.prepare_restore(chunks, position, readers)
-        self._activation.restore(loaded_time.release)
-        replace_states()
-        self.schedule.replace(schedule)
-        for name, versions in router.versions.items():
-            versions.active = active.get(name, 1)
-            if name in router.used:
-                versions.check(versions.active)
-        self._replaced(records, events, position)
+        states: dict[Service, Any] = {each: each.new_state() for each in self._with_state}
+        readers = {each.section: state.load_steps for each, state in states.items()}
+        replace_machines = yield from self._router.prepare_restore(chunks, position, readers)
+        # A machine loads its state by the rules of the snapshot's release.
+        self._activation.replace_state(states.pop(self._activation))
+        replace_machines()
+        for service, state in states.items():
+            service.replace_state(state)
+        self.continue_at(position)
 
     def discard(self) -> None:
         for adapter in self._router.adapters.values():
             adapter.discard()
         self._router.used = set()
-        for versions in self._router.versions.values():
-            versions.active = 1
         self._replay.cancel()
-        self._activation.restore(RELEASE_0_3)
-        self.schedule.replace(Schedule(self._router, GroupTime()))
-        self._replaced(CallRecords(self._router), EventHistory(self._router), Position())
+        for service in self._with_state:
+            service.replace_state(service.new_state())
+        self.continue_at(Position())
 
-    def _replaced(self, records: CallRecords, events: EventHistory, position: Position) -> None:
-        self.records, self.events = records, events
+    def continue_at(self, position: Position) -> None:
+        """Note that the state was replaced with that of ``position``."""
         self._begun_index = self.restored_index = position.index
-        if position.index >= self._replay.index:
-            self._replay.cancel()
         last = Entry(position.term, position.index, position.clock_ms, b"")
         self._applied_runs([(name, []) for name in self._router.adapters], last)
         self.due_changed.set()
-        self._monitor.state_replaced()
-        self._on_replaced()
+        for service in self._services:
+            service.state_replaced()
 
     def close(self) -> None:
         self._hasher.close()
@@ -495,15 +442,16 @@ class PlainGroupMachine(GroupMachine):
     """
 
     part_entries = sys.maxsize
-    has_headers = False
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
-        self.time.has_timers = False
         self._adapter: Adapter = self._router.adapters[self._router.unnamed]
 
-    def open_storage(self, directory: Path) -> None:
-        self._adapter.open_storage(directory)
+    def resolve(self, name: str) -> str:
+        return self._router.unnamed
+
+    def _activates(self, entries: Sequence[Entry]) -> bool:
+        return False
 
     def position(self) -> Position:
         return self._adapter.position()
@@ -511,9 +459,9 @@ class PlainGroupMachine(GroupMachine):
     def prepare_command(self, command: bytes) -> bytes:
         return self._adapter.prepare_command(command)
 
-    def query(self, request: Any) -> Any:
+    def route_query(self, request: Any) -> tuple[Adapter, Any]:
         self.was_used = True
-        return self._adapter.query(request)
+        return self._adapter, request
 
     def _apply_part(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         name = self._router.unnamed
@@ -537,7 +485,3 @@ class PlainGroupMachine(GroupMachine):
         self._begun_index = position.index
         yield from self._adapter.restore_steps(chunks, position)
         self.continue_at(position)
-
-    def continue_at(self, position: Position) -> None:
-        """Note that the machine has the state of ``position``."""
-        self._replaced(self.records, self.events, position)

@@ -12,7 +12,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from consensus.engine import Engine
-from consensus.errors import ConsensusError, Unsupported
+from consensus.errors import ConsensusError
 from consensus.group.plain import PlainMember, is_plain, was_in_set
 from consensus.node.layer import Layer
 from consensus.node.lifecycle import AnswerHandler
@@ -24,7 +24,7 @@ from consensus.runtime.timeouts import CHANGE_TIMEOUT_S, PROPOSE_TIMEOUT_S
 from consensus.statemachine import StateMachine, Steps
 
 if TYPE_CHECKING:
-    from consensus.group.layer import GroupLayer
+    from consensus.group.member import GroupMember
     from consensus.group.time.timers import TimerRunner
     from consensus.machines.memory_queries import MemoryQueries
 
@@ -56,7 +56,7 @@ class Node(BaseNode):
         TypeError: ``machine`` is a class instead of an instance.
     """
 
-    _layer: PlainMember | GroupLayer
+    _layer: PlainMember | GroupMember
 
     def __init__(
         self,
@@ -92,13 +92,13 @@ class Node(BaseNode):
             machine, engine, new_layer, answer=answer, answer_waits=answer_waits, clock=clock
         )
 
-    def _load_group(self) -> GroupLayer:
-        from consensus.group.layer import GroupLayer
+    def _load_group(self) -> GroupMember:
+        from consensus.group.member import GroupMember
 
-        return GroupLayer(self._parts, self.machine, self.check_serializable, **self._options)
+        return GroupMember(self._parts, self.machine, self.check_serializable, **self._options)
 
     @cached_property
-    def group(self) -> GroupLayer:
+    def group(self) -> GroupMember:
         """The machine with the framework's services. For a plain machine, the first use loads it.
 
         Before the start, the group then replaces the ``PlainMember``. Afterwards it only observes:
@@ -114,7 +114,7 @@ class Node(BaseNode):
             self._layer = self._applier.layer = group
         return group
 
-    async def _observe(self, group: GroupLayer) -> None:
+    async def _observe(self, group: GroupMember) -> None:
         """Wake the watches of a group that applies no commands itself, until the node ends."""
         try:
             while True:
@@ -157,11 +157,11 @@ class Node(BaseNode):
 
     def date_ms(self) -> int:
         """Return ``context.now()`` of a command proposed now, in milliseconds since the epoch."""
-        return self._clock.now_ms() + self.group.offset_ms
+        return self._clock.now_ms() + self.group.time.offset_ms
 
     def clock_deviation_s(self) -> float:
         """Return how far this member's wall clock is ahead of the time of its group."""
-        return self.group.deviation_ms / 1000
+        return self.group.timekeeper.deviation_ms / 1000
 
     async def correct_time(self, timeout_s: float = CHANGE_TIMEOUT_S) -> float:
         """Set ``context.now()`` back to the wall clocks of a majority, if it is ahead of them.
@@ -173,14 +173,12 @@ class Node(BaseNode):
 
         Raises:
             NotLeader, ReadFailed: the leader has not confirmed the correction.
-            Unsupported: the machine is a plain ``StateMachine``, or the leader is too old.
+            Unsupported: the machine is a plain ``StateMachine``.
             Halted, Stopped: this node takes no part in its group any more.
         """
         if not self._state.is_running:
             raise self._state.error()
-        if not self.group.deduplicates:
-            raise Unsupported("a plain StateMachine has only Entry.clock_ms, which never goes back")
-        step_ms = await self.group.correct_time(timeout_s)
+        step_ms = await self.group.timekeeper.correct(timeout_s)
         await self.read_index(timeout_s)
         return step_ms / 1000
 
@@ -191,7 +189,7 @@ class Node(BaseNode):
             return (await self.propose(command, timeout_s)).result
 
         await self.read_index(timeout_s)
-        await self.group.activate_versions(propose)
+        await self.group.admission.activate(propose)
 
     def state_hash(self) -> tuple[int, bytes]:
         """Return the applied index and the hash of the machine's state, equal on all members.

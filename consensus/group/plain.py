@@ -11,24 +11,22 @@ import contextlib
 import tempfile
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 from consensus.engine import Engine
-from consensus.errors import ReadFailed, StorageError
+from consensus.errors import StorageError
 from consensus.group.discarded import MACHINES_DIRECTORY, machine_directory, set_aside
 from consensus.group.failures.resolver import Resolver
 from consensus.group.failures.service import FailureService
 from consensus.group.failures.votes import UNKNOWN_EFFECT, effect_of
+from consensus.group.service import answer_request
 from consensus.machines.adapter import Adapter
 from consensus.machines.errors import UncertainFailure
 from consensus.machines.machine_record import MachineRecord
-from consensus.node.layer import NO_HANDLER, Layer
+from consensus.node.layer import Layer
 from consensus.node.parts import NodeParts
 from consensus.statemachine import StateMachine, Step, Steps, failed_entry
 from consensus.types import Entry, Position
-
-CLOCK_REQUEST: Final = b'\xffRYm{"reports":{},"upgraded":true,"clock":'
-"""Begins the request for the leader's time, which a member with ``compare=True`` sends."""
 
 
 def is_plain(machine: StateMachine) -> bool:
@@ -87,6 +85,68 @@ class PlainMachine(Adapter):
         return UNKNOWN_EFFECT
 
 
+@contextlib.contextmanager
+def storage_directory(engine: Engine, resources: contextlib.ExitStack) -> Iterator[Path]:
+    """Yield the data directory, or a temporary one that lasts as long as ``resources``."""
+    directory = engine.data_directory or Path(
+        resources.enter_context(tempfile.TemporaryDirectory(prefix="raftyard-"))
+    )
+    try:
+        yield directory
+    except OSError as error:
+        raise StorageError(f"{directory} cannot be used: {error}") from error
+
+
+class PlainFiles:
+    """What a data directory has for a plain machine in memory: the record of its class."""
+
+    needs_snapshots = True
+    """Whether a start without a snapshot applies the log again."""
+
+    def __init__(self, adapter: Adapter, record: MachineRecord) -> None:
+        self._adapter = adapter
+        self._record = record
+
+    def check(self) -> None:
+        """Raise ``StorageError`` if the data belong to another machine."""
+        self._record.check(self._adapter.identity())
+
+    def write_record(self) -> None:
+        self._record.write(self._adapter.identity())
+
+    def open(self, engine: Engine, resources: contextlib.ExitStack) -> None:
+        """Let the machine open its own files."""
+
+    def set_aside(self, engine: Engine) -> None:
+        """Keep the machine's own files, before its state is discarded."""
+
+
+class _OwnFiles(PlainFiles):
+    """A plain machine on disk has a directory instead of a record."""
+
+    needs_snapshots = False
+
+    def check(self) -> None:
+        """The machine recognizes its files."""
+
+    def write_record(self) -> None:
+        """There is none."""
+
+    def open(self, engine: Engine, resources: contextlib.ExitStack) -> None:
+        if self._adapter.own.open_storage:
+            with storage_directory(engine, resources) as directory:
+                self._adapter.open_storage(machine_directory(directory, self._adapter.default_name))
+
+    def set_aside(self, engine: Engine) -> None:
+        if (directory := engine.data_directory) is not None:
+            set_aside(self._adapter, directory / MACHINES_DIRECTORY / self._adapter.default_name)
+
+
+def plain_files(adapter: Adapter, record: MachineRecord) -> PlainFiles:
+    """Return the files of a plain machine in the data directory that has this record."""
+    return (_OwnFiles if adapter.is_durable else PlainFiles)(adapter, record)
+
+
 class PlainMember(Layer):
     """Attaches a plain machine to a node; see ``Layer``."""
 
@@ -100,29 +160,18 @@ class PlainMember(Layer):
         self.machine = PlainMachine(machine, self.failures.resolver)
         self.adapter = self.machine
         self.prepare = machine.prepare_command if self.adapter.own.prepare_command else None
-        self._record = MachineRecord(None)
-        """Stays empty for a machine on disk, which knows its own files."""
         self._resources = contextlib.ExitStack()
 
     def open(self) -> None:
-        if not self.adapter.is_durable:
-            self._record = MachineRecord(self._parts.engine.data_directory)
-            self._record.check(self.adapter.identity())
+        self._files = plain_files(self.adapter, MachineRecord(self._parts.engine.data_directory))
+        self._files.check()
         self.failures.open()
 
     def open_storage(self) -> None:
-        if self.adapter.is_durable and self.adapter.own.open_storage:
-            directory = self._parts.engine.data_directory or Path(
-                self._resources.enter_context(tempfile.TemporaryDirectory(prefix="raftyard-"))
-            )
-            try:
-                directory = machine_directory(directory, self.adapter.default_name)
-                self.adapter.open_storage(directory)
-            except OSError as error:
-                raise StorageError(f"{directory} cannot be used: {error}") from error
+        self._files.open(self._parts.engine, self._resources)
 
     def start(self) -> None:
-        self._record.write(self.adapter.identity())
+        self._files.write_record()
         if self._parts.state.is_running:
             self.failures.start()
 
@@ -131,14 +180,8 @@ class PlainMember(Layer):
             self.adapter.close()
 
     def discard(self) -> None:
-        if (directory := self._parts.engine.data_directory) is not None:
-            set_aside(self.adapter, directory / MACHINES_DIRECTORY / self.adapter.default_name)
+        self._files.set_aside(self._parts.engine)
         self.adapter.discard()
 
     async def answer(self, request: bytes) -> bytes | None:
-        if request.startswith(CLOCK_REQUEST):  # the program's handler must not see it
-            raise ReadFailed(NO_HANDLER)
-        kind = self.failures.request
-        if not request.startswith(kind.prefix):
-            return None
-        return kind.encode(await self.failures.answer(kind.decode(request)))
+        return await answer_request([self.failures], request)

@@ -2,16 +2,19 @@
 
 A service is a feature of the framework around the user's machines, with a folder of its own:
 ``calls``, ``events``, ``time``, ``versions``, ``failures`` and ``checks``. ``GroupMember`` and
-``GroupMachine`` loop over the services that ``attachment`` lists for the kind of machine.
+``GroupMachine`` loop over the services that ``attachment`` lists for the kind of machine. A
+folder has two ``Service`` classes if a member can run one without the other (``time``), or if
+snapshots have two sections for it (``versions``).
 
 | a service that has | declares |
 |---|---|
 | replicated state | ``section``, ``state`` and ``new_state`` |
 | commands in the log | ``commands`` and ``apply`` |
-| a background task | ``start``, which passes it to the member's ``TaskSupervisor`` |
+| a background task | ``start``, which passes it to ``GroupMember.tasks`` |
 | requests to the leader | ``request`` and ``answer``; it asks with ``LeaderRequest.ask`` |
 | a file | a ``JsonFile``, which ``open`` reads and the member's thread ``files`` writes |
-| problems | ``problems`` |
+| problems | ``problems``; or it gives them to ``GroupMember.reported``, which logs them |
+| durations in its state | ``depends_on_clock`` and ``postpone`` |
 | references to the user's program | a check of its state in ``CompatibilityCheck`` |
 """
 
@@ -23,11 +26,10 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from consensus.engine import Engine
 from consensus.errors import ReadFailed, Unsupported
+from consensus.node.layer import NO_HANDLER
+from consensus.problems import Problem
 from consensus.statemachine import StateSnapshot, Steps
 from consensus.types import Entry
-
-NO_HANDLER: Final = "the leader's node has no `answer` handler"
-"""The error that a leader sends for an unknown request. It is part of the members' protocol."""
 
 
 class ServiceState(Protocol):
@@ -73,6 +75,10 @@ class LeaderRequest(NamedTuple):
         return self.decode(answer)
 
 
+CLOCK_REQUEST: Final = LeaderRequest(b'\xffRYm{"reports":{},"upgraded":true,"clock":', b"}")
+"""The request of the ``Timekeeper``. A leader without that service refuses it."""
+
+
 class Service:
     """One member's part of a service. A subclass overrides only what it has.
 
@@ -99,7 +105,7 @@ class Service:
     def close(self) -> None:
         """End all waits, because the member stops or halts. The member cancels the tasks."""
 
-    def problems(self) -> Iterable[str]:
+    def problems(self) -> Iterable[Problem]:
         """Return what is wrong now, for the member's status."""
         return ()
 
@@ -116,3 +122,23 @@ class Service:
     def replace_state(self, state: Any) -> None:
         """Continue with a result of ``new_state``, when the machines' states are replaced."""
         self.state = state
+
+    def state_replaced(self) -> None:
+        """React to a restore or a discard, after all machines and services have their new state."""
+
+    def depends_on_clock(self) -> bool:
+        """Return whether ``state`` needs ``postpone`` after a jump of ``Entry.clock_ms``."""
+        return False
+
+    def postpone(self, by_ms: int) -> None:
+        """Move the ends of the durations in ``state``, because ``Entry.clock_ms`` has jumped."""
+
+
+async def answer_request(services: Iterable[Service], request: bytes) -> bytes | None:
+    """Return the answer of the first service that knows a request; None if it is the program's."""
+    for service in services:
+        if (kind := service.request) and request.startswith(kind.prefix):
+            return kind.encode(await service.answer(kind.decode(request)))
+    if request.startswith(CLOCK_REQUEST.prefix):  # the program's handler must not see it
+        raise ReadFailed(NO_HANDLER)
+    return None

@@ -15,13 +15,14 @@ import attrs
 from consensus.backup.file import open_backup, storage_errors
 from consensus.backup.history import StoredHistory, StoredState, read_history
 from consensus.errors import IncompatibleProgram, StorageError, Unsupported
+from consensus.group.attachment import takes_calls
 from consensus.group.checks import reports
 from consensus.group.checks.findings import Findings
 from consensus.group.compatibility import CompatibilityCheck, StoredData
 from consensus.group.durable import read_checkpoint
 from consensus.group.failures.notes import Notes
 from consensus.group.failures.votes import Outcome
-from consensus.group.member import _takes_calls
+from consensus.group.plain import plain_files
 from consensus.machines.adapter import adapter_of
 from consensus.machines.machine_record import MachineRecord
 from consensus.machines.machine_set import MachineSet
@@ -121,7 +122,7 @@ def _stored_data(machine: StateMachine, history: StoredHistory, pause_at: int) -
 def _with_last_run(stored: StoredData, directory: Path) -> StoredData:
     identity = stored_identity(directory)
     with contextlib.suppress(OSError, ValueError, KeyError, TypeError):
-        table = json.loads((directory / reports.FILE_NAME).read_bytes())
+        table = json.loads((directory / reports.FILE.name).read_bytes())
         own = table["reports"][identity and identity.member]
         return attrs.evolve(
             stored, last_program=own["program"], last_skipped=own.get("skipped", ())
@@ -137,10 +138,10 @@ def _check(
     skip_calls: Collection[str],
 ) -> Findings:
     adapter = adapter_of(machine)
-    if not _takes_calls(adapter):  # only the machine knows what its bytes mean
-        if not adapter.is_durable and not record.names_of(adapter.identity()):
+    if not takes_calls(adapter):  # only the machine knows what its bytes mean
+        if not record.names_of(adapter.identity()):
             with _as_refusal():
-                record.check(adapter.identity())
+                plain_files(adapter, record).check()
         return Findings()
     router: Router = SingleRouter(adapter)
     if isinstance(machine, MachineSet):

@@ -18,10 +18,9 @@ from consensus.engines.native import NativeEngine
 from consensus.errors import ConfigError, ConsensusError, Halted, ReadFailed, Stopped, StorageError
 from consensus.group import discarded
 from consensus.group.checks.findings import Findings
-from consensus.group.compatibility import PENDING_TIMERS
 from consensus.group.durable import MACHINES_DIRECTORY
 from consensus.group.failures import messages
-from consensus.group.time.pending_calls import PendingCallWatch
+from consensus.group.time.pending_calls import PENDING_TIMERS, PendingCallWatch
 from consensus.group.time.timers import propose_due_commands
 from consensus.hosting.backups import BackupSchedule
 from consensus.hosting.compatibility import check_backup, check_start
@@ -160,7 +159,7 @@ class Runner:
     @classmethod
     def of(cls, node: Node) -> Runner:
         """Return the runner of an existing node."""
-        skip_calls = sorted(node.group._context.skipped_calls)
+        skip_calls = sorted(node.group.context.skipped_calls)
         pause_at = node.group.failures.pause_at
         provider = EngineProvider(node.engine)
         return cls(node.machine, provider, skip_calls=skip_calls, pause_at=pause_at, node=node)
@@ -291,7 +290,7 @@ class Runner:
         findings = self._check_program()
         await self._start_node()
         if findings is not None:  # they replace what the monitor has found without the data
-            self.node.group.monitor.problems.warn("class", findings.warnings(PENDING_TIMERS))
+            self.node.group.reported.warn("class", findings.warnings(PENDING_TIMERS))
         for port in self.ports:
             await port.start()
         self._supervising = asyncio.create_task(self._supervise())

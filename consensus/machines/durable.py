@@ -256,6 +256,12 @@ class DurableAdapter(MethodAdapter):
             None if (result := run()) is None else encoded_result(result, self.table.codec)
         )
 
+    def environment(self) -> str:
+        return str(self.store.environment())
+
+    def capabilities(self) -> list[str]:
+        return sorted(self.store.own_capabilities())
+
     def close(self) -> None:
         self.commands.writer.close()
         if self._readers is not None:

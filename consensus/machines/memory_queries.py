@@ -26,6 +26,7 @@ from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.results import copy_result, encoded_result
 from consensus.machines.signatures import Method
 from consensus.machines.slow_calls import SLOW_CALL_S
+from consensus.problems import Code, Problem
 from consensus.runtime.logs import get_logger
 from consensus.runtime.state_guard import PATIENCE_S, StateGuard
 from consensus.statemachine import PendingAnswer
@@ -173,14 +174,16 @@ class MemoryQueries:
         is_abandoned = now_s > ends_s or (answer is not None and answer.done())
         return LongQuery(name, request, now_s - began_s, is_abandoned)
 
-    def problem(self) -> str:
-        """Return why the member is not ready because of a query, or ""."""
+    def problem(self) -> Problem | None:
+        """Return why the member is not ready because of a query."""
         query = self.long_query()
         if query is None or not (query.is_abandoned or query.seconds > UNREADY_S):
-            return ""
-        return (
+            return None
+        return Problem(
+            Code.QUERY_STUCK,
             f"the query {query.name} has not ended, and the other calls of this member wait for "
-            "it. If it never ends, restart the member"
+            "it. If it never ends, restart the member",
+            [query.name],
         )
 
     def fail(self, error: ConsensusError) -> None:

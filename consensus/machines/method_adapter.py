@@ -79,9 +79,9 @@ class MethodAdapter(Adapter):
         create: creates another machine with the same arguments.
     """
 
-    state_class: ClassVar[Callable[[Any], AttributeState]] = AttributeState
-    commands_class: ClassVar[Callable[[Any], CommandRunner]] = CommandRunner
-    queries_class: ClassVar[Callable[[Any], QueryRunner]] = QueryRunner
+    state_class: ClassVar[type[AttributeState]] = AttributeState
+    commands_class: ClassVar[type[CommandRunner]] = CommandRunner
+    queries_class: ClassVar[type[QueryRunner]] = QueryRunner
     always_atomic: ClassVar[bool] = False
     """Whether an exception undoes every command, not only those that are declared as atomic."""
     fails_if_unstorable: ClassVar[bool] = True
@@ -99,9 +99,9 @@ class MethodAdapter(Adapter):
         self.ordinary_errors: tuple[type[Exception], ...] = ()
         """Errors of a database that every member gets alike."""
         self.kept_rows = KeptRows()
-        self.state = type(self).state_class(self)
-        self.commands = type(self).commands_class(self)
-        self.queries = type(self).queries_class(self)
+        self.state = self.state_class(self)
+        self.commands = self.commands_class(self)
+        self.queries = self.queries_class(self)
         self.has_json_state = _STORING.isdisjoint(self.owners)
         defaults = Overrides(
             open_storage=lambda directory: None,
@@ -165,6 +165,14 @@ class MethodAdapter(Adapter):
         """Return the result of a call that has raised, in the form that its caller wants."""
         result = exception_result(error, self.table)
         return portable(result) if call.encode_result and call.encode_exception else result
+
+    def environment(self) -> str:
+        """Return what must be equal on all members besides the code, such as a library."""
+        return ""
+
+    def capabilities(self) -> list[str]:
+        """Return the optional features that some commands need on all members."""
+        return []
 
     def dump_state(self) -> Any:
         """Return the values that are stored."""

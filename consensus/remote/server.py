@@ -80,9 +80,8 @@ class CallServer:
         await asyncio.sleep(0)
 
     def clock_ms(self) -> int | None:
-        """Return the time of the group if it deduplicates commands."""
-        node = self.link.node
-        return node.clock_ms() if node.group.deduplicates else None
+        """Return the time that each response carries."""
+        return self.link.node.group.deduplication_clock_ms()
 
     async def _query(self, fields: list[Any], data: bytes, timeout_s: float, right: Right) -> Any:
         group_timeout_s = fields[1] if len(fields) > 1 else timeout_s

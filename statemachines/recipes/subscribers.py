@@ -402,8 +402,6 @@ async def _poll(proxy: object, *request: Any, waits: bool = False) -> list[Any]:
 
 async def _describe(proxy: object) -> dict[str, Any]:
     (described,) = await _poll(proxy, "describe")
-    if not (described["ready"] or described["consumers"]):
-        raise FeatureUnavailable(NEEDS_UPGRADE)
     return dict(described)
 
 

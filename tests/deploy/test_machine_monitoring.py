@@ -112,7 +112,7 @@ def test_a_member_has_each_metric_and_label_that_they_use(tmp_path, monkeypatch)
         replica = group.replicas["a"]
         group.proxy(Shop).sell()
         group.client().propose(encode_command("claim", "Shop", "bill", owner="w", ttl_ms=1), 30)
-        adapter = replica._host.runner.node.group._router.adapters["Shop"]
+        adapter = replica._host.runner.node.group.router.adapters["Shop"]
         adapter.slow_calls.counts["query", "total"] = 1
         wait_until_sync(lambda: replica.report().last_backup, 30)
         text = replica.metrics()

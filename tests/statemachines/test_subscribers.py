@@ -9,7 +9,6 @@ import pytest
 from consensus import EventsCompacted, MethodMachine, ReadFailed, command, context, proxy
 from consensus.group.events import history
 from statemachines import SqliteMachine, subscribe, subscriptions, unsubscribe
-from tests.waiting import wait_until_sync
 
 PATIENCE_S = 60
 
@@ -143,18 +142,6 @@ def test_a_restore_keeps_the_ids_of_its_events_and_repeats_no_other(replica_grou
     assert numbers(after) == [1, *range(20, 30)] and after[0].id == kept.id
     assert {each.position for each in before} & {each.position for each in after}
     assert not {each.id for each in before} & {each.id for each in after}
-
-
-def test_a_consumer_waits_until_all_members_are_upgraded(replica_group, monkeypatch, caplog):
-    shop = replica_group(Shop, size=1).proxy(Shop)
-    shop.sell(numbers=[1])
-    with ThreadPoolExecutor(1) as pool, monkeypatch.context() as patch:
-        patch.setattr("consensus.group.member.GroupMember.members_are_current", lambda _: False)
-        patch.setattr("statemachines.recipes.subscribers.RETRY_S", 0.01)
-        waiting = pool.submit(next, iter(subscribe(shop, Sold, name="a")))
-        wait_until_sync(lambda: "a consumer waits" in caplog.text, PATIENCE_S)
-        assert not waiting.done()
-    assert waiting.result().value == Sold(1)
 
 
 def test_idle_s_also_limits_the_wait_for_a_majority(replica_group, monkeypatch):

@@ -25,9 +25,9 @@ from chaos.cluster.targets.base import (
 )
 from consensus.client import Client
 from consensus.errors import ConfigError, ConsensusError
-from consensus.group.versions.activation import ACTIVATION_WAITS
 from consensus.hosting.application import SERVE_STATE_VARIABLE
 from consensus.hosting.loading import load_machine
+from consensus.problems import Code
 from consensus.remote.wire import BadRequest
 
 MODULE = "consensus.cli"
@@ -99,9 +99,13 @@ async def machine_snapshot(address: str, index: int, timeout_s: float) -> bytes 
 async def machine_problems(address: str, timeout_s: float) -> tuple[str, ...]:
     """Return the problems in a member's status. A group of mixed releases is no problem."""
     async with Client([address]) as client:
-        (status,) = (await client.status(timeout_s)).values()
-    problems = status.get("problems", ())
-    return tuple(each for each in problems if not each.startswith(ACTIVATION_WAITS))
+        try:
+            report = await client.report(timeout_s)
+        except ConsensusError:  # the member does not answer, which another check reports
+            return ()
+    own = report.details.get(report.reporter)
+    problems = own.problems if own else ()
+    return tuple(str(each) for each in problems if each.code is not Code.RELEASE_WAITS)
 
 
 class MachineTarget(Target):

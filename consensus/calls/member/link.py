@@ -50,7 +50,7 @@ class NodeLink(Link):
         return machine.machines if isinstance(machine, MachineSet) else ()
 
     async def deduplication_clock_ms(self, timeout_s: float) -> int | None:
-        return self.node.clock_ms() if self.node.group.deduplicates else None
+        return self.node.group.deduplication_clock_ms()
 
     async def propose_batch(
         self, commands: list[bytes], timeout_s: float, *, checked: bool, deduplicated: bool

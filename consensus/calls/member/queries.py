@@ -131,7 +131,7 @@ class MemberQueries:
         one on disk, return its ``quick_query``. Either runs while the loop continues.
         """
         try:
-            if self._link.restarting or node is not self._link.node or not node.group.deduplicates:
+            if self._link.restarting or node is not self._link.node:
                 return None
             node.check_serializable()
             adapter, request = node.group.machine.route_query(request)

@@ -66,7 +66,7 @@ class CallRecords:
         """Index, time and checksum of the call, by key."""
         self._type_checksums: dict[str, int] = {}
         """The checksum of the types in each keyed call that has tagged values. Like results, these
-        never decide whether a call is applied, so members and snapshots of 0.2.0 may lack them."""
+        never decide whether a call is applied, so snapshots of release 0.2.0 may lack them."""
         self._evicted_caller_ms = self._evicted_key_ms = _NEVER
         self._results: dict[int, str] = {}
         self._result_bytes = 0
@@ -77,7 +77,7 @@ class CallRecords:
     def admit_numbered(
         self, header: bytes, index: int, clock_ms: int, sent_ms: int = _FIRST_ATTEMPT
     ) -> int | ErrorResult:
-        """Do the work of ``admit`` for a numbered header."""
+        """Return the index at which a numbered call is or was applied, or why it is not applied."""
         _, name, sequence, finished = headers.NUMBERED.unpack_from(header)
         caller = self._callers.get(name)
         if caller is None:

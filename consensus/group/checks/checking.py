@@ -28,10 +28,11 @@ from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.calls import Call, decode_call
 from consensus.machines.code import is_own_code
 from consensus.machines.method_adapter import MethodAdapter
-from consensus.machines.results import ErrorResult, dump_result, failure_result
+from consensus.machines.results import ErrorResult, dump_result
 from consensus.machines.running import RunningCommand
 from consensus.machines.signatures import Method
 from consensus.machines.state import copy_state, put_back
+from consensus.problems import Code, Problem
 from consensus.statemachine import run_steps
 
 _NOW: Final = "use context.now() or context.time()"
@@ -65,6 +66,7 @@ def run_command(
     adapter: MethodAdapter,
     report: ReportProblem,
     trace: Trace,
+    result_of_mistake: Callable[[Any, AssertionError], Any],
     running: RunningCommand,
     method: Method,
     arguments: dict[str, Any],
@@ -93,9 +95,10 @@ def run_command(
     if not mistakes:
         return result
     mistake = f"at index {running.entry.index} {mistakes[0]}"
-    report(f"mistake in {method.name}", f"{name} {mistake}")  # a problem quotes no arguments
+    # A problem quotes no arguments.
+    report(f"mistake in {method.name}", Problem(Code.RULE_BROKEN, f"{name} {mistake}", [name]))
     error = AssertionError(f"{name}({shown}) {mistake}" if shown else f"{name} {mistake}")
-    return result if adapter.context and adapter.context.stores_results else failure_result(error)
+    return result_of_mistake(result, error)
 
 
 def run_query(
@@ -108,9 +111,8 @@ def run_query(
     finally:
         if names := _differing(before, hashes_of(adapter)):
             name = f"{type(adapter.machine).__name__}.{method.name}"
-            report(
-                f"mistake in {method.name}", mistake := f"{name} is a query, but changed {names}"
-            )
+            mistake = f"{name} is a query, but changed {names}"
+            report(f"mistake in {method.name}", Problem(Code.RULE_BROKEN, mistake, [name]))
             raise AssertionError(mistake)
 
 

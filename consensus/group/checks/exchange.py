@@ -11,7 +11,7 @@ from typing import Final
 
 from consensus.engine import Engine
 from consensus.errors import ConsensusError
-from consensus.group.checks.reports import ReportTable
+from consensus.group.checks.reports import REQUEST, ReportTable
 
 TIMEOUT_S: Final = 2.0
 RETRY_S: Final = 0.05
@@ -45,12 +45,6 @@ class Exchange:
         self.request()
         await self._next_round.wait()
 
-    def answer(self, request: bytes) -> bytes:
-        """Return the leader's answer."""
-        self.table.receive(request)
-        self.update()
-        return self.table.message()
-
     def update(self) -> None:
         """Draw the conclusions from the table and the engine's status."""
         table, members = self.table, {member.id for member in self._engine.status().members}
@@ -82,7 +76,7 @@ class Exchange:
                 this_round.set()
             wait_s = INTERVAL_S if self.uniform else UNSETTLED_INTERVAL_S
             if not answered and self._engine.status().leader is not None:
-                # A leader of release 0.2.0 never answers if its machine is a plain one.
+                # A leader with a plain machine answers only with ``compare=True``.
                 failures += 1
                 wait_s = RETRY_S if failures < QUICK_RETRIES else INTERVAL_S
             else:
@@ -101,7 +95,7 @@ class Exchange:
         timeout_s = min(TIMEOUT_S, RETRY_S + (time.monotonic() - self.started_s) / 4)
         timeout_s = self._engine.scaled_timeout_s(timeout_s)
         try:
-            self.table.receive(await self._engine.ask_leader(self.table.message(), timeout_s))
+            self.table.receive(await REQUEST.ask(self._engine, self.table.message(), timeout_s))
         except ConsensusError:
             return False
         return True

@@ -13,15 +13,17 @@ import time
 from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import Future
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from consensus.codec.hashing import DeferredHashes
 from consensus.errors import DataDamaged, SnapshotFailed
 from consensus.group.checks.reports import StateHashes
-from consensus.machines.adapter import Adapter
 from consensus.runtime.logs import get_logger
 from consensus.runtime.steps import wait_step
 from consensus.statemachine import Hashes, StateSnapshot, Steps, T, digest_steps
+
+if TYPE_CHECKING:
+    from consensus.machines.router import Router
 
 log = get_logger(__name__)
 
@@ -63,7 +65,7 @@ class StateHasher:
     """Hashes the machines of one member, in two stages; commands wait for the first one only.
 
     Args:
-        adapters: the machines by name.
+        router: the machines.
         clock_ms: the member's clock.
         hash_steps: returns the ``hash_steps`` of a machine, by its name.
         storable: receives a machine's name and why its state cannot be stored, or "".
@@ -71,12 +73,12 @@ class StateHasher:
 
     def __init__(
         self,
-        adapters: Mapping[str, Adapter],
+        router: Router,
         clock_ms: Callable[[], int],
         hash_steps: Callable[[str], Steps[Hashes]],
         storable: Callable[[str, str], None],
     ) -> None:
-        self._adapters = adapters
+        self._router = router
         self._clock_ms = clock_ms
         self._hash_steps = hash_steps
         self._storable = storable
@@ -103,7 +105,7 @@ class StateHasher:
         self.is_stale = False
         results: dict[str, Hashes] = {}
         try:
-            for name in self._adapters:
+            for name in self._router.adapters:
                 try:
                     results[name] = yield from self._timed(self._hash_steps(name))
                 except Exception as error:
@@ -147,15 +149,16 @@ class StateHasher:
 
     def memory_steps(self, names: Collection[str] = ()) -> Steps[StateHashes]:
         """Return the hashes of these machines in memory, or of all. Commands wait meanwhile."""
-        in_memory = [name for name, each in self._adapters.items() if not each.is_durable]
-        return self.current_steps([name for name in in_memory if name in names or not names])
+        return self.current_steps(
+            [name for name in self._router.in_memory if name in names or not names]
+        )
 
     def current_steps(self, names: Collection[str]) -> Steps[StateHashes]:
         """Return the hashes of these machines. Commands wait meanwhile."""
         hashes: StateHashes = {}
         for name in names:
             with contextlib.suppress(Exception):  # ``finish`` reports it
-                result = yield from self._adapters[name].hash_steps()
+                result = yield from self._router.adapters[name].hash_steps()
                 hashes[name] = _texts((yield from complete_steps(result)))
         return hashes
 
@@ -190,7 +193,10 @@ class StateHasher:
             steps.close()
 
     def _failed(self, name: str, error: Exception) -> None:
-        if isinstance(error, TypeError | SnapshotFailed) and not self._adapters[name].is_durable:
+        if (
+            isinstance(error, TypeError | SnapshotFailed)
+            and not self._router.adapters[name].is_durable
+        ):
             self._storable(name, str(error))
         else:
             log.info("a state was not hashed", machine=name, error=type(error).__name__)

@@ -5,12 +5,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import deque
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Any, Final
 
-from consensus.engine import Engine
 from consensus.errors import InvalidCommand, SnapshotFailed
 from consensus.group.checks import reports
 from consensus.group.checks.differences import (
@@ -21,8 +20,12 @@ from consensus.group.checks.differences import (
 )
 from consensus.group.checks.exchange import Exchange
 from consensus.group.checks.hashing import StateHasher
-from consensus.group.checks.observer import UNSTORABLE, MachineObserver, unstorable_problem
-from consensus.group.checks.problems import Problems
+from consensus.group.checks.observer import (
+    UNSTORABLE,
+    MachineObserver,
+    new_observer,
+    unstorable_problem,
+)
 from consensus.group.checks.programs import (
     Program,
     changed_attributes,
@@ -33,15 +36,18 @@ from consensus.group.checks.programs import (
 )
 from consensus.group.checks.replay import ReplayCheck
 from consensus.group.checks.reports import REPORTED_HASHES, MemberReport, ReportTable, StateHashes
+from consensus.group.service import Service
 from consensus.machines.adapter import Adapter
 from consensus.machines.calls import decode_call
 from consensus.machines.durable import durable_adapters
 from consensus.machines.method_adapter import MethodAdapter
+from consensus.problems import Code, Problem
 from consensus.runtime.logs import get_logger
-from consensus.runtime.threadpool import ThreadPool
 from consensus.statemachine import Hashes, Steps
-from consensus.storage.durable import replace_text
 from consensus.types import Entry
+
+if TYPE_CHECKING:
+    from consensus.group.member import GroupMember
 
 log = get_logger(__name__)
 
@@ -51,38 +57,26 @@ IDLE_HASH_DELAY_MS: Final = 250
 TRACED_COMMANDS: Final = 2000
 
 
-class Monitor:
-    """Observes the machines of one member, and collects their ``problems``.
+class Monitor(Service):
+    """Observes the machines of one member. With ``checking``, each call is checked."""
 
-    Args:
-        adapters: the machines by name.
-        engine: reaches the leader.
-        clock_ms: the member's clock.
-        files: the thread that writes files.
-        checking: whether each call is checked; see ``checking``.
-    """
+    request = reports.REQUEST
 
-    def __init__(
-        self,
-        adapters: Mapping[str, Adapter],
-        engine: Engine,
-        clock_ms: Callable[[], int],
-        files: ThreadPool,
-        checking: bool,
-    ) -> None:
-        self._adapters = adapters
-        self._engine = engine
-        self._clock_ms = clock_ms
-        self._files = files
+    def __init__(self, group: GroupMember, checking: bool) -> None:
+        self._group = group
+        self._adapters = group.router.adapters
+        self._engine = engine = group.parts.engine
         self._checking = checking
-        self.problems = Problems()
+        self.reported = group.reported
         self._observers: dict[Adapter, MachineObserver] = {}
         self._table = ReportTable(engine.node_id)
         self.exchange = Exchange(engine, self._table)
         self.exchange.listeners += [self._compare, self._save_table]
-        self.hasher = StateHasher(adapters, clock_ms, self._hash_steps, self._set_storable)
+        self.hasher = StateHasher(
+            group.router, group.context.clock_ms, self._hash_steps, self._set_storable
+        )
         self.differences = StateDifferences()
-        self.replay = ReplayCheck(self.problems)
+        self.replay = ReplayCheck(self.reported)
         self.changed_commands: set[tuple[str, str]] = set()
         """The commands, with their machines, whose code has changed since the member's last run."""
         self._previous: Program = {}
@@ -91,13 +85,9 @@ class Monitor:
         self._saved_table: object = None
         self._is_closed = False
 
-    def open(self, *, only_warns: bool) -> None:
-        """Describe this member's program, and compare it with the program of its last run.
-
-        ``only_warns`` is for a plain machine, whose equal states may have different snapshots.
-        """
-        self.problems.uncertain = ("state", "change", "replay", UNSTORABLE) if only_warns else ()
-        program = self._table.own["program"] = describe_program(self._adapters)
+    def open(self) -> None:
+        """Describe this member's program, and compare it with the program of its last run."""
+        program = self._table.own["program"] = describe_program(self._group.router)
         if (directory := self._engine.data_directory) is not None:
             self._previous = self._table.load(directory)
             self.replay.load(directory, program)
@@ -105,10 +95,10 @@ class Monitor:
         for name, adapter in self._adapters.items():
             adapter.description = program[name]
         changes = changed_classes(self._previous, program)
-        self.problems.warn("class", {change: str(change) for _, change in changes})
+        self.reported.warn("class", {change: str(change) for _, change in changes})
         for warning in (
             *changed_attributes(self._previous, program),
-            *unreadable_attributes(self._previous, self._adapters),
+            *unreadable_attributes(self._previous, self._group.router.with_methods),
         ):
             log.warning(warning)
 
@@ -116,14 +106,21 @@ class Monitor:
         """Return the observer for a method machine in memory; see ``NodeContext.observe``."""
         if not adapter.is_durable:
             report, trace = partial(self._report, machine), self._trace if self._checking else None
-            self._observers[adapter] = MachineObserver(adapter, report, trace)
+            self._observers[adapter] = new_observer(adapter, report, trace)
         return self._observers.get(adapter)
 
-    def start(self, hash_now: Callable[[], Awaitable[None]]) -> list[Callable[[], Awaitable[None]]]:
-        """Return the background work. ``hash_now`` begins a hash between two batches."""
+    def start(self) -> None:
         self.replay.started(self._engine.status().log_index)
         self.exchange.update()
-        return [self.exchange.run, self.exchange.follow_leader, partial(self._hash, hash_now)]
+        self._group.tasks.run_once("exchange reports", self.exchange.run)
+        self._group.tasks.run_once("report to new leaders", self.exchange.follow_leader)
+        self._group.tasks.run_once("hash the state", self._hash)
+
+    async def answer(self, request: dict[str, Any]) -> dict[str, Any]:
+        """Take the reports that a member knows, and return those that the leader knows."""
+        self._table.receive(request)
+        self.exchange.update()
+        return self._table.message()
 
     def close(self) -> None:
         """Write no further files, and end all waits for an exchange."""
@@ -132,10 +129,12 @@ class Monitor:
 
     def state_replaced(self) -> None:
         """Forget the hashes of the former state, so that they are compared with no later ones."""
+        if self._group.machine.restored_index >= self.replay.index:
+            self.replay.cancel()
         self.hasher.is_stale = True
         self._table.own["hashes"] = []
         self._table.own["version"] += 1
-        self.problems.replace("change", {})
+        self.reported.replace("change", {})
 
     def needs_log(self, applied_index: int) -> bool:
         """Return whether a snapshot would lose data, or would keep a state that may be wrong."""
@@ -149,7 +148,7 @@ class Monitor:
         return self._table.original is not None
 
     def _report(self, machine: str, topic: str, problem: str) -> None:
-        self.problems.report(f"{topic} of {machine}", problem)
+        self.reported.report(f"{topic} of {machine}", problem)
 
     def _former_index(self) -> float:
         """Return the highest index whose result an earlier run may have given to a caller."""
@@ -158,8 +157,8 @@ class Monitor:
     def stopped_cleanly(self, applied_index: int) -> None:
         """Tell the next run that this member has acknowledged no command after that index."""
         if (directory := self._engine.data_directory) is not None:
-            text = self._table.file_text(stopped_at=max(applied_index, self._former_index()))
-            self._files.submit(replace_text, directory / reports.FILE_NAME, text)
+            content = self._table.file_content(stopped_at=max(applied_index, self._former_index()))
+            self._group.files.submit(reports.FILE.write, directory, content)
 
     def check_replay(self, machine: str, entries: Sequence[Entry]) -> None:
         """Report commands that an earlier run may have applied with other code."""
@@ -172,42 +171,39 @@ class Monitor:
                     self.changed_commands.remove((machine, method))
                     self._table.original = self._previous
                     self._save_table()
-                    self._report(
-                        machine,
-                        f"replay of {method}",
+                    problem = Problem(
+                        Code.REPLAYED_WITH_NEW_CODE,
                         f"the code of {machine}.{method} has changed, and its calls from index "
                         f"{entry.index} on were applied again with the new code. If its effect has "
                         "changed, this member's state is wrong: start it with the former code and "
                         "stop it cleanly",
                     )
+                    self._report(machine, f"replay of {method}", problem)
 
     def _trace(self, index: int, call: str, before: int, after: int) -> None:
         self._traced.append((index, call, before, after))
         self._has_new_trace = True
 
-    async def _hash(self, hash_now: Callable[[], Awaitable[None]]) -> None:
+    async def _hash(self) -> None:
         """Finish hashes and report them, until cancelled. An idle member also begins them here."""
-        hasher = self.hasher
+        hasher, group = self.hasher, self._group
         hasher.schedule()
         saving: Future[None] | None = None
         unsaved: Callable[[], None] | None = None
         while True:
             await asyncio.sleep(TICK_S)
-            if self._clock_ms() >= hasher.due_ms + IDLE_HASH_DELAY_MS:
+            if self._group.context.clock_ms() >= hasher.due_ms + IDLE_HASH_DELAY_MS:
                 with contextlib.suppress(SnapshotFailed):
-                    await hash_now()
+                    await group.parts.applier.run_between_batches(group.machine.begin_hashing())
             finished = await hasher.finish()
             if self._update_report(finished):
                 self.exchange.request()
                 if finished and self._engine.data_directory:
                     index, hashes = finished
-                    if kept := {k: each for k, each in hashes.items() if not self._is_durable(k)}:
+                    if kept := {k: hashes[k] for k in group.router.in_memory if k in hashes}:
                         unsaved = partial(self.replay.save, index, hasher.hashed_clock_ms, kept)
             if unsaved is not None and (saving is None or saving.done()):
-                saving, unsaved = self._files.submit(unsaved), None
-
-    def _is_durable(self, machine: str) -> bool:
-        return self._adapters[machine].is_durable
+                saving, unsaved = self._group.files.submit(unsaved), None
 
     def _hash_steps(self, machine: str) -> Steps[Hashes]:
         adapter = self._adapters[machine]
@@ -241,7 +237,7 @@ class Monitor:
         return {**self._table.own, "hashes": [(index, hashes)], "unused": self._unused()}
 
     def _compare(self) -> None:
-        table, problems = self._table, self.problems
+        table, problems = self._table, self.reported
         problems.replace("state", self.differences.update(table))
         problems.replace("code", code_differences(table))
         problems.replace("environment", environment_differences(table))
@@ -254,28 +250,26 @@ class Monitor:
         directory = self._engine.data_directory
         if content != self._saved_table and directory is not None and not self._is_closed:
             self._saved_table = content  # if the write fails, the members report again later
-            self._files.submit(replace_text, directory / reports.FILE_NAME, self._table.file_text())
+            self._group.files.submit(reports.FILE.write, directory, self._table.file_content())
 
     def ask_machines(self) -> None:
         """Update the problems that the machines report themselves."""
         stores = [each.store for each in durable_adapters(self._adapters).values()]
-        self.problems.replace(
+        self.reported.replace(
             "machine", {text: text for each in stores for text in each.problems()}
         )
 
     def _report_changes(self, before: StateHashes, after: StateHashes) -> None:
         """Report the differences between two hashes at the same index."""
-        for machine in before.keys() & after.keys():
-            if self._is_durable(machine):
-                continue
+        for machine in before.keys() & after.keys() & self._group.router.in_memory.keys():
             for part in {part for part, _ in before[machine].items() ^ after[machine].items()}:
-                self._report(
-                    machine,
-                    f"change: {part}",
+                problem = Problem(
+                    Code.STATE_CHANGED_OUTSIDE,
                     f"{machine}{part and '.'}{part} has changed without a command, so the change "
                     "is not replicated and a crash loses it. A query or the program has changed "
                     "it: use a method with @command. checking=True names such a query",
                 )
+                self._report(machine, f"change: {part}", problem)
 
     def _set_storable(self, machine: str, reason: str) -> None:
         if observer := self._observers.get(self._adapters[machine]):

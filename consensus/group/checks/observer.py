@@ -81,23 +81,16 @@ class MachineObserver(AdapterObserver):
         """The same reason, until a caller has received it."""
         self._snapshot_has_failed = False
         if trace is not None:
-            self.run_command = partial(checking.run_command, adapter, report, trace)
+            self.run_command = partial(
+                checking.run_command, adapter, report, trace, self._result_of_mistake
+            )
             self.run_query = partial(checking.run_query, adapter, report)
 
     def command(self, method: Method, call: Call) -> ErrorResult | None:
         self._check_outside_variables()
-        own, stats = self._adapter.own, self._adapter.stats[method.name]
-        reason, self._untold = self._untold, ""
-        told = "" if reason else self._unstorable
-        if not self._context.stores_results:
-            try:
-                # The cost of a class's own methods may grow with the state.
-                if stats.observe_at <= 1 or not (own.snapshot or own.dump_state):
-                    self._adapter.check_state()
-            except TypeError as error:
-                reason = str(error)
-            except Exception:  # the next snapshot reports it
-                pass
+        stats = self._adapter.stats[method.name]
+        told = "" if self._untold else self._unstorable
+        reason, self._untold = self._check_sample(stats.observe_at <= 1) or self._untold, ""
         if reason:
             self._unstorable = reason
             self._report(UNSTORABLE, unstorable_problem(self._name, reason))
@@ -110,9 +103,25 @@ class MachineObserver(AdapterObserver):
         stats.observe_at = stats.calls + min(stats.calls, _CHECK_CALLS_MAX)
         return None
 
+    def _check_sample(self, is_first: bool) -> str:
+        """Return why the state cannot be stored, if a quick test shows it."""
+        own = self._adapter.own
+        try:
+            # The cost of a class's own methods may grow with the state.
+            if is_first or not (own.snapshot or own.dump_state):
+                self._adapter.check_state()
+        except TypeError as error:
+            return str(error)
+        except Exception:  # the next snapshot reports it
+            pass
+        return ""
+
+    def _result_of_mistake(self, result: Any, error: AssertionError) -> Any:
+        return failure_result(error)
+
     def set_unstorable(self, reason: str) -> None:
         """Let the next command tell its caller what a pass over the whole state has newly found."""
-        if bool(reason) != bool(self._unstorable) and not self._context.stores_results:
+        if bool(reason) != bool(self._unstorable):
             self._untold = self._unstorable = reason
             for stats in self._adapter.stats.values():
                 stats.observe_at = 0
@@ -126,7 +135,7 @@ class MachineObserver(AdapterObserver):
             raise
 
     def _snapshot_failed(self, error: Exception) -> None:
-        if not (isinstance(error.__cause__ or error, NeedsUpgrade) or self._context.stores_results):
+        if not isinstance(error.__cause__ or error, NeedsUpgrade):
             self._snapshot_has_failed = True
             self.set_unstorable(reason := str(self._as_snapshot_error(error)))
             self._report(UNSTORABLE, unstorable_problem(self._name, reason))
@@ -210,3 +219,30 @@ class MachineObserver(AdapterObserver):
                     "neither replicated nor stored, so a restart loses the change. Unless it is a "
                     "cache, make it an attribute of the machine"
                 )
+
+
+class _InnerObserver(MachineObserver):
+    """Observes a method machine inside a plain machine, which may store the results of commands.
+
+    The results must then be equal on all members, so no check changes a result.
+    """
+
+    def _check_sample(self, is_first: bool) -> str:
+        return ""
+
+    def _result_of_mistake(self, result: Any, error: AssertionError) -> Any:
+        return result
+
+    def set_unstorable(self, reason: str) -> None:
+        """No caller is told."""
+
+    def _snapshot_failed(self, error: Exception) -> None:
+        """The snapshot of the outer machine fails too."""
+
+
+def new_observer(
+    adapter: MethodAdapter, report: ReportProblem, trace: checking.Trace | None
+) -> MachineObserver:
+    """Return the observer for a machine that is being attached."""
+    kind = _InnerObserver if adapter.context and adapter.context.stores_results else MachineObserver
+    return kind(adapter, report, trace)

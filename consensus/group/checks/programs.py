@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator, Mapping
-from typing import Final, NotRequired, TypedDict
+from typing import Any, Final, NotRequired, TypedDict
 
 from consensus import __version__
 from consensus.codec.records import UNCHANGED, UNSET
@@ -22,11 +22,10 @@ from consensus.group.checks.shapes import (
     missing_shape,
     shapes_of,
 )
-from consensus.machines.adapter import Adapter
 from consensus.machines.calls import Call
-from consensus.machines.durable import DurableAdapter
 from consensus.machines.fingerprints import fingerprint, has_changed
 from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.router import Router
 from consensus.machines.signatures import Method, matches_types
 from consensus.machines.state import attribute_names
 from consensus.machines.versions import PREFIX
@@ -68,13 +67,13 @@ class MachineDescription(TypedDict):
 Program = dict[str, MachineDescription]
 
 
-def describe_program(adapters: Mapping[str, Adapter]) -> Program:
+def describe_program(router: Router) -> Program:
     """Return the description of this member's machines."""
-    return {name: _describe_machine(adapter) for name, adapter in adapters.items()}
+    return {name: _describe_machine(router.with_methods.get(name)) for name in router.adapters}
 
 
-def _describe_machine(adapter: Adapter) -> MachineDescription:
-    if not isinstance(adapter, MethodAdapter) or not adapter.takes_only_calls:
+def _describe_machine(adapter: MethodAdapter | None) -> MachineDescription:
+    if adapter is None or not adapter.takes_only_calls:
         return {"commands": None, "classes": {}, "code": "", "format": FORMAT}
     kind = type(adapter.machine)
     commands = {
@@ -87,9 +86,8 @@ def _describe_machine(adapter: Adapter) -> MachineDescription:
         commands[f"{PREFIX}{version}"]["code"] = adapter.versions.code(version)
     classes = shapes_of(adapter.table.codec)
     if adapter.initial_values is None:
-        state = {} if adapter.is_durable or adapter.own.dump_state else adapter.dump_state()
         codec = adapter.table.codec.for_state_of(adapter.machine)
-        adapter.initial_values = initial_values(state, codec)
+        adapter.initial_values = initial_values(_stored_attributes(adapter), codec)
     return {
         "commands": commands,
         "classes": classes,
@@ -102,13 +100,14 @@ def _describe_machine(adapter: Adapter) -> MachineDescription:
         "format": FORMAT,
         "version": adapter.versions.declared,
         "code": fingerprint(kind, "__init__"),
-        "environment": str(adapter.store.environment())
-        if isinstance(adapter, DurableAdapter)
-        else "",
-        "capabilities": sorted(adapter.store.own_capabilities())
-        if isinstance(adapter, DurableAdapter)
-        else [],
+        "environment": adapter.environment(),
+        "capabilities": adapter.capabilities(),
     }
+
+
+def _stored_attributes(adapter: MethodAdapter) -> Any:
+    """Return the machine's attributes by name; none if it stores its state in its own way."""
+    return {} if adapter.is_durable or adapter.own.dump_state else adapter.dump_state()
 
 
 def _describe_command(machine: type, method: Method) -> CommandDescription:
@@ -181,14 +180,12 @@ def changed_attributes(before: Program, after: Program) -> Iterator[str]:
             yield from changed_initial_values(name, old, new)
 
 
-def unreadable_attributes(before: Program, adapters: Mapping[str, Adapter]) -> Iterator[str]:
+def unreadable_attributes(before: Program, adapters: Mapping[str, MethodAdapter]) -> Iterator[str]:
     """Yield a warning for each initial value that the machine's former version cannot read."""
     for name in sorted(before.keys() & adapters.keys()):
         adapter, former = adapters[name], before[name]
-        if not isinstance(adapter, MethodAdapter) or adapter.is_durable or adapter.own.dump_state:
-            continue
         is_newer = adapter.versions.declared > former.get("version", 1)
-        for attribute, value in adapter.dump_state().items() if is_newer else ():
+        for attribute, value in _stored_attributes(adapter).items() if is_newer else ():
             with contextlib.suppress(TypeError, ValueError):  # ``check_state`` reports it
                 if lack := missing_shape(adapter.table.codec.dumps(value), former["classes"]):
                     yield (

@@ -6,26 +6,25 @@ This needs no other member, and finds what changes on all of them at once, such 
 
 from __future__ import annotations
 
-import contextlib
-import json
 import math
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from consensus.group.checks.differences import hash_equally, layouts_of
 from consensus.group.checks.problems import Problems
 from consensus.group.checks.programs import Program
 from consensus.group.checks.reports import StateHashes
-from consensus.storage.durable import write_private
+from consensus.problems import Code, Problem
+from consensus.storage.json_file import JsonFile
 
-FILE_NAME: Final = "hashes.json"
+FILE: Final = JsonFile("hashes.json", is_synced=False)
 
 
 class ReplayCheck:
     """Compares the state with the hashes of the member's last run."""
 
     def __init__(self, problems: Problems) -> None:
-        self._path: Path | None = None
+        self._directory: Path | None = None
         self._classes: dict[str, dict[str, list[str]]] = {}
         self._problems = problems
         self.index = math.inf
@@ -38,17 +37,18 @@ class ReplayCheck:
 
     def load(self, directory: Path, program: Program) -> None:
         """Read the hashes in the data directory; ``program`` is the program of this run."""
-        self._path = directory / FILE_NAME
+        self._directory = directory
         self._classes = {name: layouts_of(program, name) for name in program}
-        with contextlib.suppress(OSError, ValueError, KeyError, TypeError, AttributeError):
-            stored = json.loads(self._path.read_bytes())
-            if stored["format"] == 1:
-                self._hashes = {
-                    name: dict(parts)
-                    for name, parts in stored["hashes"].items()
-                    if hash_equally(stored["classes"][name], self._classes.get(name, {}))
-                }
-                self._clock_ms, self.index = stored["clock_ms"], int(stored["index"])
+        FILE.read(directory, self._parse)
+
+    def _parse(self, stored: dict[str, Any]) -> None:
+        if stored["format"] == 1:
+            self._hashes = {
+                name: dict(parts)
+                for name, parts in stored["hashes"].items()
+                if hash_equally(stored["classes"][name], self._classes.get(name, {}))
+            }
+            self._clock_ms, self.index = stored["clock_ms"], int(stored["index"])
 
     def started(self, log_index: int) -> None:
         """Set ``log_index``. Later commands come from other members."""
@@ -71,13 +71,13 @@ class ReplayCheck:
         ]
         if names and clock_ms == self._clock_ms:  # otherwise it is another log
             self._has_differed = True
-            self._problems.report(
-                "replay",
+            text = (
                 f"the log was applied again, and at index {self.index} {', '.join(names)} is not "
                 "as before the restart. If the program has changed, stop this member before the "
                 "next command, start the former program and stop it cleanly. Otherwise find the "
-                "code that is not deterministic with checking=True",
+                "code that is not deterministic with checking=True"
             )
+            self._problems.report("replay", Problem(Code.REPLAY_DIFFERS, text, names))
         self.cancel()
 
     def can_be_undone(self, applied_index: int) -> bool:
@@ -86,10 +86,7 @@ class ReplayCheck:
 
     def save(self, index: int, clock_ms: int, hashes: StateHashes) -> None:
         """Write the hashes for the next start. It blocks for the disk."""
-        if self._path is None or index < self.index < math.inf or self.can_be_undone(index):
+        if index < self.index < math.inf or self.can_be_undone(index):
             return
         stored = {"index": index, "clock_ms": clock_ms, "hashes": hashes, "classes": self._classes}
-        with contextlib.suppress(OSError):
-            temporary = self._path.with_name(f"{FILE_NAME}.tmp")
-            write_private(temporary, json.dumps({"format": 1, **stored}))
-            temporary.replace(self._path)
+        FILE.write(self._directory, {"format": 1, **stored})

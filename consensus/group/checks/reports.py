@@ -2,12 +2,11 @@
 
 Each member sends its table of reports to the leader, which answers with its own. Nothing of this is
 logged. ``group.json`` keeps the programs, because a member that is down still has to apply every
-call later. Members of release 0.2.0 require the key ``upgraded`` in messages and in the file.
+call later.
 """
 
 from __future__ import annotations
 
-import json
 import math
 import time
 from collections.abc import Collection, Mapping
@@ -15,14 +14,12 @@ from pathlib import Path
 from typing import Any, Final, NotRequired, TypedDict
 
 from consensus.group.checks.programs import Program
-from consensus.runtime.logs import get_logger
+from consensus.group.service import LeaderRequest
+from consensus.storage.json_file import JsonFile
 from consensus.types import NodeId
 
-log = get_logger(__name__)
-
-FILE_NAME: Final = "group.json"
-REQUEST: Final = b"\xffRYm"
-"""Beginning of the request for ``Engine.ask_leader``, and of its answer."""
+FILE: Final = JsonFile("group.json")
+REQUEST: Final = LeaderRequest(b"\xffRYm")
 
 REPORTED_HASHES: Final = 8
 """A report has so many hashes, or all since the state was loaded."""
@@ -44,7 +41,7 @@ class MemberReport(TypedDict):
     unused: NotRequired[dict[str, list[str]]]
     """The attributes of each machine that only a snapshot has, as after a rollback."""
     skipped: NotRequired[list[str]]
-    """The member's ``skip_calls``. Release 0.2.0 does not report them."""
+    """The member's ``skip_calls``. A file of release 0.2.0 lacks them."""
     release: NotRequired[str]
     """The member's release of Raftyard. Release 0.3.0 does not report it."""
     timers: NotRequired[list[tuple[int, dict[str, int]]]]
@@ -65,38 +62,33 @@ class ReportTable:
 
     def load(self, directory: Path) -> Program:
         """Read the file, if there is one; return this member's program of its last run."""
-        try:
-            stored = json.loads((directory / FILE_NAME).read_bytes())
-            self._merge(stored)
-            self.stopped_at = float(stored.get("stopped_at", math.inf))
-            previous: Program = stored["reports"].get(self.node_id, self.own)["program"]
-            return {} if stored.get("original") == self.own["program"] else previous
-        except (FileNotFoundError, NotADirectoryError):
-            pass
-        except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
-            log.warning(f"ignored {FILE_NAME}: the members report again", error=repr(error))
-        return {}
+        return FILE.read(directory, self._parse) or {}
+
+    def _parse(self, stored: dict[str, Any]) -> Program:
+        self.receive(stored)
+        self.stopped_at = float(stored.get("stopped_at", math.inf))
+        previous: Program = stored["reports"].get(self.node_id, self.own)["program"]
+        return {} if stored.get("original") == self.own["program"] else previous
 
     def programs(self) -> dict[NodeId, Program]:
         return {name: report["program"] for name, report in self._reports().items()}
 
-    def file_text(self, **more: float) -> str:
+    def file_content(self, **more: float) -> dict[str, Any]:
+        """Return a copy for ``FILE.write``. Format 1 has the constant key ``upgraded``."""
         reports = {
             name: {**report, "hashes": [], "trace": [], "timers": []}
             for name, report in self._reports().items()
         }
-        return json.dumps(
-            {"format": 1, "upgraded": True, "reports": reports, "original": self.original, **more}
-        )
+        return {
+            "format": 1,
+            "upgraded": True,
+            "reports": reports,
+            "original": self.original,
+            **more,
+        }
 
-    def message(self) -> bytes:
-        table = {"upgraded": True, "reports": self._reports()}
-        return REQUEST + json.dumps(table).encode()
-
-    def receive(self, message: bytes) -> None:
-        """Take the newer reports of another member's ``message``."""
-        if message.startswith(REQUEST):
-            self._merge(json.loads(message[len(REQUEST) :]))
+    def message(self) -> dict[str, Any]:
+        return {"reports": self._reports()}
 
     def keep_only(self, members: Collection[NodeId]) -> None:
         self.others = {name: report for name, report in self.others.items() if name in members}
@@ -104,7 +96,8 @@ class ReportTable:
     def _reports(self) -> dict[NodeId, MemberReport]:
         return {**self.others, self.node_id: self.own}
 
-    def _merge(self, table: Mapping[str, Any]) -> None:
+    def receive(self, table: Mapping[str, Any]) -> None:
+        """Take the newer reports of another member's ``message``."""
         for name, report in table["reports"].items():
             if not report.keys() >= {"version", "program", "hashes", "trace"}:
                 raise ValueError("a report is incomplete")

@@ -20,6 +20,7 @@ from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
 from consensus.machines.results import refusal_result
 from consensus.machines.router import Router
 from consensus.machines.running import COMMAND_EVENTS_MAX
+from consensus.problems import Code, Problem
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import StateSnapshot, Steps
 from consensus.types import Entry
@@ -190,17 +191,20 @@ class EventHistory:
         _, group = groups[bisect.bisect_right(groups, position, key=itemgetter(0)) - 1]
         return f"{since_ms:x}{group}-{position}"
 
-    def problems(self) -> Iterator[str]:
-        """Yield a message for each consumer that has missed events, or is close to that."""
+    def problems(self) -> Iterator[Problem]:
+        """Yield a problem for each consumer that has missed events, or is close to that."""
         for machine, history in self._machines.items():
             for name, state in history.consumers.items():
                 if state.missed:
-                    yield f"warning: {describe_missed(machine, name, state.missed)}"
+                    text = describe_missed(machine, name, state.missed)
+                    yield Problem(Code.CONSUMER_MISSED_EVENTS, text, [name])
             for name in history.behind() if history.exceeds(0.5) else ():
-                yield (
-                    f"warning: the consumer {name!r} of {machine} is {len(history.events)} events "
+                yield Problem(
+                    Code.CONSUMER_BEHIND,
+                    f"the consumer {name!r} of {machine} is {len(history.events)} events "
                     f"behind, and misses events beyond {UNCONSUMED_MAX} or {UNCONSUMED_BYTES_MAX} "
-                    "bytes. Run it, or remove it with unsubscribe()"
+                    "bytes. Run it, or remove it with unsubscribe()",
+                    [name],
                 )
 
     def read(self, machine: str, after: int, limit: int) -> list[Event]:
@@ -227,7 +231,7 @@ class EventHistory:
             yield "", self._start, []
             for name, history in copies:
                 dropped, events = history.dropped, list(history.events)
-                if history.groups:  # only then, because release 0.2.0 cannot read this line
+                if history.groups:  # the machine has had a consumer
                     states = {key: attrs.astuple(each) for key, each in history.consumers.items()}
                     yield name, dropped, [], states, history.groups, history.since_ms
                 for first in range(0, len(events) or 1, LINE_ITEMS):

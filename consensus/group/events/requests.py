@@ -19,7 +19,6 @@ from consensus.group.events.consumers import (
 from consensus.group.events.history import describe_missed
 from consensus.group.events.kinds import EventJudge
 from consensus.group.names import current_name
-from consensus.machines.method_adapter import MethodAdapter
 from consensus.runtime.releases import RELEASE_0_4
 
 if TYPE_CHECKING:
@@ -54,9 +53,6 @@ def prepare_command(node: Node, command: bytes) -> bytes:
         return node.prepare_command(command)
     call = decode_command(rest.removeprefix(PREFIX))
     machine = _own_name(node, call.arguments["machine"])  # refuses an unknown machine
-    is_used = node.group.machine.events.consumers(machine)
-    if not (is_used or node.group.members_are_current()):
-        raise FeatureUnavailable(NEEDS_UPGRADE)
     is_active = node.group.machine.time.release >= RELEASE_0_4
     if call.method in COMMANDS_OF_0_4 and not (is_active or node.group.activation.header()):
         raise FeatureUnavailable(NEEDS_0_4)
@@ -65,7 +61,7 @@ def prepare_command(node: Node, command: bytes) -> bytes:
 
 
 def describe(node: Node, machine: str) -> dict[str, Any]:
-    """Return the name of a machine in the log, its consumers, and whether it can have any."""
+    """Return the name of a machine in the log, and its consumers."""
     machine, history = _own_name(node, machine), node.group.machine.events
     consumers = {
         name: {
@@ -76,8 +72,8 @@ def describe(node: Node, machine: str) -> dict[str, Any]:
         }
         for name, state in history.consumers(machine).items()
     }
-    ready = node.group.members_are_current()
-    return {"machine": node.group.logged_name(machine), "consumers": consumers, "ready": ready}
+    # Clients of release 0.3.0 read "ready".
+    return {"machine": node.group.logged_name(machine), "consumers": consumers, "ready": True}
 
 
 async def wait_until_free(node: Node, machine: str, name: str) -> None:
@@ -128,8 +124,8 @@ async def next_judged_events(
 ) -> list[tuple[int, str, str, bool | None]]:
     """Like ``next_events``, with the result of ``EventJudge.belongs`` for each event."""
     found = await next_events(node, machine, name, owner, after)
-    adapter = node.group._router.adapters[_own_name(node, machine)]
-    if not isinstance(adapter, MethodAdapter):
+    adapter = node.group.router.with_methods.get(_own_name(node, machine))
+    if adapter is None:
         return [(*each, None) for each in found]
     judge = EventJudge(adapter.table.codec, kinds)
     return [(*each, judge.belongs(each[1])) for each in found]
@@ -138,4 +134,4 @@ async def next_judged_events(
 def _own_name(node: Node, name: str) -> str:
     """Return this member's name for a machine; a running consumer may use the former one."""
     node.group.event_position()  # refuses a machine without events
-    return node.group._resolve(name and (current_name(node.group._router, name) or name))
+    return node.group.machine.resolve(name and (current_name(node.group.router, name) or name))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from functools import cached_property, partial
 from typing import Any
 
@@ -13,25 +13,15 @@ from consensus.group.failures.decisions import Decisions
 from consensus.group.failures.pauses import Pauses
 from consensus.group.failures.progress import ReplayProgress
 from consensus.group.failures.resolver import Resolver
-from consensus.group.failures.voter import Voter
-from consensus.group.failures.votes import PREFIX, QUESTION, Vote
-from consensus.group.service import LeaderRequest, Service
+from consensus.group.failures.voter import REQUEST, Voter
+from consensus.group.failures.votes import PREFIX, Vote
+from consensus.group.service import Service
 from consensus.machines.errors import UncertainFailure
 from consensus.node.layer import Pause
 from consensus.node.parts import NodeParts
 from consensus.runtime.steps import wait_steps
 from consensus.statemachine import Steps, failed_entry
 from consensus.types import EngineStatus, Entry
-
-
-class _Question(LeaderRequest):
-    """A ``QUESTION`` is followed by a vote or by nothing, and its answer is a bare number."""
-
-    def decode(self, message: bytes) -> bytes:
-        return message.removeprefix(self.prefix)
-
-    def encode(self, content: Any) -> bytes:
-        return b"%d" % content
 
 
 class FailureService(Service):
@@ -42,7 +32,7 @@ class FailureService(Service):
         pause_at: the index of a command before which the member pauses, or 0.
     """
 
-    request = _Question(QUESTION)
+    request = REQUEST
     expects_votes = False
     """Whether a member that receives no commands asks the leader if the group is voting."""
 
@@ -82,9 +72,6 @@ class FailureService(Service):
     def start(self) -> None:
         work = partial(self._voter.vote_while_behind, self._at_start.log_index, self.expects_votes)
         self._voter.tasks.run_once("vote while behind", work)
-
-    def problems(self) -> Iterable[str]:
-        return filter(None, [self.problem()])
 
     async def answer(self, request: bytes) -> int:
         """Propose the request's vote, if any; return the index about which members vote, or 0."""

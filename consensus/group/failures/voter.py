@@ -19,11 +19,13 @@ import contextlib
 from functools import partial
 from typing import Final
 
+from consensus.engine import Engine
 from consensus.errors import ConsensusError, Unsupported
 from consensus.group.failures.decisions import Decisions
 from consensus.group.failures.notes import Note
 from consensus.group.failures.pauses import PausedAt, Pauses, is_learner
 from consensus.group.failures.votes import NO_EFFECT, QUESTION, Outcome, Vote
+from consensus.group.service import LeaderRequest
 from consensus.node.parts import NodeParts
 from consensus.runtime.steps import wait_steps
 from consensus.runtime.supervisor import TaskSupervisor
@@ -39,6 +41,22 @@ STALLED_S: Final = 2.0
 with the election timeout."""
 
 _END_PAUSE: Final = "end the pause"
+
+
+class _Question(LeaderRequest):
+    """A request that is not JSON: a vote or nothing follows the prefix, and a number answers."""
+
+    def decode(self, message: bytes) -> bytes:
+        return message.removeprefix(self.prefix)
+
+    def encode(self, content: int) -> bytes:
+        return b"%d" % content
+
+    async def ask(self, engine: Engine, content: bytes, timeout_s: float) -> bytes:
+        return await engine.ask_leader(self.prefix + content, timeout_s)
+
+
+REQUEST: Final = _Question(QUESTION)
 
 
 class Voter:
@@ -173,7 +191,7 @@ class Voter:
 
     async def _ask_leader(self, vote: bytes = b"") -> bytes:
         timeout_s = self._engine.scaled_timeout_s(ASK_TIMEOUT_S)
-        return await self._engine.ask_leader(QUESTION + vote, timeout_s)
+        return await REQUEST.ask(self._engine, vote, timeout_s)
 
     async def _vote(
         self, index: int, outcome: Outcome, effect: str = NO_EFFECT, skips: int = 0

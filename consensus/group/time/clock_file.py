@@ -6,14 +6,12 @@ therefore tells the exact time. After a boot it tells a time that has certainly 
 
 from __future__ import annotations
 
-import contextlib
-import json
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
-from consensus.storage.durable import replace_text
+from consensus.storage.json_file import JsonFile
 
-FILE_NAME: Final = "clock.json"
+FILE: Final = JsonFile("clock.json")
 
 _BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 
@@ -35,17 +33,7 @@ def boot_id() -> str:
         return ""
 
 
-def load_clock(directory: Path) -> SavedClock:
-    """Return the file's content. A missing or damaged file is as good as none."""
-    try:
-        stored = json.loads((directory / FILE_NAME).read_bytes())
-        numbers = int(stored["term"]), int(stored["clock_ms"]), int(stored["steady_ms"])
-        return SavedClock(*numbers, str(stored["boot"]))
-    except (OSError, ValueError, KeyError, TypeError, OverflowError):
-        return SavedClock()
-
-
-def save_clock(directory: Path, saved: SavedClock) -> None:
-    """Replace the file. It blocks. The engine reports a disk that fails."""
-    with contextlib.suppress(OSError):
-        replace_text(directory / FILE_NAME, json.dumps({"format": 1, **saved._asdict()}))
+def parse_clock(stored: dict[str, Any]) -> SavedClock:
+    """Return the content of ``FILE``."""
+    numbers = int(stored["term"]), int(stored["clock_ms"]), int(stored["steady_ms"])
+    return SavedClock(*numbers, str(stored["boot"]))

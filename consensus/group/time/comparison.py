@@ -18,6 +18,7 @@ from consensus.group.checks.monitor import TICK_S, Monitor
 from consensus.group.checks.reports import REPORTED_HASHES
 from consensus.machines.calls import decode_call
 from consensus.machines.timers import Timer
+from consensus.problems import Code, Problem
 
 SLICE_TIMERS: Final = 200
 
@@ -81,10 +82,12 @@ class TimerComparison:
                 continue
             for command, _ in own[index].items() ^ theirs[index].items():
                 if command.rpartition(".")[0] in table.own["program"].keys() & report["program"]:
-                    problems[command] = (
-                        f"warning: the pending timers of {command} differ from those of member "
+                    problems[command] = Problem(
+                        Code.TIMERS_DIFFER,
+                        f"the pending timers of {command} differ from those of member "
                         f"{member} at index {index}, so the states may differ when they run. "
                         "Once all members run one release, let a command cancel or set them "
-                        "again, or rebuild the member whose timers are wrong"
+                        "again, or rebuild the member whose timers are wrong",
+                        [command],
                     )
-        self._monitor.problems.replace("pending timers", problems)
+        self._monitor.reported.replace("pending timers", problems)

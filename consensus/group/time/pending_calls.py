@@ -7,20 +7,24 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import Final
+from collections.abc import Collection
+from typing import TYPE_CHECKING, Final
 
 import attrs
 
 from consensus.errors import InvalidCommand
-from consensus.group.checks.findings import Change, Findings
+from consensus.group.checks.findings import Change, Findings, or_drop
 from consensus.group.checks.monitor import Monitor
 from consensus.group.checks.programs import Program, changed_classes, missing_part
-from consensus.group.compatibility import PENDING_TIMERS, unresolved_call
-from consensus.group.machine import GroupMachine
 from consensus.machines.calls import Call, decode_call
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.types import NodeId
 
+if TYPE_CHECKING:
+    from consensus.group.machine import GroupMachine
+
+PENDING_TIMERS: Final = "pending timers"
+"""Their name as a place of stored data, in ``Findings``."""
 INTERVAL_S: Final = 0.5
 STEP_CALLS: Final = 50
 PAUSE_S: Final = 0.01
@@ -30,6 +34,35 @@ _REMEDY: Final = (
     "That program cannot run these timers. Before they are due, give all members one program that "
     "accepts the former and the new calls"
 )
+
+
+def unresolved_call(adapter: MethodAdapter, call: Call, skipped: Collection[str]) -> Change | None:
+    """Return why a machine would halt at a logged call, or None."""
+    table = adapter.table
+    try:
+        table.resolve(call, "command")
+    except InvalidCommand as error:
+        if call.method in skipped or call.method in table.dropped or not call.checked:
+            return None
+        reason = str(error)
+    else:
+        return None
+    machine, method = table.machine.__name__, table.get(call.method)
+    if method is None or method.mark.kind != "command":
+        return Change(
+            f"{machine} has no command {call.method!r}",
+            f'Keep it, declare @command(renamed_from="{call.method}"), {or_drop(call.method)}',
+        )
+    unknown = [name for name in call.arguments if name not in method.all_arguments]
+    if unknown := [name for name in unknown if name not in method.dropped_arguments]:
+        return Change(
+            f"{machine}.{method.name} has no argument {unknown[0]!r}",
+            f'Declare @command(renamed_arguments={{"{unknown[0]}": "new_name"}}), '
+            f"{or_drop(f'{method.name}.{unknown[0]}')}",
+        )
+    return Change(
+        reason, "Give a new argument a default, and let an annotation accept the former type too"
+    )
 
 
 class PendingCallWatch:
@@ -47,7 +80,7 @@ class PendingCallWatch:
         A member's own commands set only timers that it can run. So with equal programs, a search
         is needed only for timers from before the start, or from a snapshot.
         """
-        machine, problems = self._machine, self._monitor.problems
+        machine, problems = self._machine, self._monitor.reported
         restored_index, searched_index, others = machine.restored_index, -1, dict[str, Program]()
         warnings: dict[Change, str] = {}
         while True:
@@ -66,12 +99,12 @@ class PendingCallWatch:
             await asyncio.sleep(INTERVAL_S)
 
     async def _search(self, others: dict[NodeId, Program]) -> dict[Change, str]:
-        findings = Findings()
+        findings, adapters = Findings(), self._router.with_methods
         for number, (name, command) in enumerate(list(self._machine.schedule.pending_calls()), 1):
             if not number % STEP_CALLS:
                 await asyncio.sleep(PAUSE_S)
-            adapter, call = self._router.adapters.get(name), decode_call(command)
-            if not isinstance(adapter, MethodAdapter):
+            adapter, call = adapters.get(name), decode_call(command)
+            if adapter is None:
                 continue
             if change := unresolved_call(adapter, call, self._router.skipped):
                 findings.add(change, PENDING_TIMERS)

@@ -25,7 +25,7 @@ class Reading(NamedTuple):
 
     def later(self, elapsed_ms: int) -> Reading:
         """Return the reading after some time."""
-        clock_ms = self.clock_ms + elapsed_ms * self.is_running
+        clock_ms = self.clock_ms + elapsed_ms if self.is_running else self.clock_ms
         return self._replace(clock_ms=clock_ms, wall_ms=self.wall_ms + elapsed_ms)
 
 

@@ -23,7 +23,6 @@ from consensus.group.snapshots import LINE_ITEMS, LinesSnapshot, read_lines
 from consensus.group.time.comparison import FrozenTimers
 from consensus.group.time.failing import FailingTimers, TimerRun
 from consensus.machines.calls import decode_call, encode_call, prefix_of
-from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.results import error_name
 from consensus.machines.router import Router
 from consensus.machines.timers import Timer, Timers
@@ -73,8 +72,8 @@ class Schedule:
 
     def _timers_of(self, machine: str, changes: int = 0) -> Timers:
         if machine not in self.timers:
-            adapter = self._router.adapters.get(machine)
-            classes = adapter.table.codec.classes if isinstance(adapter, MethodAdapter) else None
+            adapter = self._router.with_methods.get(machine)
+            classes = adapter.table.codec.classes if adapter else None
             self.timers[machine] = Timers(changes, classes)
         return self.timers[machine]
 

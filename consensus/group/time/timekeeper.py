@@ -13,23 +13,39 @@ the time. A follower asks for it, at once and then every ``INTERVAL_S``, and its
 - Dates change their offset only through the log, and only towards a majority of wall clocks.
 - Each time that includes a round trip grows with the election timeout, so that a link on which
   Raft works is never too slow for the clock.
+
+The states of a member. Each change of the term or the leader leads to one of the first three:
+
+| state | begins when | proposals | ends with |
+|---|---|---|---|
+| no leader | ``open``, or the leader is lost | are held | a leader |
+| deciding | this member is elected | are held | ``_decide_time`` |
+| asking | another member is elected, or ``VALID_S`` has passed | are held | an answer |
+| leading | the time is decided; timers run from now on | are sent | |
+| following | an answer of this term was precise enough | are sent | ``VALID_S`` without one |
+| own wall clock | the leader has a plain machine without this service | are sent | |
+
+Linearizable reads wait until the member has reached one of the last three for the first time.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import math
 import secrets
-from collections.abc import Callable, Coroutine
-from typing import Any, Final
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
 
-from consensus.engine import Engine
-from consensus.errors import ConsensusError, ProposalDropped, ReadFailed, Stopped, Unsupported
-from consensus.group.checks import reports
-from consensus.group.member import NEWEST_FORMATS_RELEASE, GroupMember
-from consensus.group.time.clock_file import SavedClock, boot_id, load_clock, save_clock
+from consensus.errors import (
+    ConsensusError,
+    NotLeader,
+    ProposalDropped,
+    ReadFailed,
+    Unsupported,
+)
+from consensus.group.service import CLOCK_REQUEST, Service
+from consensus.group.time.clock_file import FILE, SavedClock, boot_id, parse_clock
 from consensus.group.time.readings import (
     Reading,
     Readings,
@@ -38,17 +54,15 @@ from consensus.group.time.readings import (
     running_clock_ms,
 )
 from consensus.group.time.schedule import encode_command
-from consensus.node.applier import Applier
-from consensus.node.proposals import ProposalQueue
-from consensus.runtime.clock import UNSET_BEFORE_MS, SteadyClock
+from consensus.problems import Code, Problem
+from consensus.runtime.clock import UNSET_BEFORE_MS
 from consensus.runtime.logs import get_logger
 from consensus.types import EngineStatus, NodeId
 
-log = get_logger(__name__)
+if TYPE_CHECKING:
+    from consensus.group.member import GroupMember
 
-REQUEST: Final = reports.REQUEST + b'{"reports":{},"upgraded":true,"clock":'
-"""Beginning of a request and of its answer. For a leader of release 0.2.0 it is an empty report."""
-NO_HANDLER: Final = "the leader's node has no `answer` handler"
+log = get_logger(__name__)
 
 INTERVAL_S: Final = 1.0
 VALID_S: Final = 10.0
@@ -69,27 +83,22 @@ DEVIATION_MS: Final = 3000
 """A larger difference is a problem in the status."""
 SAVE_INTERVAL_MS: Final = 600_000
 
-Work = Callable[..., Coroutine[Any, Any, None]]
+_TERM_TASK: Final = "keep the time of a term"
 
 
-class Timekeeper:
+class Timekeeper(Service):
     """The clock of one member, from ``start`` to ``close``.
 
     Without ``start`` the member follows its own wall clock, and its commands never wait.
     """
 
-    def __init__(
-        self,
-        engine: Engine,
-        clock: SteadyClock,
-        proposals: ProposalQueue,
-        applier: Applier,
-        group: GroupMember,
-    ) -> None:
-        self._engine = engine
-        self._clock = clock
-        self._proposals = proposals
-        self._applier = applier
+    request = CLOCK_REQUEST
+
+    def __init__(self, group: GroupMember) -> None:
+        self._engine = group.parts.engine
+        self._clock = group.parts.clock
+        self._proposals = group.parts.proposals
+        self._applier = group.parts.applier
         self._group = group
         self.leading = asyncio.Event()
         """Set while this member leads and has decided the time."""
@@ -104,14 +113,14 @@ class Timekeeper:
         self._agreed_term = 0
         self._agreed_s = -math.inf
         self._is_running = False
+        """Whether the clock has run without a gap since it had the time of ``_agreed_term``."""
         self._boot = ""
         self._saved = SavedClock()
         self._readings = Readings()
         self._behind_since_ms: int | None = None
         self._wake = asyncio.Event()
-        self._fail: Callable[[Exception], None] | None = None
-        self._tasks: set[asyncio.Task[None]] = set()
-        self._work: asyncio.Task[None] | None = None
+        self._has_tasks = False
+        """True from ``start`` to ``close``."""
 
     def open(self) -> None:
         """Continue the clock of the member's last run, and let commands wait for the leader's."""
@@ -121,28 +130,24 @@ class Timekeeper:
             return
         self._clock.gap_ms = 0
         if (directory := self._engine.data_directory) is not None:
-            self._boot, self._saved = boot_id(), load_clock(directory)
+            self._boot, self._saved = boot_id(), FILE.read(directory, parse_clock) or SavedClock()
         saved, steady_ms = self._saved, self._clock.steady_ms()
         self._agreed_term = saved.term
         if saved.boot and saved.boot == self._boot and saved.steady_ms <= steady_ms:
             self._is_running = True
             self._clock.set(saved.clock_ms + steady_ms - saved.steady_ms)
 
-    def start(self, fail: Callable[[Exception], None], run_timers: Work) -> None:
-        """Follow the leader, after the engine has started. ``run_timers`` receives ``leading``."""
-        self._fail = fail
-        self._spawn(self._watch_leadership)
-        self._spawn(run_timers, self.leading)
+    def start(self) -> None:
+        self._has_tasks = True
+        self._group.tasks.run_once("watch the leadership", self._watch_leadership)
+        self._group.tasks.run_once("timers", partial(self._group.timers.run, self.leading))
 
     def close(self) -> None:
-        """End the work."""
-        if self._fail is not None and self._is_running:
+        if self._has_tasks and self._is_running:
             self._save()
-        self._fail = None
+        self._has_tasks = False
         self._started.set()
         self.leading.clear()
-        for task in self._tasks:
-            task.cancel()
 
     async def wait_started(self, timeout_s: float) -> None:
         """Wait for the end of ``is_starting``, or for ``close``; raise ``ReadFailed`` if late."""
@@ -153,23 +158,6 @@ class Timekeeper:
             reason = f"this member did not learn the time from its leader in {timeout_s:g} s"
             raise ReadFailed(reason) from None
 
-    async def wait_closed(self) -> None:
-        await asyncio.gather(*self._tasks, return_exceptions=True)
-
-    def _spawn(self, work: Work, *args: Any) -> asyncio.Task[None]:
-        self._tasks.add(task := asyncio.create_task(self._run(work, *args)))
-        task.add_done_callback(self._tasks.discard)
-        return task
-
-    async def _run(self, work: Work, *args: Any) -> None:
-        try:
-            await work(*args)
-        except Stopped:
-            pass
-        except Exception as error:
-            if self._fail is not None:
-                self._fail(error)
-
     async def _watch_leadership(self) -> None:
         async for status in self._engine.watch_status():
             self._observe(status)
@@ -179,16 +167,15 @@ class Timekeeper:
         self._wake.set()
 
     def _observe(self, status: EngineStatus) -> None:
-        if self._fail is None or self._leadership == (status.term, status.leader):
+        if not self._has_tasks or self._leadership == (status.term, status.leader):
             return
         self._leadership = status.term, status.leader
         self.leading.clear()
         self._proposals.hold(self._command_waits)
-        if self._work is not None:
-            self._work.cancel()
+        self._group.tasks.cancel(_TERM_TASK)
         if status.leader is not None:
             work = self._lead if status.leader == status.node_id else self._follow
-            self._work = self._spawn(work, status)
+            self._group.tasks.run_once(_TERM_TASK, partial(work, status))
 
     async def _sleep(self, duration_s: float) -> None:
         self._wake.clear()
@@ -222,28 +209,31 @@ class Timekeeper:
         clock, directory = self._clock, self._engine.data_directory
         self._saved = SavedClock(self._agreed_term, clock.now_ms(), clock.steady_ms(), self._boot)
         if directory is not None and not clock.is_shared:
-            self._group.files.submit(save_clock, directory, self._saved)
+            # Nobody awaits the write: the engine reports a disk that fails.
+            self._group.files.submit(FILE.write, directory, {"format": 1, **self._saved._asdict()})
 
     def _date_ms(self) -> int:
-        return self._clock.now_ms() + self._group.machine.time.offset_ms
+        return self._clock.now_ms() + self._group.time.offset_ms
 
     def _report(self) -> None:
         self.deviation_ms = deviation_ms = self._clock.wall_ms() - self._date_ms()
-        problem = ""
+        problem = None
         if self._ahead_ms > DEVIATION_MS:
-            problem = (
+            text = (
                 f"the time of the group is {self._ahead_ms / 1000:.0f} s ahead of the wall clocks "
                 "of a majority. If those clocks are wrong, set them."
             )
-            if self._group.deduplicates:
-                problem += " Otherwise call correct_time() or run `raftyard correct-time`"
+            if self._can_log():
+                text += " Otherwise call correct_time() or run `raftyard correct-time`"
+            problem = Problem(Code.GROUP_TIME_AHEAD, text)
         elif abs(deviation_ms) > DEVIATION_MS:
-            problem = (
+            problem = Problem(
+                Code.CLOCK_DIFFERS,
                 f"the wall clock of this member is {abs(deviation_ms) / 1000:.0f} s "
                 f"{'ahead of' if deviation_ms > 0 else 'behind'} the time of the group. Check the "
-                "time synchronization of its host"
+                "time synchronization of its host",
             )
-        self._group.monitor.problems.report("clock", problem and f"warning: {problem}")
+        self._group.reported.report("clock", problem)
 
     # -- as a follower -------------------------------------------------------------------------
 
@@ -252,7 +242,7 @@ class Timekeeper:
         # The first request is lost if the connection to the leader is not open yet, so the timeout
         # begins short.
         timeout_s, timeout_max_s = FIRST_TIMEOUT_S, self._engine.scaled_timeout_s(TIMEOUT_S)
-        while status.leader not in self._group.old_peers():
+        while True:
             sent_ms = self._clock.steady_ms()
             try:
                 answer = await self._ask(timeout_s, reading=self._reading())
@@ -275,7 +265,7 @@ class Timekeeper:
             if self._applier.applied.index >= answer["index"]:  # so it has the same offset
                 self._report()
             await self._sleep(INTERVAL_S)
-        self._clock.gap_ms = None  # as the members of the leader's release do
+        self._clock.gap_ms = None  # like the leader, this member follows its own wall clock
         self._agree(term, math.inf)
 
     def _take(self, leader_ms: int, round_trip_ms: int, term: int, limit_ms: int) -> bool:
@@ -293,21 +283,21 @@ class Timekeeper:
         self._set_clock(min(max(own_ms, leader_ms), latest_ms) if is_near else leader_ms)
         return True
 
-    async def _ask(self, timeout_s: float, **request: Any) -> dict[str, Any]:
-        """Return the leader's answer; raise ``Unsupported`` if its release has none."""
-        try:
-            message = _encode({"member": self._engine.node_id, **request})
-            answer = await self._engine.ask_leader(message, timeout_s)
-        except ReadFailed as error:
-            if NO_HANDLER not in str(error):
-                raise
-            answer = b""
-        if not answer.startswith(REQUEST):
-            raise Unsupported("the leader does not keep the time of the group: upgrade it")
-        return _decode(answer)
+    async def _ask(self, timeout_s: float, **request: Any) -> Any:
+        content = {"member": self._engine.node_id, **request}
+        return await CLOCK_REQUEST.ask(self._engine, content, timeout_s)
 
     async def correct(self, timeout_s: float) -> int:
-        """Do the work of ``Node.correct_time``; return the step in milliseconds."""
+        """Let the leader set the dates back to the wall clocks; return the step in milliseconds."""
+        if not self._can_log():
+            raise Unsupported("a plain StateMachine has only Entry.clock_ms, which never goes back")
+        ask, ends_s = self._ask_to_correct, asyncio.get_running_loop().time() + timeout_s
+        try:
+            return await ask(timeout_s)
+        except (NotLeader, ReadFailed) as error:
+            return await self._group.parts.leader_retry.run(ask, error, ends_s, ends_s)
+
+    async def _ask_to_correct(self, timeout_s: float) -> int:
         answer = await self._ask(timeout_s, correct=True)
         if "error" in answer:
             raise ReadFailed(f"the time was not corrected: {answer['error']}")
@@ -315,9 +305,9 @@ class Timekeeper:
 
     # -- as the leader -------------------------------------------------------------------------
 
-    async def answer(self, message: bytes) -> bytes:
-        """Answer a request that begins with ``REQUEST``."""
-        request, arrived_ms = _decode(message), self._clock.steady_ms()
+    async def answer(self, request: dict[str, Any]) -> dict[str, Any]:
+        """Take a member's reading and return the time, or correct the dates."""
+        arrived_ms = self._clock.steady_ms()
         if "reading" in request:
             self._receive(request["member"], Reading(*request["reading"][:4]))
         if not self.leading.is_set():
@@ -326,18 +316,16 @@ class Timekeeper:
                 async with asyncio.timeout(ANSWER_WAIT_S):
                     await self.leading.wait()
         if not self.leading.is_set():
-            return _encode({"error": "the leader has not decided the time yet"})
+            return {"error": "the leader has not decided the time yet"}
         if request.get("correct"):
-            return _encode(await self._correct())
-        return _encode(
-            {
-                "term": self._agreed_term,
-                "clock_ms": self._clock.now_ms(),
-                "waited_ms": self._clock.steady_ms() - arrived_ms,
-                "ahead_ms": self._ahead_ms,
-                "index": self._applier.applied.index,
-            }
-        )
+            return await self._correct()
+        return {
+            "term": self._agreed_term,
+            "clock_ms": self._clock.now_ms(),
+            "waited_ms": self._clock.steady_ms() - arrived_ms,
+            "ahead_ms": self._ahead_ms,
+            "index": self._applier.applied.index,
+        }
 
     def _receive(self, member: NodeId, reading: Reading) -> None:
         if self.leading.is_set() and reading.is_running and reading.term == self._agreed_term:
@@ -402,7 +390,7 @@ class Timekeeper:
             async with asyncio.timeout(self._engine.scaled_timeout_s(READINGS_WAIT_S)):
                 while True:
                     readings, voters = self._current(), self._voters()
-                    if len(readings) >= len(voters - self._group.old_peers()):
+                    if len(readings) >= len(voters):
                         return
                     if walls := majority_range(readings, len(voters)):
                         is_known = running_clock_ms(readings, last_term, term) is not None
@@ -418,7 +406,7 @@ class Timekeeper:
             is_new: whether the group needs a new identity.
         """
         group, began_ms = self._group, self._clock.steady_ms()
-        time, readings = group.machine.time, self._current()
+        time, readings = group.time, self._current()
         walls = majority_range(readings, len(self._voters()))
         own_ms = self._clock.wall_ms()
         wall_ms = walls[0] if walls else min((each.wall_ms for each in readings), default=own_ms)
@@ -427,11 +415,7 @@ class Timekeeper:
         else:
             clock_ms = max(from_ms, wall_ms - min(time.offset_ms, 0))
             offset_ms = max(from_ms + time.offset_ms - clock_ms, min(time.offset_ms, 0))
-        if is_new:  # all its members have just started, so some may not have connected yet
-            is_logged = group.deduplicates and not group.old_peers()
-        else:
-            is_logged = group.machine.depends_on_clock() and self._can_log()
-        if is_logged:
+        if self._can_log() and (is_new or group.machine.depends_on_clock()):
             group_id = secrets.token_hex(8) if is_new else time.group_id
             command = encode_command(
                 "resume", from_ms=from_ms or clock_ms, offset_ms=offset_ms, group_id=group_id
@@ -440,22 +424,22 @@ class Timekeeper:
         self._set_clock(clock_ms + self._clock.steady_ms() - began_ms)
 
     def _can_log(self) -> bool:
-        group = self._group
-        is_used = bool(group.machine.schedule) and not group.old_peers()
-        return group.deduplicates and (is_used or group.members_are_current())
+        """Return False for a plain machine, whose log has no entries of ``$time``."""
+        return self._group.deduplicates
 
     async def _follow_wall_clocks(self) -> None:
         """Step the dates forward, or change the clock's rate, towards a majority of wall clocks."""
         clock, voters = self._clock, len(self._voters())
         walls, date_ms = majority_range(self._current(), voters), self._date_ms()
         if walls is None:
-            clock.gap_ms, self._ahead_ms = None if self._group.old_peers() else 0, 0
+            clock.gap_ms, self._ahead_ms = 0, 0
             return
         behind_ms, self._ahead_ms = walls[0] - date_ms, max(0, date_ms - walls[1])
         is_unset = clock.now_ms() < UNSET_BEFORE_MS <= walls[0]
         if behind_ms <= STEP_MS or not (is_unset or self._can_log()):
             gap_ms = behind_ms if behind_ms > 0 else -self._ahead_ms
-            clock.gap_ms, self._behind_since_ms = gap_ms * (abs(gap_ms) > TOLERANCE_MS), None
+            clock.gap_ms = gap_ms if abs(gap_ms) > TOLERANCE_MS else 0
+            self._behind_since_ms = None
             return
         # The readings are of different moments, so each must be confirmed by a later one.
         clock.gap_ms = 0
@@ -483,7 +467,7 @@ class Timekeeper:
 
     async def _correct(self) -> dict[str, Any]:
         if not self._can_log():
-            return {"error": f"not all members run {NEWEST_FORMATS_RELEASE} or a later release"}
+            return {"error": "the leader has a plain StateMachine"}
         if (walls := majority_range(self._current(), len(self._voters()))) is None:
             return {"error": "the leader has not heard from a majority yet"}
         if self._clock.is_shared or self._date_ms() - walls[1] <= TOLERANCE_MS:
@@ -495,12 +479,3 @@ class Timekeeper:
         self._ahead_ms = self._clock.gap_ms = 0
         self._report()
         return {"step_ms": step_ms}
-
-
-def _encode(content: dict[str, Any]) -> bytes:
-    return REQUEST + json.dumps(content).encode() + b"}"
-
-
-def _decode(message: bytes) -> dict[str, Any]:
-    content: dict[str, Any] = json.loads(message[len(REQUEST) : -1])
-    return content

@@ -14,13 +14,13 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from consensus.errors import ConsensusError, ProposalDropped
-from consensus.group.member import NEWEST_FORMATS_RELEASE, GroupMember
-from consensus.node.proposals import ProposalQueue
-from consensus.runtime.clock import SLEW, SteadyClock
+from consensus.problems import Code, Problem
+from consensus.runtime.clock import SLEW
 from consensus.types import Role
 
 if TYPE_CHECKING:
-    from consensus.node.node import Node
+    from consensus.group.member import GroupMember
+    from consensus.group.node import Node
 
 INTERVAL_S: Final = 0.25
 SLEEP_MAX_S: Final = 1.0
@@ -35,10 +35,11 @@ BATCH_TIMERS: Final = 256
 class TimerRunner:
     """Sleeps until the first timer or expiry is due, while its member leads."""
 
-    def __init__(self, group: GroupMember, clock: SteadyClock, proposals: ProposalQueue) -> None:
+    def __init__(self, group: GroupMember) -> None:
         self._group = group
-        self._clock = clock
-        self._proposals = proposals
+        self._clock = group.parts.clock
+        self.has_task = False
+        """Whether ``run`` was called. A bare node with a plain machine does not call it."""
         self.propose_expiry: Callable[[bytes], Awaitable[object]] | None = None
         """None on a bare node, whose machines receive no commands for their expiries."""
 
@@ -52,14 +53,13 @@ class TimerRunner:
         Raises:
             ConsensusError: a proposal has failed, so its command may still be due.
         """
-        group, timeout_s = self._group, self._group._engine.scaled_timeout_s(TIMEOUT_S)
+        group, timeout_s = self._group, self._group.parts.engine.scaled_timeout_s(TIMEOUT_S)
         if group.admission.needs_setup and self.next_timer_ms() is not None:
             await group.admission.wait_for_setup(timeout_s, ProposalDropped)
-        now_ms, timers = self._clock.now_ms(), []
-        if not self._waits_for_upgrade():
-            timers = group.machine.schedule.due_commands(now_ms, BATCH_TIMERS, group.logged_name)
+        now_ms = self._clock.now_ms()
+        timers = group.machine.schedule.due_commands(now_ms, BATCH_TIMERS, group.logged_name)
         loop = asyncio.get_running_loop()
-        for outcome in await self._proposals.propose_all(timers, timeout_s, loop):
+        for outcome in await group.parts.proposals.propose_all(timers, timeout_s, loop):
             if isinstance(outcome, ConsensusError):
                 raise outcome
         if (propose := self.propose_expiry) is None:
@@ -71,11 +71,11 @@ class TimerRunner:
 
     async def run(self, leading: asyncio.Event) -> None:
         """Propose what is due while ``leading`` is set, until cancelled."""
+        self.has_task = True
         changed = self._group.machine.due_changed
         while True:
             if not leading.is_set():
-                self._group.monitor.problems.report("timers", "")
-                self._group.monitor.problems.report("time zones", "")
+                self._group.reported.report("time zones", "")
                 await leading.wait()
             changed.clear()
             self._report_unknown_zones()
@@ -93,27 +93,16 @@ class TimerRunner:
     def _report_unknown_zones(self) -> None:
         machines = self._group.machine.schedule.timers.values()
         zone = next((zone for each in machines for zone in each.unknown_zones.values()), "")
-        problem = (
-            f"warning: timers in the time zone {zone} wait, because the leader's host does not "
-            "know that zone. Install or update the package tzdata, and restart this member"
+        problem = Problem(
+            Code.TIME_ZONE_UNKNOWN,
+            f"timers in the time zone {zone} wait, because the leader's host does not "
+            "know that zone. Install or update the package tzdata, and restart this member",
+            [zone],
         )
-        self._group.monitor.problems.report("time zones", problem if zone else "")
-
-    def _waits_for_upgrade(self) -> bool:
-        """Return and report whether there are timers whose runs would halt an older member."""
-        old = self._group.old_peers() if self.next_timer_ms() is not None else set()
-        problem = (
-            f"timers wait until all members run {NEWEST_FORMATS_RELEASE}. Upgrade "
-            f"{', '.join(sorted(old))}, and then rebuild it: a member lacks the timers that were "
-            "set before its upgrade"
-        )
-        self._group.monitor.problems.report("timers", f"warning: {problem}" if old else "")
-        return bool(old)
+        self._group.reported.report("time zones", problem if zone else "")
 
     def _sleep_s(self) -> float | None:
         timer_ms = self.next_timer_ms()
-        if self._waits_for_upgrade():
-            timer_ms = self._clock.now_ms() + round(SLEEP_MAX_S * 1000)
         expiry_ms = self._group.adapter.next_due_ms() if self.propose_expiry else None
         times = [each for each in (timer_ms, expiry_ms) if each is not None]
         if not times:
@@ -130,7 +119,7 @@ async def propose_due_commands(node: Node, interval_s: float = INTERVAL_S) -> No
     node.timers.propose_expiry = partial(node.propose, leader_timeout_s=0)
     node.group.machine.due_changed.set()
     try:
-        while not (node.group.is_compared or node.is_halted()):  # it has no task for timers
+        while not (node.timers.has_task or node.is_halted()):
             await asyncio.sleep(interval_s)
             with contextlib.suppress(ConsensusError):  # it is still due in the next round
                 if node.status().engine.role is Role.LEADER:

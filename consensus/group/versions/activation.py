@@ -18,7 +18,7 @@ import asyncio
 import contextlib
 import struct
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import repeat
 from operator import attrgetter
 from typing import Final
@@ -28,6 +28,9 @@ from consensus.engine import Engine
 from consensus.errors import ConsensusError, StorageError
 from consensus.group.calls.headers import MAGIC
 from consensus.group.checks.reports import ReportTable
+from consensus.group.service import Service
+from consensus.group.snapshots import LinesSnapshot, read_lines
+from consensus.problems import Code, Problem
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import (
     NEWEST_RELEASE,
@@ -36,7 +39,7 @@ from consensus.runtime.releases import (
     is_at_least,
     release_name,
 )
-from consensus.statemachine import GroupTime
+from consensus.statemachine import GroupTime, StateSnapshot, Steps
 from consensus.types import Entry, NodeId
 
 log = get_logger(__name__)
@@ -47,9 +50,6 @@ RELEASE: Final = "$release"
 HEADER_KIND: Final = MAGIC + b"a"
 HEADER: Final = struct.Struct("<4sBB")
 """The kind, and the numbers of a release. The command follows with its other headers."""
-
-ACTIVATION_WAITS: Final = "warning: the activation of Raftyard"
-"""The beginning of the problem of a group whose members run different releases."""
 
 FOUNDERS_S: Final = 0.5
 """For so long, the first command of a new group waits for founders that have not connected."""
@@ -84,25 +84,48 @@ def supported(release: Release) -> Release:
     return release
 
 
-class Activation:
+class ActiveRelease:
+    """The section ``$release``. Commands read the active release from ``time``."""
+
+    def __init__(self, time: GroupTime) -> None:
+        self.time = time
+
+    def __bool__(self) -> bool:
+        return self.time.release > RELEASE_0_3
+
+    def snapshot(self) -> StateSnapshot:
+        release = self.time.release
+        return LinesSnapshot(lambda: [release])
+
+    def load_steps(self, chunks: Iterable[bytes]) -> Steps[None]:
+        return read_lines(chunks, self._load)
+
+    def _load(self, major: int, minor: int) -> None:
+        self.time.release = supported((major, minor))
+
+
+class Activation(Service):
     """One member's part in the activation. Until ``open``, the member proposes no header.
 
     Args:
         engine: knows the members and their releases.
         reports: tells the releases if the engine cannot.
+        group_time: receives the active release.
     """
 
-    def __init__(self, engine: Engine, reports: ReportTable) -> None:
+    section = RELEASE
+
+    def __init__(self, engine: Engine, reports: ReportTable, group_time: GroupTime) -> None:
         self._engine = engine
         self._reports = reports
-        self._time = GroupTime()
+        self._time = group_time
+        self.state = ActiveRelease(group_time)
         self._is_open = False
         self._opened_s = 0.0
         self._founders_until_s: float | None = None
 
-    def open(self, group_time: GroupTime) -> None:
-        """Keep the active release in ``group_time``, whose state has applied no entry yet."""
-        self._time, self._opened_s = group_time, time.monotonic()
+    def open(self) -> None:
+        self._opened_s = time.monotonic()
         self._is_open = True
         self._reports.own["release"] = __version__
 
@@ -135,19 +158,23 @@ class Activation:
         """Return whether the activation waits for a member whose release is not known."""
         return self.is_pending and not (self._is_member() and all(self._awaited_members().values()))
 
-    def problem(self) -> str:
-        """Return a warning that names the members for which the activation waits, or ""."""
+    def problems(self) -> Iterator[Problem]:
+        """Yield a warning that names the members for which the activation waits."""
         if not self.is_pending or time.monotonic() < self._opened_s + REPORT_AFTER_S:
-            return ""
+            return
+        awaited = self._awaited_members()
         members = ", ".join(
             f"{name} (runs {release})" if release else f"{name} (has not connected)"
-            for name, release in self._awaited_members().items()
+            for name, release in awaited.items()
         )
-        return members and (
-            f"{ACTIVATION_WAITS} {release_name(NEWEST_RELEASE)} waits for "
-            f"{members}. Start each with this release, or remove it. Until then the group keeps "
-            f"the behaviour of {release_name(self._time.release)}"
-        )
+        if awaited:
+            yield Problem(
+                Code.RELEASE_WAITS,
+                f"the activation of Raftyard {release_name(NEWEST_RELEASE)} waits for "
+                f"{members}. Start each with this release, or remove it. Until then the group "
+                f"keeps the behaviour of {release_name(self._time.release)}",
+                awaited,
+            )
 
     def _is_member(self) -> bool:
         return self._engine.node_id in self._members()
@@ -183,7 +210,7 @@ class Activation:
         """
         release = split_header(entries[0].command)[0]
         if release > self._time.release:
-            self.restore(supported(release))
+            self._activate(supported(release))
             log.info("activated a release", release=release_name(release), index=entries[0].index)
         part = []
         for entry in entries:
@@ -193,7 +220,13 @@ class Activation:
             part.append(entry._replace(command=command))
         return part
 
-    def restore(self, release: Release) -> None:
+    def new_state(self) -> ActiveRelease:
+        return ActiveRelease(GroupTime(release=RELEASE_0_3))
+
+    def replace_state(self, state: ActiveRelease) -> None:
+        self._activate(state.time.release)
+
+    def _activate(self, release: Release) -> None:
         """Make a release the active one, and refuse the peers that lack it."""
         self._time.release = release
         self._engine.require_release(release_name(release))

@@ -4,8 +4,8 @@ import pytest
 
 from consensus import Node
 from consensus.engines.local import LocalEngine, LocalLog
-from consensus.group import admission
 from consensus.group.checks import exchange, hashing, monitor
+from consensus.group.versions import admission
 from tests.waiting import wait_until
 
 

@@ -109,7 +109,7 @@ async def test_no_call_applies_twice_while_records_are_evicted(start, monkeypatc
         nodes[0].engine.compact()
         nodes.append(await start(name, Items()))
     assert all(node.machine.items == list(range(1, 161)) for node in nodes)
-    (stored,) = {b"".join(node.group.machine.records.snapshot().chunks()) for node in nodes}
+    (stored,) = {b"".join(node.group.call_service.state.snapshot().chunks()) for node in nodes}
     assert len(stored) < 2000
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from consensus import ConfigError, MethodMachine, Node, command, proxy, query
 from consensus.engines.native import NativeEngine
-from consensus.group.checks.replay import FILE_NAME
+from consensus.group.checks.replay import FILE
 from consensus.launcher.ports import free_addresses
 from tests.waiting import wait_until
 
@@ -38,7 +38,7 @@ def release(fee=1, first=0, **more):
 
 @pytest.fixture
 def run(tmp_path):
-    addresses, file = {"a": free_addresses(1)[0]}, tmp_path / FILE_NAME
+    addresses, file = {"a": free_addresses(1)[0]}, tmp_path / FILE.name
 
     @contextlib.asynccontextmanager
     async def running(machine):

@@ -101,7 +101,7 @@ def test_one_wrong_clock_moves_nothing_also_if_its_member_starts_with_it_and_lea
     group = start()
     assert group.acquire("a")
     group.stop("c")
-    (group.directory / "c" / clock_file.FILE_NAME).write_text("damaged")
+    (group.directory / "c" / clock_file.FILE.name).write_text("damaged")
     group.shift("c", days * DAY_S)
     group.start("c")
     assert not group.acquire("c")
@@ -148,7 +148,7 @@ def test_a_restart_of_all_members_with_a_later_date_ends_no_duration(start, boot
     group.proxies["a"].remind()
     group.stop(crash=True)
     for name in "abc" if boots else ():
-        if (path := group.directory / name / clock_file.FILE_NAME).exists():
+        if (path := group.directory / name / clock_file.FILE.name).exists():
             path.write_text(json.dumps({**json.loads(path.read_text()), "boot": "earlier"}))
     group.shift("abc", 3 * DAY_S)
     group.start()

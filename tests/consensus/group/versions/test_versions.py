@@ -144,7 +144,9 @@ def test_the_former_release_is_refused_after_the_activation(
     with alone(tmp_path, old) as (_, shop):
         shop.buy("a")
     if from_log:
-        monkeypatch.setattr("consensus.group.member.GroupMember._save_state", lambda *_: _nothing())
+        monkeypatch.setattr(
+            "consensus.group.attachment.Attachment.save_state", lambda *_: _nothing()
+        )
     with alone(tmp_path, new) as (_, shop):
         shop.buy("b")
         state = shop.read()
@@ -199,7 +201,7 @@ def test_a_corrected_migration_does_not_succeed_in_a_replay_of_the_failed_one(
     replica_group, monkeypatch
 ):
     monkeypatch.setattr(
-        "consensus.group.member.GroupMember._save_activations", lambda *_: _nothing()
+        "consensus.group.versions.service.VersionService._save_migrations", lambda *_: _nothing()
     )
     group = replica_group(first())
     group.proxy(first()).buy("")

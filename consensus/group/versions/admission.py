@@ -23,12 +23,12 @@ from consensus.group.checks.reports import MemberReport
 from consensus.group.events.consumers import CONSUMERS
 from consensus.group.versions.activation import Activation
 from consensus.machines.calls import Call, decode_call
-from consensus.machines.durable import DurableAdapter, durable_adapters
+from consensus.machines.durable import durable_adapters
 from consensus.machines.large import LARGE_BYTES, outside_loop
-from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.results import ErrorResult
 from consensus.machines.router import Router
 from consensus.machines.versions import is_activation, is_migration
+from consensus.problems import Code, Problem
 
 RETRY_S: Final = 0.05
 START_S: Final = 3.0
@@ -143,9 +143,10 @@ class Admission:
             if name not in program:
                 if "skipped" in report and name not in report["skipped"]:
                     return True
-            elif (own := router.versions.get(name)) and program[name].get(
-                "version", 1
-            ) < own.active:
+            elif (
+                name in router.versions
+                and program[name].get("version", 1) < router.versions[name].active
+            ):
                 return True
         return False
 
@@ -156,8 +157,8 @@ class Admission:
         for member, program in programs.items():
             if lack := missing_part(program, name, call):
                 yield member, lack
-        table, adapter = self._exchange.table, self._router.adapters.get(name)
-        if call and isinstance(adapter, DurableAdapter):
+        table, adapter = self._exchange.table, durable_adapters(self._router.adapters).get(name)
+        if call and adapter:
             everyone = {**programs, table.node_id: table.own["program"]}
             for member, capability in missing_capabilities(everyone, name):
                 if adapter.store.needs_capability(call.method, call.arguments, capability):
@@ -165,8 +166,8 @@ class Admission:
 
     def _decode(self, command: bytes) -> tuple[str, Call | None]:
         name, inner = self._router.route_logged(headers.split(command)[1])
-        adapter, call = self._router.adapters.get(name), None
-        if isinstance(adapter, MethodAdapter):
+        adapter, call = self._router.with_methods.get(name), None
+        if adapter is not None:
             with contextlib.suppress(InvalidCommand):
                 call = decode_call(inner)
             if call and call.tagged_text:
@@ -261,15 +262,17 @@ class Admission:
             if versions.active < versions.declared and (problems := adapter.store.problems()):
                 raise InvalidCommand(f"{name} stays at version {versions.active}: {problems[0]}")
 
-    def problem(self) -> str:
-        """Return a warning that names the members for which a migration waits, or ""."""
+    def problem(self) -> Problem | None:
+        """Return a warning that names the members for which a migration waits."""
         if not self.needs_setup or self._awaits_reports() or not (silent := self._silent_members()):
-            return ""
+            return None
         if not any(map(is_migration, self._setup_commands())):
-            return ""
-        return (
-            f"warning: the activation of a machine's version waits for {', '.join(silent)}, whose "
-            "program is not known. Start each such member, or remove it"
+            return None
+        return Problem(
+            Code.VERSION_WAITS,
+            f"the activation of a machine's version waits for {', '.join(silent)}, whose "
+            "program is not known. Start each such member, or remove it",
+            silent,
         )
 
     def _silent_members(self) -> list[str]:

@@ -1,0 +1,264 @@
+"""How a member attaches its machine. The kind of the machine is decided here, in ``attach_to``.
+
+| attachment | machine | the node applies | services |
+|---|---|---|---|
+| ``Attachment`` | a method machine or a set, in memory | ``GroupMachine`` | all |
+| ``DurableAttachment`` | the same, with a state on disk | ``DurableGroupMachine`` | all |
+| ``PlainAttachment`` | any other ``StateMachine`` | ``PlainGroupMachine`` | those without a state |
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from functools import partial
+from typing import TYPE_CHECKING, ClassVar, Final, cast
+
+import attrs
+
+from consensus.errors import (
+    ConfigError,
+    SnapshotFailed,
+    Unsupported,
+)
+from consensus.group.checks.observer import UNSTORABLE
+from consensus.group.durable import MACHINES_DIRECTORY, DurableGroupMachine
+from consensus.group.events.history import position_after
+from consensus.group.machine import GroupMachine, PlainGroupMachine
+from consensus.group.plain import plain_files, storage_directory
+from consensus.group.service import Service
+from consensus.machines.adapter import Adapter
+from consensus.machines.durable import DurableAdapter
+from consensus.machines.machine_record import MachineRecord
+from consensus.machines.machine_set import MachineSet
+from consensus.machines.method_adapter import MethodAdapter
+from consensus.runtime.logs import get_logger
+
+if TYPE_CHECKING:
+    from consensus.group.member import GroupMember
+
+log = get_logger(__name__)
+
+CHECKPOINT_INTERVAL_S: Final = 0.5
+CHECKPOINT_SHARE: Final = 0.05
+"""Checkpoints are less frequent if they would take more than this share of the time."""
+
+
+def takes_calls(adapter: Adapter) -> bool:
+    """Return whether the framework may add headers to commands, and sections to snapshots."""
+    if isinstance(adapter, MethodAdapter):
+        return isinstance(adapter, DurableAdapter) or not adapter.is_durable
+    names = ("prepare_command", "apply", "apply_batch", "query", "snapshot")
+    return all(getattr(type(adapter.machine), name) is getattr(MachineSet, name) for name in names)
+
+
+def attach_to(group: GroupMember, record: MachineRecord) -> Attachment:
+    """Return the attachment for a member's machine, and a data directory with this record."""
+    adapter = group.adapter
+    # A plain machine that has been in a set has to read the log of that set.
+    if not (takes_calls(adapter) or record.names_of(adapter.identity())):
+        return PlainAttachment(group, record)
+    return (DurableAttachment if adapter.is_durable else Attachment)(group, record)
+
+
+class Attachment:
+    """Attaches machines in memory whose commands can have headers.
+
+    The member calls ``open``, ``attach``, ``open_storage``, ``write_record`` and ``start`` in this
+    order. It opens the ``services`` and creates a ``machine_class`` before ``attach``.
+    """
+
+    machine_class: ClassVar[type[GroupMachine]] = GroupMachine
+
+    def __init__(self, group: GroupMember, record: MachineRecord) -> None:
+        self._group = group
+        self._router = group.router
+        self._engine = group.parts.engine
+        self._record = record
+
+    def services(self) -> list[Service]:
+        """Return the services that the member runs.
+
+        Snapshots have their sections in this order. The clock precedes the monitor, because its
+        requests begin like those of the monitor.
+        """
+        group = self._group
+        return [
+            group.failures,
+            group.timekeeper,
+            group.monitor,
+            group.activation,
+            group.call_service,
+            group.event_service,
+            group.schedule_service,
+            group.version_service,
+        ]
+
+    def open(self) -> None:
+        """Match the machines with the data directory, or raise ``StorageError``."""
+        group, adapters = self._group, self._router.adapters.values()
+        self._router.open(self._record, group.context.skipped_calls)
+        self._check_removed_storage()
+        group.prepare = group.prepare_command
+        group.large_checks.is_allowed = not any(each.own.prepare_command for each in adapters)
+        group.time.has_timers = group.failures.expects_votes = True
+
+    def _check_removed_storage(self) -> None:
+        directory = self._engine.data_directory
+        removed = self._record.commands.keys() & self._router.skipped
+        if directory and any((directory / MACHINES_DIRECTORY / name).is_dir() for name in removed):
+            log.warning(
+                "this program has no machine on disk any more, so it does not read the checkpoint. "
+                "The member applies its log again, or takes the state of another member. If no "
+                "member has a state, start the former program and restart one member at a time"
+            )
+
+    def attach(self) -> None:
+        """Give each machine its context; raise ``ConfigError`` if it has a running member."""
+        group, router, record = self._group, self._router, self._record
+        for name, adapter in router.adapters.items():
+            if adapter.is_running:
+                raise ConfigError(
+                    f"this {type(adapter.machine).__name__} object belongs to another running "
+                    "member: give each member a new one"
+                )
+            if adapter.context is not None and record.machine:
+                adapter.storage.reset()  # it has applied this log before
+            was_alone = name == router.unnamed and not record.is_set
+            context = attrs.evolve(
+                group.context,
+                observe=partial(group.monitor.observe, name),
+                recorded_commands=record.commands if was_alone else {},
+                publish=partial(group.machine.publish, name),
+                in_set=router.in_set,
+            )
+            adapter.attach(context)
+            adapter.storage.remember_initial_state()
+        group.version_service.attach()
+
+    def open_storage(self, resources: contextlib.ExitStack) -> None:
+        """Open the states on disk. The member closes ``resources`` after its machines."""
+
+    def write_record(self) -> None:
+        """Record the machines, after the engine has accepted the data directory."""
+        self._router.write_record(self._record)
+
+    def start(self) -> None:
+        """Begin the background work."""
+
+    def discard(self) -> None:
+        """Discard the state, and keep the machines' files."""
+        self._group.machine.discard()
+
+    def may_save(self) -> bool:
+        """Return whether to call ``save_state`` at a stop, or after a migration."""
+        # After a replay with changed code, the log is the only way back to the right state.
+        return self._engine.data_directory is not None and not self._group.monitor.replayed_changes
+
+    async def save_state(self) -> None:
+        """Let the next start apply none of the commands that were applied so far."""
+        machine = self._group.machine
+        if self._group.monitor.needs_log(machine.applied_index):
+            log.warning("the state was not saved because of a problem; the log is kept")
+        elif machine.applied_index > machine.restored_index:
+            for adapter in self._router.adapters.values():
+                adapter.check_state()
+            await self._engine.save_snapshot()
+
+    def event_position(self) -> int:
+        """Return the position after the events of all applied commands."""
+        return position_after(self._group.machine.applied_index)
+
+
+class DurableAttachment(Attachment):
+    """Some machines keep their state on disk, and everything else is saved in checkpoints."""
+
+    machine_class = DurableGroupMachine
+
+    @property
+    def _machine(self) -> DurableGroupMachine:
+        return cast(DurableGroupMachine, self._group.machine)
+
+    def _check_removed_storage(self) -> None:
+        """The checkpoint is read as long as one machine is on disk."""
+
+    def open_storage(self, resources: contextlib.ExitStack) -> None:
+        with storage_directory(self._engine, resources) as directory:
+            self._machine.open_storage(directory)
+        if not self._record.machine:
+            self._router.unnamed = self._machine.adopt() or self._router.unnamed
+
+    def start(self) -> None:
+        self._group.tasks.run_once("checkpoints", self._write_checkpoints)
+
+    async def save_state(self) -> None:
+        group = self._group
+        await self._machine.checkpoint(group.parts.applier.run_between_batches, group.files)
+
+    async def _write_checkpoints(self) -> None:
+        cost_s = 0.0
+        while True:
+            await asyncio.sleep(max(CHECKPOINT_INTERVAL_S, min(cost_s / CHECKPOINT_SHARE, 10)))
+            self._group.monitor.ask_machines()
+            began_s = time.monotonic()
+            with contextlib.suppress(SnapshotFailed, TypeError):  # the monitor reports the cause
+                await self.save_state()
+            cost_s = time.monotonic() - began_s
+
+
+class PlainAttachment(Attachment):
+    """The machine receives the log's commands unchanged, as with a ``PlainMember``.
+
+    With ``compare``, the members also share a clock, compare their states, and save them at a stop.
+    """
+
+    machine_class = PlainGroupMachine
+
+    def __init__(self, group: GroupMember, record: MachineRecord) -> None:
+        super().__init__(group, record)
+        self._files = plain_files(group.adapter, record)
+
+    def services(self) -> list[Service]:
+        group = self._group
+        return (
+            [group.failures, group.timekeeper, group.monitor] if group.compare else [group.failures]
+        )
+
+    def open(self) -> None:
+        group = self._group
+        self._files.check()
+        if group.adapter.own.prepare_command:
+            group.prepare = group.prepare_command
+        if group.compare:
+            group.failures.expects_votes = True
+            # Equal states of a plain machine may have different snapshots.
+            group.reported.uncertain = ("state", "change", "replay", UNSTORABLE)
+
+    def attach(self) -> None:
+        group = self._group
+        context = attrs.evolve(
+            group.context,
+            observe=partial(group.monitor.observe, self._router.unnamed),
+            recorded_commands=self._record.commands,
+            stores_results=True,
+        )
+        group.adapter.attach(context)
+        group.adapter.queries_leave_loop = False
+
+    def open_storage(self, resources: contextlib.ExitStack) -> None:
+        self._files.open(self._engine, resources)
+        self._group.machine.continue_at(self._group.machine.position())
+
+    def write_record(self) -> None:
+        self._files.write_record()
+
+    def discard(self) -> None:
+        self._files.set_aside(self._engine)
+        super().discard()
+
+    def may_save(self) -> bool:
+        return self._group.compare and self._files.needs_snapshots and super().may_save()
+
+    def event_position(self) -> int:
+        raise Unsupported("only the commands of a MethodMachine emit events")
