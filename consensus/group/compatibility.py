@@ -24,7 +24,7 @@ from consensus.codec.reader import read_steps
 from consensus.errors import IncompatibleProgram, InvalidCommand, StorageError
 from consensus.group.calls import headers
 from consensus.group.calls.records import CallRecords
-from consensus.group.checks.findings import Change, Findings, Severity
+from consensus.group.checks.findings import Change, Findings, Impact
 from consensus.group.checks.programs import (
     MachineDescription,
     Program,
@@ -111,13 +111,13 @@ class CompatibilityCheck:
         return self._described.get(name) or self._last.get(name)
 
     def _add(
-        self, place: str, is_described: bool, change: Change, severity: Severity = Severity.HARMFUL
+        self, place: str, is_described: bool, change: Change, impact: Impact = Impact.HARMFUL
     ) -> None:
-        is_harmful = severity is Severity.HARMFUL and is_described and self._is_new
-        self.findings.add(change, place, refuses=is_harmful or severity is Severity.FATAL)
+        is_harmful = impact is Impact.HARMFUL and is_described and self._is_new
+        self.findings.add(change, place, refuses=is_harmful or impact is Impact.FATAL)
 
     def _inspector(
-        self, name: str, place: str, if_undecodable: Severity, *, in_log: bool = False
+        self, name: str, place: str, if_undecodable: Impact, *, in_log: bool = False
     ) -> _Place:
         former = (self._last.get(name) if in_log else None) or self._former(name)
         is_described = bool(former and "release" in former) if in_log else name in self._described
@@ -140,7 +140,7 @@ class CompatibilityCheck:
             elif name in self._adapters and self._adapters[name].has_json_state:
                 self._check_state(name, section.chunks)
             elif section.used and name not in {*self._router.adapters, *self._router.skipped}:
-                self._add("the snapshot", True, _lacks_machine(name), Severity.FATAL)
+                self._add("the snapshot", True, _lacks_machine(name), Impact.FATAL)
 
     def _check_version(self, stored_name: str, version: int) -> None:
         if adapter := self._adapters.get(self._router.current_name(stored_name)):
@@ -156,7 +156,7 @@ class CompatibilityCheck:
             if not classes and former and former["attributes"] == present["attributes"]:
                 return
             chunks = replace_groups(chunks, classes, lambda keys, rows: "[]")
-        place = self._inspector(name, f"the state of {name}", Severity.FATAL)
+        place = self._inspector(name, f"the state of {name}", Impact.FATAL)
         state = run_steps(read_steps(chunks, place.values.for_state_of(adapter.machine)))
         if not former or adapter.own.dump_state or adapter.own.load_state:
             return
@@ -172,7 +172,7 @@ class CompatibilityCheck:
             # A new version may delete the attributes that an earlier migration has converted.
             is_same_version = former.get("version") == present["version"]
             change = replacement(kind.__name__, removed, added, kind, is_machine=True)
-            place.add(change, Severity.HARMFUL if is_same_version else Severity.WARNING)
+            place.add(change, Impact.HARMFUL if is_same_version else Impact.WARNING)
 
     def _check_log(self) -> None:
         # A machine on disk does not run the commands again that it has stored already.
@@ -180,7 +180,7 @@ class CompatibilityCheck:
             name: self._inspector(
                 name,
                 "the log",
-                Severity.HARMFUL if adapter.is_durable else Severity.FATAL,
+                Impact.HARMFUL if adapter.is_durable else Impact.FATAL,
                 in_log=True,
             )
             for name, adapter in self._adapters.items()
@@ -201,8 +201,8 @@ class CompatibilityCheck:
 
     def _check_timers(self, name: str) -> None:
         former, present = self._former(name), self._program[name]
-        severity = Severity.WARNING if self._stored.is_paused else Severity.HARMFUL
-        place = self._inspector(name, PENDING_TIMERS, severity)
+        impact = Impact.WARNING if self._stored.is_paused else Impact.HARMFUL
+        place = self._inspector(name, PENDING_TIMERS, impact)
         for machine, call in self._schedule.pending_calls():
             if machine == name:
                 place.check_call(call, self._router.skipped)
@@ -218,13 +218,13 @@ class CompatibilityCheck:
             if name in self._adapters and TAG.search(text):
                 if (key := (name, *consumers)) not in places:
                     place = f"events that wait for {' and '.join(map(repr, consumers))}"
-                    places[key] = self._inspector(name, place, Severity.HARMFUL)
+                    places[key] = self._inspector(name, place, Impact.HARMFUL)
                 places[key].values.loads(text)
 
     def _check_results(self) -> None:
         """A record does not name its machine, so a result is of the first that had its classes."""
         place = "results of calls with an idempotency key"
-        places = {name: self._inspector(name, place, Severity.WARNING) for name in self._adapters}
+        places = {name: self._inspector(name, place, Impact.WARNING) for name in self._adapters}
         for text in self._records.keyed_results():
             classes = {tag.partition(" ")[2] for tag in TAG.findall(text)} - {""}
             for name in places if classes and not text.startswith("!") else ():
@@ -242,8 +242,8 @@ class _Place:
     """Checks the values and calls of one machine in one place.
 
     Args:
-        add: receives each change with its severity.
-        if_unusable: the severity of a value or call that the program cannot use.
+        add: receives each change with its impact.
+        if_unusable: the impact of a value or call that the program cannot use.
     """
 
     def __init__(
@@ -251,8 +251,8 @@ class _Place:
         adapter: MethodAdapter,
         former: MachineDescription | None,
         present: MachineDescription,
-        add: Callable[[Change, Severity], None],
-        if_unusable: Severity,
+        add: Callable[[Change, Impact], None],
+        if_unusable: Impact,
     ) -> None:
         self._adapter = adapter
         self._former_commands = (former and former["commands"]) or {}
@@ -261,8 +261,8 @@ class _Place:
         self._if_unusable = if_unusable
         self.values = Inspector(adapter.table.codec.classes, former, present, self.add)
 
-    def add(self, change: Change, severity: Severity) -> None:
-        self._add(change, self._if_unusable if severity is Severity.FATAL else severity)
+    def add(self, change: Change, impact: Impact) -> None:
+        self._add(change, self._if_unusable if impact is Impact.FATAL else impact)
 
     def check_call(self, command: bytes, skipped: Collection[str]) -> None:
         """Check a call as it is logged."""
@@ -283,7 +283,7 @@ class _Place:
         if self.values.failures > failures:  # which explains the change better
             return
         if change:
-            self.add(change, Severity.FATAL)
+            self.add(change, Impact.FATAL)
         elif former := self._former_commands.get(call.method):
             before, after = (
                 former.get("annotations", {}),
@@ -292,4 +292,4 @@ class _Place:
             for name, value in arguments.items() if before != after else ():
                 subject = f"the argument {name!r} of {call.method}"
                 if change := changed_type(subject, value, before.get(name), after.get(name)):
-                    self.add(change, Severity.WARNING)
+                    self.add(change, Impact.WARNING)

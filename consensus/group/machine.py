@@ -168,6 +168,8 @@ class GroupMachine(StateMachine):
 
     def begin_hashing(self) -> Steps[None]:
         """Begin to hash the current state; skip this hash if the state cannot have changed."""
+        if self._hasher.is_busy:  # ``was_used`` stays set for the next hash
+            return
         if self.applied_index and self.was_used and self.is_consistent():
             self.was_used = False
             self.schedule.freeze(self.applied_index)

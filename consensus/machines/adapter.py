@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from consensus.machines.overrides import Overrides, bind_overrides, resolve_overrides
-from consensus.machines.storage import MemoryStorage, ReplaceState, Storage
+from consensus.machines.storage import MemoryStorage, ReplaceState, StateStorage
 from consensus.statemachine import (
     Hashes,
     MachineIdentity,
@@ -69,9 +69,9 @@ class Adapter(StateMachine):
         return bool(self.own.position or self.machine._raftyard_is_durable())
 
     @functools.cached_property
-    def storage(self) -> Storage:
+    def storage(self) -> StateStorage:
         """Chosen at its first use, because a set receives its machines after its creation."""
-        return Storage(self) if self.is_durable else MemoryStorage(self)
+        return StateStorage(self) if self.is_durable else MemoryStorage(self)
 
     @property
     def default_name(self) -> str:

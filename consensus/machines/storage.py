@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 ReplaceState = Callable[[], object]
 
 
-class Storage:
+class StateStorage:
     """A state on disk. It may not fit into memory, so the framework takes no copy of it."""
 
     def __init__(self, adapter: Adapter) -> None:
@@ -46,7 +46,7 @@ class Storage:
         return lambda: None
 
 
-class MemoryStorage(Storage):
+class MemoryStorage(StateStorage):
     """A state in memory. It outlives a member only as a snapshot, so that must be possible."""
 
     _initial_state: list[bytes] | None = None

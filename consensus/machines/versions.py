@@ -20,6 +20,7 @@ from consensus.machines.adapter import adapter_of
 from consensus.machines.calls import Call
 from consensus.machines.exceptions import Origin, origin_of
 from consensus.machines.fingerprints import fingerprint, has_changed
+from consensus.problems import Code, Problem
 from consensus.runtime.logs import get_logger, without_message
 from consensus.types import Entry, MachineVersion
 
@@ -246,16 +247,17 @@ class Versions:
         finally:
             self.attempted()
 
-    def problem(self) -> str:
-        """Return why the next version cannot be activated, or ""."""
+    def problem(self) -> Problem | None:
+        """Return why the next version cannot be activated."""
         version, place = self._failure
         if version != self.active + 1:
-            return ""
-        return (
+            return None
+        return Problem(
+            Code.MIGRATION_FAILED,
             f"the migration of {self._kind.__name__} to version {version} has failed with {place}. "
             f"It has changed nothing, and version {self.active} stays active. Correct the "
             "migration and start all members with it, or correct the data and run `raftyard "
-            "activate`"
+            "activate`",
         )
 
 

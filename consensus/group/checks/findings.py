@@ -7,7 +7,7 @@ from collections import Counter, defaultdict
 from typing import NamedTuple
 
 
-class Severity(enum.Enum):
+class Impact(enum.Enum):
     """What a change does to the data that it concerns."""
 
     WARNING = enum.auto()

@@ -93,6 +93,11 @@ class StateHasher:
         """The timestamp of the last command before ``begin_steps``."""
         self._measured = time.monotonic(), time.process_time(), 0.0
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether a hash waits for ``finish``. No further hash may begin until then."""
+        return self._begun is not None
+
     def schedule(self) -> None:
         """Set ``due_ms`` to the next multiple of the interval."""
         if self._begun is None:
@@ -100,8 +105,6 @@ class StateHasher:
 
     def begin_steps(self, index: int, clock_ms: int) -> Steps[None]:
         """Do the part of the work during which the state at ``index`` must not change."""
-        if self._begun is not None:
-            return
         self.is_stale = False
         results: dict[str, Hashes] = {}
         try:

@@ -11,7 +11,7 @@ from consensus.codec.decoding import CLASS_FAMILIES
 from consensus.codec.records import UNSET
 from consensus.codec.references import ReadObjects
 from consensus.codec.table.keys import order_of
-from consensus.group.checks.findings import Change, Severity, or_drop
+from consensus.group.checks.findings import Change, Impact, or_drop
 from consensus.group.checks.programs import MachineDescription
 from consensus.group.checks.shapes import (
     Shape,
@@ -48,7 +48,7 @@ class Inspector(ValueCodec):
     Args:
         classes: the classes of the machine.
         former, present: the descriptions of the program that wrote the values, and of this one.
-        found: receives each change. A value that cannot be decoded is ``Severity.FATAL``.
+        found: receives each change. A value that cannot be decoded is ``Impact.FATAL``.
     """
 
     def __init__(
@@ -56,7 +56,7 @@ class Inspector(ValueCodec):
         classes: ClassTable,
         former: MachineDescription | None,
         present: MachineDescription,
-        found: Callable[[Change, Severity], None],
+        found: Callable[[Change, Impact], None],
     ) -> None:
         super().__init__(classes)
         self._former: Mapping[str, Shape] = former["classes"] if former else {}
@@ -89,7 +89,7 @@ class Inspector(ValueCodec):
             value = super().object_of(pairs, shared)
         except InvalidValue as error:
             self.failures += 1
-            self._found(self._undecodable(family, name, stored, error), Severity.FATAL)
+            self._found(self._undecodable(family, name, stored, error), Impact.FATAL)
             return None
         if tag in ("dict", "set", "frozenset"):
             self._check_keys(len(content[0] if tag == "dict" else content), len(value))
@@ -98,7 +98,7 @@ class Inspector(ValueCodec):
                 self._check_member(name, value, stored)
             elif value is None:  # the codec reads every lost value so, if one member is dropped
                 if change := self._lost_member(name, stored):
-                    self._found(change, Severity.HARMFUL)
+                    self._found(change, Impact.HARMFUL)
             elif type(stored) is dict:
                 self._check_record(name, stored)
         return value
@@ -150,7 +150,7 @@ class Inspector(ValueCodec):
     def _check_record(self, name: str, content: dict[str, Any]) -> None:
         former, present = self._former[name], self._present[name]
         if change := self._replacement(name, content):
-            self._found(change, Severity.HARMFUL)
+            self._found(change, Impact.HARMFUL)
         for field in fields_in(former):
             if field in content and field not in fields_in(present):
                 self._removed_field = f"{name}.{field}"
@@ -158,7 +158,7 @@ class Inspector(ValueCodec):
             if field in content and not self.failures:
                 before = former.get("types", {}).get(field)
                 if change := changed_type(f"{name}.{field}", content[field], before, types):
-                    self._found(change, Severity.WARNING)
+                    self._found(change, Impact.WARNING)
 
     def _check_member(self, name: str, member: enum.Enum, content: Any) -> None:
         stored = member_value(content, self)
@@ -166,7 +166,7 @@ class Inspector(ValueCodec):
         for value, change in moved.items():
             is_part = isinstance(member, enum.Flag) and type(value) is int and content & value
             if value == stored or is_part:
-                self._found(change, Severity.HARMFUL)
+                self._found(change, Impact.HARMFUL)
 
     def _check_keys(self, stored: int, distinct: int) -> None:
         field = self._removed_field
@@ -176,4 +176,4 @@ class Inspector(ValueCodec):
                 "collection loses items",
                 f"Keep the field until a migration has changed the keys, {or_drop(field)}",
             )
-            self._found(change, Severity.HARMFUL)
+            self._found(change, Impact.HARMFUL)

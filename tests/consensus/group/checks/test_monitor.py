@@ -268,3 +268,17 @@ async def test_a_key_that_a_query_looks_up_in_a_defaultdict_does_not_stay(start)
     node = await start("a", orders := Orders())
     assert await proxy(node, Orders).look_up.aio("missing") == []
     assert not orders.orders
+
+
+async def test_a_command_during_a_hash_is_hashed_later(start, monkeypatch):
+    monkeypatch.setattr("consensus.group.checks.monitor.TICK_S", 3600)
+    monkeypatch.setattr("consensus.group.checks.hashing.StateHasher.schedule", lambda _: None)
+    node = await start("a", Counter())
+    group, hashed = node.group, []
+    for commands in (2, 0):
+        for _ in range(commands):
+            await node.propose(Counter.encode("add", amount=1))
+            await node._applier.run_between_batches(group.machine.begin_hashing())
+        await node._applier.run_between_batches(group.machine.begin_hashing())
+        hashed.append((await group.monitor.hasher.finish())[0])
+    assert hashed == [1, 2]
