@@ -10,10 +10,12 @@ import base64
 import enum
 import inspect
 import ipaddress
+import sys
 import types
 import typing
 from collections import abc, deque
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from pathlib import Path, PurePosixPath
@@ -82,6 +84,8 @@ _SCALARS: Final[dict[Any, tuple[tuple[type, ...], Callable[[Any], Any]]]] = {
     bytes: ((str, dict), _bytes),
 }
 """The JSON types from which each type is made, and the function that makes it."""
+_STANDARD_NAMES: Final = {kind.__name__: kind for kind in (*_SCALARS, *_LISTS, abc.Mapping)}
+_UNRESOLVED: Final = (NameError, TypeError, AttributeError, SyntaxError)
 
 
 class _Mismatch(ValueError):
@@ -106,8 +110,8 @@ class Converter:
         Args:
             method: the method that is called.
             arguments: JSON values.
-            spellings: how a person has typed arguments that look like numbers. ``0.10`` keeps its
-                digits as a ``Decimal``, and ``7`` can be a ``str``.
+            spellings: how a person has typed numbers and booleans. ``0.10`` keeps its digits as a
+                ``Decimal``, and ``7`` or ``true`` can be a ``str``.
 
         Raises:
             InvalidCommand: an argument cannot be converted.
@@ -127,11 +131,12 @@ class Converter:
         try:
             converted = self._convert(value, annotation, name)
         except _Mismatch:
-            if spelling is None:
-                raise
-        else:
-            if spelling is None or type(converted) is not Decimal:
-                return converted
+            if spelling is not None:
+                with suppress(_Mismatch):
+                    return self._convert(spelling, annotation, name)
+            raise
+        if spelling is None or type(converted) is not Decimal:
+            return converted
         return self._convert(spelling, annotation, name)
 
     def _convert(self, value: Any, annotation: Any, place: str) -> Any:
@@ -226,11 +231,29 @@ class Converter:
 
 
 def hints_of(annotated: Any) -> dict[str, Any]:
-    """Return the annotations of a function or class; none if they cannot be resolved."""
-    try:
+    """Return those annotations of a function or class that can be resolved.
+
+    A name that is imported under ``TYPE_CHECKING`` does not exist when the program runs. It stands
+    for the standard type of that name if there is one, and otherwise affects only its annotation.
+    """
+    with suppress(*_UNRESOLVED):
         return typing.get_type_hints(annotated)
-    except (NameError, TypeError):
-        return {}
+    hints: dict[str, Any] = {}
+    for owner in reversed(annotated.__mro__) if isinstance(annotated, type) else [annotated]:
+        names = _STANDARD_NAMES | getattr(sys.modules.get(owner.__module__), "__dict__", {})
+        for name, annotation in _written_annotations(owner).items():
+            single = types.SimpleNamespace(__annotations__={name: annotation})
+            with suppress(*_UNRESOLVED):
+                hints |= typing.get_type_hints(single, names)
+    return hints
+
+
+def _written_annotations(owner: Any) -> dict[str, Any]:
+    if sys.version_info >= (3, 14):  # reading the annotations would evaluate all of them
+        import annotationlib
+
+        return annotationlib.get_annotations(owner, format=annotationlib.Format.STRING)
+    return inspect.get_annotations(owner)
 
 
 def choices_of(annotation: Any) -> dict[Any, Any] | None:
@@ -269,12 +292,16 @@ def describe_method(method: Method) -> dict[str, Any]:
                     "name": name,
                     "type": type_text(hints.get(name, Any)),
                     "required": is_required,
-                    "default": None if is_required else repr(parameter.default),
+                    "default": None if is_required else _default_text(parameter.default),
                     "choices": choices and list(choices),
                 }
             )
     doc = (inspect.getdoc(method.function) or "").partition("\n\n")[0]
     return {"kind": method.mark.kind, "doc": doc, "parameters": parameters}
+
+
+def _default_text(value: Any) -> str:
+    return repr(_json_of_choice(value) if isinstance(value, enum.Enum) else value)
 
 
 def _resolved(annotation: Any) -> Any:

@@ -33,8 +33,8 @@ def parse_arguments(typed: Mapping[str, str]) -> dict[str, Any]:
                     f"{name}='\"[a]\"'"
                 ) from None
             arguments[name] = text
-    numbers = [name for name, value in arguments.items() if type(value) in (int, float)]
-    return {"args": arguments, "spellings": {name: typed[name] for name in numbers}}
+    words = [name for name, value in arguments.items() if type(value) in (int, float, bool)]
+    return {"args": arguments, "spellings": {name: typed[name] for name in words}}
 
 
 async def post_call(

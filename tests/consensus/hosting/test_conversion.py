@@ -5,7 +5,7 @@ import json
 from dataclasses import dataclass, field
 from datetime import date, datetime, timedelta
 from decimal import Decimal
-from typing import Any, Literal, NamedTuple, NewType, TypedDict
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NewType, TypedDict
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -19,6 +19,10 @@ from consensus import MethodMachine, Replica, command, query
 from consensus.cli.app import main
 from consensus.machines.arguments import Converter
 from tests.consensus.hosting.hosts import TIMING, addresses
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from fractions import Fraction
 
 ID = UUID(int=7)
 Sku = NewType("Sku", UUID)
@@ -187,6 +191,30 @@ def test_the_command_line_converts_objects_only_on_request(served):
     refused = run(port, "call", "orders.put", "order=7")
     assert refused.exit_code == 1 and "'order' must be" in refused.stderr
     assert run(port, "call", "visits.add", "amount=2").stdout == "2\n"
+
+
+def test_a_word_of_json_can_be_a_text_and_a_refusal_names_what_was_typed(served):
+    orders, _, port = served
+    assert run(port, "call", "orders.put", "name=true").exit_code == 0
+    assert orders.get("name") == "true"
+    assert "it is float" in run(port, "call", "orders.put", "pair=1.5").stderr
+
+
+@dataclass
+class Share:
+    day: "date"
+    part: "Fraction"
+
+
+def test_names_that_only_a_type_checker_imports_do_not_prevent_the_conversion():
+    class Shares(MethodMachine):
+        @command
+        def put(self, owners: "Sequence[UUID]", share: Share, part: "Fraction") -> "Fraction":
+            return part
+
+    given = {"owners": [str(ID)], "share": {"day": "2027-03-01", "part": 1}, "part": 2}
+    converted = Converter().arguments(Shares._raftyard_methods.get("put"), given, {})
+    assert converted == {"owners": [ID], "share": Share(date(2027, 3, 1), 1), "part": 2}
 
 
 def test_methods_are_described_for_forms(served):
