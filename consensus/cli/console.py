@@ -64,7 +64,7 @@ def dev(machine: str, application: tuple[str, ...], port: int, client_port: int)
         if task := asyncio.current_task():
             asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
         async with (
-            Client(group.endpoints) as client,
+            Client(group.endpoints, operation_timeout_s=PROPOSE_TIMEOUT_S) as client,
             serving(ConsoleOperations(client, PROPOSE_TIMEOUT_S, group).routes, port) as address,
         ):
             click.echo(f"Starting three members of {machine} with temporary data.")

@@ -15,7 +15,6 @@ from consensus.remote.json_calls import parse_arguments, post_call
 from consensus.remote.wire import BadRequest
 from consensus.report import to_json
 
-REPORT_TIMEOUT_S: Final = 2.0
 CHARACTERS_MAX: Final = 100_000
 
 Answer = dict[str, Any]
@@ -46,7 +45,7 @@ class ConsoleOperations:
     async def _report(self, _: Request) -> Answer:
         """A group that does not answer is no failure: the page still shows its processes."""
         try:
-            answer: Answer = {"report": (await self._client.report(REPORT_TIMEOUT_S)).to_json()}
+            answer: Answer = {"report": (await self._client.report()).to_json()}
         except ConsensusError as error:
             answer = {"error": str(error)}
         return {**answer, "development": self._development and self._development.describe()}

@@ -8,6 +8,7 @@ from consensus.cli import main
 from consensus.cli.flags import _client_files
 from consensus.client import Client, SyncClient
 from tests.certificates import Authority
+from tests.consensus.console.programs import raftyard
 from tests.consensus.served import Served
 from tests.consensus.shop import ORDER, Shop
 
@@ -43,6 +44,9 @@ def test_only_clients_with_a_trusted_certificate_are_served(tmp_path):
         flags = [f"--{name}={path}" for name, path in trusted.items()]
         called = CliRunner().invoke(main, ["call", "visits.add", "--endpoints", address, *flags])
         assert called.output == "1\n"
+        with raftyard(tmp_path, "console", "--endpoints", address, *flags) as console:
+            assert console.call("query", method="visits.read")["text"] == "1"
+            assert console.call("report")["report"]["leader"]
 
 
 @pytest.mark.parametrize(
