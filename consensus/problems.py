@@ -179,7 +179,7 @@ class Code(enum.StrEnum):
     BACKUP_OVERDUE = (
         "backup-overdue",
         _WARNING,
-        "Read the log of the member that saves backups, and run `raftyard backup save` meanwhile.",
+        "Check the member that saves backups and its log. Run `raftyard backup save` meanwhile.",
     )
 
     OTHER = "other", _ERROR, "Follow the text, which is from a machine or from another release."

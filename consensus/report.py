@@ -7,6 +7,7 @@ fields that it does not know, so a new field needs a default.
 from __future__ import annotations
 
 import functools
+import math
 import types
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
@@ -35,6 +36,7 @@ T = TypeVar("T")
 STUCK_CONSUMER_S: Final = 30.0
 """A consumer that has events and handles none for this time is a problem."""
 KEY_CHARACTERS_MAX: Final = 200
+BACKUP_GRACE_S: Final = 10.0
 
 
 @attrs.frozen
@@ -104,6 +106,11 @@ class BackupReport:
     path: str
     age_s: float | None
     failures: int
+
+    @property
+    def grace_s(self) -> float:
+        """A backup that is late by this time is overdue."""
+        return self.interval_s / 2 + BACKUP_GRACE_S
 
 
 @attrs.frozen
@@ -337,6 +344,18 @@ class GroupReport:
                     f"the consumer {each.name!r} of {each.machine} {state}; its lag is {each.lag}"
                 )
                 yield Problem(Code.CONSUMER_STUCK, text, [each.name])
+        if savers := self._overdue_savers():
+            text = f"a backup is overdue: without {', '.join(savers)}, no member saves any"
+            yield Problem(Code.BACKUP_OVERDUE, text, savers)
+
+    def _overdue_savers(self) -> list[str]:
+        """Return the members with a schedule if all are lost, and so cannot report their delay."""
+        schedules = {name: each.backup for name, each in self.details.items() if each.backup}
+        if schedules.keys() & self._current().keys():
+            return []
+        age_s = self.last_backup[1] if self.last_backup else math.inf
+        is_late = any(age_s > each.interval_s + each.grace_s for each in schedules.values())
+        return list(schedules) if is_late else []
 
     def _voters(self) -> list[MemberView]:
         return [each for each in self.members if each.role != "learner"]

@@ -33,9 +33,6 @@ RETRY_S: Final = 1.0
 RETRY_S_MAX: Final = 300.0
 """The pause after a failure, which doubles with each further one. It is at most the interval."""
 
-GRACE_S: Final = 10.0
-"""A backup is overdue when this time and half an interval have passed since it was due."""
-
 
 async def backup_blocks(node: Node) -> AsyncGenerator[bytes, None]:
     """Yield a backup of the node's present state. The node applies commands meanwhile."""
@@ -94,7 +91,7 @@ class BackupSchedule:
         found = []
         if self._failure:
             found.append(Problem(Code.BACKUP_FAILED, f"a scheduled backup failed: {self._failure}"))
-        if time.monotonic() - self._due_s > self._interval_s / 2 + GRACE_S:
+        if time.monotonic() - self._due_s > self.status().grace_s:
             latest = f"the latest is {self._latest.path.name}" if self._latest else "there is none"
             text = f"a scheduled backup into {self._directory} is overdue: {latest}"
             found.append(Problem(Code.BACKUP_OVERDUE, text))

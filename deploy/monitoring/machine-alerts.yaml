@@ -77,7 +77,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.machine }}.{{ $labels.command }} raises exceptions"
-          description: A member's log has the traceback. Raise Refused for an expected failure.
+          description: A member's log has the file and line. Raise Refused for an expected failure.
 
       - alert: RaftyardSlowCalls
         expr: |

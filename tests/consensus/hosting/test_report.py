@@ -10,7 +10,7 @@ import pytest
 from consensus import ConfigError, GroupReport, MethodMachine, ReadFailed, command, context
 from consensus.hosting import reporter
 from consensus.problems import Code
-from consensus.report import from_json
+from consensus.report import BackupReport, MemberDetails, MemberView, from_json
 from consensus.testing import ReplicaGroup
 from statemachines import subscribe
 from tests.waiting import wait_until_sync
@@ -129,3 +129,17 @@ def test_a_consumer_that_handles_no_events_is_a_warning(monkeypatch):
         while report().consumers[0].lag:
             list(subscribe(shop, name="billing", idle_s=0.1))
         assert not report().problems
+
+
+@pytest.mark.parametrize(
+    ("silent_s", "other_saves", "is_overdue"),
+    [(100, False, False), (150, False, True), (150, True, False)],
+)
+def test_a_backup_becomes_overdue_while_its_only_member_is_down(silent_s, other_saves, is_overdue):
+    def member(name, age_s, saves):
+        backup = BackupReport("/saved", 100, "/saved/1", 20, 0) if saves else None
+        details = MemberDetails("follower", 1, 1, 1, age_s, backup=backup)
+        return MemberView(name, name, "follower", reachable=not age_s, details=details)
+
+    report = GroupReport("a", "a", 1, (member("a", 0, other_saves), member("b", silent_s, True)))
+    assert (Code.BACKUP_OVERDUE in codes(report)) == is_overdue
