@@ -12,7 +12,7 @@ from consensus.codec import dumps_json
 from consensus.errors import InvalidCommand, UncertainError
 from consensus.machines.adapter import Adapter
 from consensus.machines.attribute_state import AttributeState
-from consensus.machines.calls import decode_call
+from consensus.machines.calls import decode_call, split_call
 from consensus.machines.commands import CommandRunner
 from consensus.machines.errors import UncertainFailure
 from consensus.machines.exceptions import RolledBack
@@ -21,9 +21,10 @@ from consensus.machines.overrides import bind_overrides
 from consensus.machines.queries import QueryRunner
 from consensus.machines.query_threads import QueryThreads
 from consensus.machines.results import dump_result, encoded_result, load_result
+from consensus.machines.short_calls import BYTES_MAX, NeedsThread, ShortCalls
 from consensus.machines.versions import is_activation
 from consensus.runtime.threadpool import ThreadPool
-from consensus.statemachine import NodeContext, Step, Steps, note_failed_entry
+from consensus.statemachine import NodeContext, PendingAnswer, Step, Steps, note_failed_entry
 from consensus.types import Entry, Position
 
 
@@ -77,10 +78,12 @@ class DurableQueries(QueryRunner):
 
 
 class DurableCommands(CommandRunner):
-    """Runs the commands in one thread, and each batch in a transaction.
+    """Runs each batch of commands in a transaction: in one thread, unless all are short.
 
     Events are published only after their transaction is committed.
     """
+
+    _adapter: DurableAdapter
 
     def __init__(self, adapter: DurableAdapter) -> None:
         super().__init__(adapter)
@@ -92,14 +95,38 @@ class DurableCommands(CommandRunner):
         self._last_begun: Entry | None = None
 
     def apply_steps(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
-        self._stored = None
+        self._stored, self._events = None, {}
+        results = self._apply_short(entries)
         try:
-            results: list[Any] = yield from self._in_writer(self.apply_batch, entries)
+            if len(results) < len(entries):
+                yield from self._in_writer(self._apply_rest, entries, results)
         except UncertainFailure:
             self._publish_committed()
             raise
         self._publish_committed()
         return results
+
+    def _apply_short(self, entries: Sequence[Entry]) -> list[Any]:
+        """Return the results of the first entries, as far as the event loop has committed them."""
+        results: list[Any] = []
+        short = self._adapter.short_calls
+        if self._are_short(entries):
+            with contextlib.suppress(NeedsThread, UncertainFailure):  # both have rolled back
+                while len(results) < len(entries) and short.has_time:
+                    results += short.attempt(self._apply_transaction, entries[len(results) :])
+        return results
+
+    def _are_short(self, entries: Sequence[Entry]) -> bool:
+        short, size = self._adapter.short_calls, 0
+        for entry in entries:
+            size += len(entry.command)
+            if size > BYTES_MAX or not short.may_be_short(entry.command):
+                return False
+            arguments, form = split_call(entry.command)
+            known = self._forms.get(form)
+            if known is None or not short.is_short(known[0].function, arguments):
+                return False
+        return True
 
     def _publish_committed(self) -> None:
         for index, events in self._events.items():
@@ -107,7 +134,10 @@ class DurableCommands(CommandRunner):
 
     def apply_batch(self, entries: Sequence[Entry]) -> list[Any]:
         self._events = {}
-        results: list[Any] = []
+        return self._apply_rest(entries, [])
+
+    def _apply_rest(self, entries: Sequence[Entry], results: list[Any]) -> list[Any]:
+        """Apply the entries that have no result yet, and extend ``results``."""
         end, failure = len(entries), None
         while len(results) < end:
             try:
@@ -216,15 +246,28 @@ class DurableAdapter(MethodAdapter):
         self.has_json_state = False
         self.ordinary_errors = type(machine).ordinary_errors
         self._readers: QueryThreads | None = None
+        self.short_calls = ShortCalls(machine, {})
 
     def attach(self, context: NodeContext) -> None:
         super().attach(context)
         self.queries_leave_loop = False  # they have their own threads
         self.commands.begin_run()
+        runs_other_code = self.own.apply or self.own.query or self.observer.run_command
+        rules = {} if runs_other_code else self.machine._raftyard_short_calls()
+        self.short_calls = ShortCalls(self.machine, rules)
 
     def query(self, request: Any) -> Any:
         if self.context is None:
             return super().query(request)
+        try:
+            if self._is_short(request):
+                return self.short_calls.attempt(self.queries.answer, request)
+        except NeedsThread:
+            pass
+        except Exception as error:  # the node looks for damage in the errors of pending answers
+            failed = PendingAnswer()
+            failed.set_exception(error)
+            return failed
         if self._readers is None:
             self._readers = QueryThreads(
                 self._answer,
@@ -233,6 +276,15 @@ class DurableAdapter(MethodAdapter):
                 self.store.quick_view,
             )
         return self._readers.submit(request)
+
+    def _is_short(self, request: Any) -> bool:
+        if not (self.short_calls.may_be_short(request) and self.short_calls.has_time):
+            return False
+        try:
+            method, _, arguments = self.queries.resolve(request)
+        except InvalidCommand:
+            return False
+        return self.short_calls.is_short(method.function, arguments)
 
     def _answer(self, request: Any) -> Any:
         answer = self._run_shortcut(request)

@@ -122,5 +122,9 @@ class DurableMethodMachine(MethodMachine, adapter=_new_adapter):
         """Return texts for ``NodeStatus.problems``."""
         return []
 
+    def _raftyard_short_calls(self) -> Mapping[Callable[..., Any], Any]:
+        """Return the rules for ``ShortCalls``."""
+        return {}
+
     def _raftyard_is_durable(self) -> bool:
         return True

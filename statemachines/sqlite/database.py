@@ -71,6 +71,9 @@ class Database(SqliteMachine):
     def needs_capability(self, method: str, arguments: Mapping[str, Any], capability: str) -> bool:
         return hasattr(Database, method) and any(uses(it, capability) for it in _sql_in(arguments))
 
+    def _raftyard_short_calls(self) -> Mapping[Callable[..., Any], Any]:
+        return transactions.short.rules(Database)
+
     def quick_query(
         self, function: Callable[..., Any], arguments: Mapping[str, Any]
     ) -> Callable[[], Any] | None:

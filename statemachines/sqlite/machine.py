@@ -181,7 +181,7 @@ class SqliteMachine(DurableMethodMachine):
         return store.QueryScope(self, _store(self), self._raftyard_sqlite.migrations)
 
     def setup_commands(self) -> list[bytes]:
-        opened = _opened_store(self)
+        opened = opened_store(self)
         return (
             self._raftyard_sqlite.migrations.pending_commands(opened.migrations) if opened else []
         )
@@ -197,7 +197,7 @@ class SqliteMachine(DurableMethodMachine):
         return defined_names(self.define_functions)
 
     def problems(self) -> list[str]:
-        parts, opened = self._raftyard_sqlite, _opened_store(self)
+        parts, opened = self._raftyard_sqlite, opened_store(self)
         if opened is None:
             return []
         changed = [
@@ -220,7 +220,7 @@ class SqliteMachine(DurableMethodMachine):
         _open(self, directory, temporary=False)
 
     def position(self) -> Position:
-        opened = _opened_store(self)
+        opened = opened_store(self)
         return opened.batches.position if opened else Position()
 
     def snapshot(self) -> StateSnapshot:
@@ -314,7 +314,7 @@ def _remove_temporary(directory: store.Directory, path: Path) -> None:
     shutil.rmtree(path, ignore_errors=True)
 
 
-def _opened_store(machine: SqliteMachine) -> Store | None:
+def opened_store(machine: SqliteMachine) -> Store | None:
     directory = machine._raftyard_sqlite.directory
     return directory.store if directory else None
 

@@ -8,12 +8,14 @@ only the leases leaves the connection alone, and is stored with the next write.
 from __future__ import annotations
 
 import sqlite3
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
 from consensus import Position
 from consensus.errors import ReadFailed
+from consensus.machines.short_calls import ATTEMPT, NeedsThread
 from consensus.plugins import unpatched
 from statemachines.sqlite.store import leases, pending, tables
 from statemachines.sqlite.store.errors import is_statement_error, storage_errors
@@ -21,13 +23,14 @@ from statemachines.sqlite.store.leases import Queue
 from statemachines.sqlite.store.writer import Writer
 
 _WRITER_WAIT_S: Final = 1.0
+_CHEAP_TRANSACTION_S: Final = 0.02
 
 
 class Batches:
     """The position, leases and running batch of one database.
 
     Args:
-        after_commit: runs in the thread of commands, while no other thread has the writer.
+        after_commit: runs while no other thread has the writer.
 
     Attributes:
         position: that of the last batch, which may not be stored yet.
@@ -47,6 +50,8 @@ class Batches:
         self.is_running = False
         self.has_writer = False
         self.open_transaction: tuple[str, int] | None = None
+        self._open_work_s = 0.0
+        """For how long the statements of the open transaction have run."""
         self._lock = unpatched("_thread", "allocate_lock")()
         self._stored_index = self.position.index
         self._obsolete_index = 0
@@ -59,7 +64,13 @@ class Batches:
         self.new_leases: Queue = self.leases
         self._vacuum_if_marked()
 
-    # -- The thread of commands ----------------------------------------------------------------
+    @property
+    def can_begin_anew_quickly(self) -> bool:
+        """Whether rolling back the open transaction takes little time, and loses little work."""
+        is_cheap = self.open_transaction is None or self._open_work_s < _CHEAP_TRANSACTION_S
+        return is_cheap and self.writer.is_ready
+
+    # -- Commands ------------------------------------------------------------------------------
 
     def begin(self) -> None:
         self.writer.is_interrupted = False
@@ -157,13 +168,14 @@ class Batches:
             else:
                 self._pending_path.unlink(missing_ok=True)
 
-    # -- The threads of queries ----------------------------------------------------------------
+    # -- Queries -------------------------------------------------------------------------------
 
     @contextmanager
     def for_transaction(self) -> Iterator[Writer]:
         """Lend the writer for statements of an open transaction."""
-        if not self._lock.acquire(timeout=_WRITER_WAIT_S):
+        if not (self._acquire_at_once() or self._lock.acquire(timeout=_WRITER_WAIT_S)):
             raise ReadFailed("the database is busy with a long statement")
+        began_s = time.monotonic()
         try:
             yield self.writer
         except BaseException:
@@ -171,21 +183,31 @@ class Batches:
                 self._end_open_transaction()
             raise
         finally:
+            self._open_work_s += time.monotonic() - began_s
             self._lock.release()
 
     def begin_transaction(self, ticket: str, foreign_keys: bool | None) -> None:
         """Replace the open transaction with an empty one."""
         with self.writer.storage_errors():
             self._end_open_transaction()
-            self.open_transaction = ticket, 0
+            self.open_transaction, self._open_work_s = (ticket, 0), 0.0
             self.writer.begin(foreign_keys)
         self.writer.begin_command()
 
     def _acquire(self) -> None:
         """Take the writer; a running statement of an open transaction is interrupted."""
-        self.writer.is_needed = True
-        self._lock.acquire()
-        self.writer.is_needed = False
+        if not self._acquire_at_once():
+            self.writer.is_needed = True
+            self._lock.acquire()
+            self.writer.is_needed = False
+
+    def _acquire_at_once(self) -> bool:
+        """Take the writer if it is free. An attempt of the event loop never waits for it."""
+        if self._lock.acquire(False):
+            return True
+        if ATTEMPT.ends_s is not None:
+            raise NeedsThread
+        return False
 
     def _end_open_transaction(self) -> None:
         if self.open_transaction is not None:

@@ -38,10 +38,6 @@ class _ShortReader(Reader):
         self._bytes_max = min(RESULT_BYTES_MAX, settings.result_bytes_max)
         self.run("PRAGMA busy_timeout = 0")
 
-    @property
-    def in_transaction(self) -> bool:
-        return self._raw.in_transaction
-
     def rows(self, sql: str, parameters: Parameters, named: bool) -> Rows | None:
         """Return the rows of a statement that has some columns; None if they are too large."""
         is_late = map((monotonic() + RUN_S_MAX).__lt__, iter(monotonic, None)).__next__

@@ -14,6 +14,7 @@ from typing import Any, ClassVar, Final, NamedTuple, NoReturn
 
 from consensus import context
 from consensus.errors import ReadFailed, StorageError, UncertainError
+from consensus.machines.short_calls import ATTEMPT, NeedsThread
 from consensus.plugins import hidden_failure
 from statemachines.sqlite import pragmas
 from statemachines.sqlite.callbacks import Report
@@ -30,6 +31,9 @@ from statemachines.sqlite.store.errors import (
 from statemachines.sqlite.store.functions import TimeFunctions, refuse_unsafe_functions
 from statemachines.sqlite.syntax import as_view, words_of
 
+ATTEMPT_S_MAX: Final = 0.002
+"""A statement that the event loop attempts is stopped after this time."""
+_ATTEMPT_PROGRESS_STEPS: Final = 200
 _TYPES_MAX: Final = 1_000
 _TYPES_CHARACTERS_MAX: Final = 10_000
 _UNREPLICATED: Final = Random()
@@ -90,6 +94,8 @@ class StoreSession:
     """What the connections for commands and for queries have in common."""
 
     writes: ClassVar[bool]
+    _progress_steps: ClassVar[int]
+    """Instructions of SQLite's virtual machine between two calls of ``_must_stop``."""
 
     def __init__(self, path: Path, settings: SessionSettings) -> None:
         self.path = path
@@ -97,6 +103,8 @@ class StoreSession:
         self.failure: Exception | None = None
         """The error with which the running call ends, even if its code catches it."""
         self.is_interrupted = False
+        self.note_stop: Callable[[str], None] = lambda _: None
+        """Receives the statement at which an attempt of the event loop has ended."""
         self._refusal = ""
         self._is_own = self._has_error = False
         self._times: TimeFunctions | None = None
@@ -119,9 +127,16 @@ class StoreSession:
             self._raw.setlimit(category, limit)
         self._set_logged(self._is_logged)
         self._raw.set_authorizer(self._authorize)
+        self._attempted: str | None = None
+        """The last statement, if the event loop has run it."""
+        self._late_s = math.inf
         refuse_unsafe_functions(self._raw, self._refuse)
         self.run("PRAGMA trusted_schema = ON")
         self.run(f"PRAGMA foreign_keys = {self.settings.foreign_keys:d}")
+
+    @property
+    def in_transaction(self) -> bool:
+        return self._raw.in_transaction
 
     def _set_logged(self, is_logged: bool) -> None:
         """Say whether all members run the next statements, which must then not depend on one."""
@@ -174,6 +189,10 @@ class StoreSession:
         self._is_own = True
         try:
             return self._raw.execute(sql + _OWN, parameters).fetchall()
+        except sqlite3.Error as error:
+            if code_of(error) == sqlite3.SQLITE_AUTH:  # only if a signal handler has raised
+                raise StorageError(f"a statement on {self.path} was interrupted") from error
+            raise
         finally:
             self._is_own = False
 
@@ -184,9 +203,26 @@ class StoreSession:
         if self._has_error:  # some versions raise it again for a cached statement that is empty
             self._has_error = False
             self.run("SELECT 1")
+        self._watch_progress(sql)
         if self.writes and not self._is_logged:
             sql = _UNLOGGED + sql
         return (self._raw.executemany if many else self._raw.execute)(sql, parameters)
+
+    def _watch_progress(self, sql: str) -> None:
+        """Give the next statement the limit of an attempt, or the usual limits."""
+        if (ends_s := ATTEMPT.ends_s) is not None:
+            if self._attempted is None:
+                self._raw.set_progress_handler(self._is_late, _ATTEMPT_PROGRESS_STEPS)
+            self._attempted, self._late_s = sql, min(ends_s, time.monotonic() + ATTEMPT_S_MAX)
+        elif self._attempted is not None:
+            self._raw.set_progress_handler(self._must_stop, self._progress_steps)
+            self._attempted = None
+
+    def _is_late(self) -> bool:
+        return not self._is_own and time.monotonic() > self._late_s
+
+    def _must_stop(self) -> bool:
+        raise NotImplementedError
 
     def _close_unfinished(self) -> None:
         if self.unfinished is not None:
@@ -198,7 +234,18 @@ class StoreSession:
         raise NotImplementedError
 
     def explain(self, error: sqlite3.Error | MemoryError) -> Exception:
-        """Return what to raise for the error of a user's statement."""
+        """Return what to raise for the error of a user's statement.
+
+        An attempt leaves all errors but those of constraints to a thread. Explaining them can take
+        long, and ``sqlite3`` turns the exception of a signal handler into an error of SQL.
+        """
+        if ATTEMPT.ends_s is None or isinstance(error, sqlite3.IntegrityError):
+            return self._explain(error)
+        self.note_stop(self._attempted or "")
+        self._has_error, self.failure = True, NeedsThread()
+        return self.failure
+
+    def _explain(self, error: sqlite3.Error | MemoryError) -> Exception:
         reason, self._refusal = self._refusal, ""
         self._has_error = True
         if isinstance(self.failure, StorageError | UncertainError):  # of a callback
@@ -308,13 +355,14 @@ class Reader(StoreSession):
     """
 
     writes = False
+    _progress_steps = 20_000
 
     def __init__(self, path: Path, settings: SessionSettings, *, context_time: bool) -> None:
         super().__init__(path, settings)
         self._deadline_s = math.inf
         self._next_check_s = 0.0
         self._schema_changes = 0
-        self._raw.set_progress_handler(self._must_stop, 20_000)
+        self._raw.set_progress_handler(self._must_stop, self._progress_steps)
         self.run("PRAGMA query_only = ON")
         if context_time:
             self._times = TimeFunctions(self._raw, None, context.now)
@@ -357,11 +405,11 @@ class Reader(StoreSession):
         finally:
             self.run("PRAGMA query_only = ON")
 
-    def explain(self, error: sqlite3.Error | MemoryError) -> Exception:
+    def _explain(self, error: sqlite3.Error | MemoryError) -> Exception:
         if code_of(error) == sqlite3.SQLITE_READONLY:
             return sqlite3.NotSupportedError("a query cannot write: use a command")
         if code_of(error) != sqlite3.SQLITE_INTERRUPT:
-            return super().explain(error)
+            return super()._explain(error)
         if self.is_interrupted:
             self.failure = ReadFailed("the database was closed during the query")
         else:

@@ -12,7 +12,9 @@ from typing import Any, Final, TypeVar
 
 from consensus import StateSnapshot
 from consensus.errors import DataDamaged, ReadFailed, StorageError
+from consensus.machines.short_calls import ATTEMPT
 from consensus.plugins import Flag, start_thread, sync_data, sync_directory, unpatched
+from statemachines.sqlite.definitions import defined_names
 from statemachines.sqlite.store import tables
 from statemachines.sqlite.store.batches import Batches
 from statemachines.sqlite.store.errors import storage_errors
@@ -21,6 +23,7 @@ from statemachines.sqlite.store.pages import Files, PageSnapshot
 from statemachines.sqlite.store.quick import QuickReads
 from statemachines.sqlite.store.readers import OPEN_MAX, OpenRead, OpenReads
 from statemachines.sqlite.store.session import Reader, SessionSettings, connect
+from statemachines.sqlite.store.short import ShortStatements, can_be_stopped
 from statemachines.sqlite.store.writer import Writer
 
 T = TypeVar("T")
@@ -72,6 +75,9 @@ class Store:
         self._idle_readers: list[Reader] = []
         self.open_reads = OpenReads()
         self.quick_reads = QuickReads(path, settings)
+        self.short_statements = ShortStatements(self._examine)
+        self.next_commit_syncs = True
+        """It may wait for the disk, because it ends a checkpoint or starts the log anew."""
         self._long_reads: set[sqlite3.Connection] = set()
         self._snapshots: set[StateSnapshot] = set()
         self._checkpoint: Future[None] | None = None
@@ -81,6 +87,7 @@ class Store:
             if not path.exists():
                 path.touch(0o600)
             self.writer = Writer(path, settings)
+            self.writer.note_stop = self.short_statements.note_stop
             on_error.callback(self.writer.close)
             self.batches = Batches(self.writer, self._limit_log)
             self.migrations = tables.read_migrations(self.writer.run)
@@ -99,11 +106,15 @@ class Store:
         log anew only if all of it is copied and no query reads from it.
         """
         frames = self._files.frames().stop
+        self._checkpoint_at = min(self._checkpoint_at, frames + CHECKPOINT_FRAMES)
+        is_due = frames >= self._checkpoint_at
+        self.next_commit_syncs = is_due or not frames or self._checkpoint is not None
+        if ATTEMPT.ends_s is not None:  # the next commit runs in a thread if there is work
+            return
         is_long = frames > _OPEN_READS_CHECKPOINTS * CHECKPOINT_FRAMES
         self._end_reads(self.open_reads.take_surplus(0 if is_long else OPEN_MAX))
-        self._checkpoint_at = min(self._checkpoint_at, frames + CHECKPOINT_FRAMES)
         if self._checkpoint is None:
-            if frames >= self._checkpoint_at:
+            if is_due:
                 self._add_user()
                 self._checkpoint = in_thread(self._copy_log)
         elif self._checkpoint.done():
@@ -164,6 +175,18 @@ class Store:
                 reader.close()
             self._remove_user()
 
+    def _examine(self, sql: str, parameters: Any) -> Future[bool]:
+        def examine() -> bool:
+            reader = self.begin_read()
+            try:  # SQLite may not compile a cached EXPLAIN again, so each schema has another text
+                explain = f"EXPLAIN /* {self.writer.schema_changes} */ {sql}"
+                program = reader.run(explain, parameters or ())
+            finally:
+                self.end_read(reader)
+            return can_be_stopped(program, defined_names(reader.settings.define_functions))
+
+        return in_thread(examine)
+
     def open_read(self) -> OpenRead:
         """Begin a snapshot for a client. The count of writes is taken first, so it is not ahead."""
         writes = self.batches.writes
@@ -212,6 +235,7 @@ class Store:
         except BaseException:
             self._remove_user()
             raise
+        reader.note_stop = self.short_statements.note_stop
         self._readers.append(reader)
         return reader
 

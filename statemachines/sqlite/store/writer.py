@@ -65,6 +65,7 @@ class Writer(StoreSession):
     """The only connection that changes the database."""
 
     writes = True
+    _progress_steps = _PROGRESS_STEPS
 
     def __init__(self, path: Path, settings: SessionSettings) -> None:
         super().__init__(path, settings)
@@ -102,8 +103,9 @@ class Writer(StoreSession):
             raise
 
     @property
-    def in_transaction(self) -> bool:
-        return self._raw.in_transaction
+    def is_ready(self) -> bool:
+        """Whether a transaction can end and the next begin without reading the schema."""
+        return not (self.is_spoiled or self._schema_changed)
 
     @property
     def must_commit(self) -> bool:
@@ -272,7 +274,7 @@ class Writer(StoreSession):
             if self.failure is None:
                 self._check_schema(text, checked, affected, altered)
 
-    def explain(self, error: sqlite3.Error | MemoryError) -> Exception:
+    def _explain(self, error: sqlite3.Error | MemoryError) -> Exception:
         explained: Exception
         if code_of(error) == sqlite3.SQLITE_INTERRUPT and not self.must_yield:
             self.failure = explained = sqlite3.OperationalError(
@@ -280,7 +282,7 @@ class Writer(StoreSession):
                 f"(statement_steps_max)"
             )
         else:
-            explained = super().explain(error)
+            explained = super()._explain(error)
         if not self._raw.in_transaction:  # as after INSERT OR ROLLBACK
             self.failure = explained
         return explained

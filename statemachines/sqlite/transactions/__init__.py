@@ -3,7 +3,7 @@
 A transaction reads from a snapshot on one member. To write, it takes the lease, and its statements
 then run on one member without being logged. Its commit is one command, which repeats the writes on
 all members. ``commands`` has the logged calls, ``queries`` the others, and ``dbapi/transaction.py``
-the client's side.
+the client's side. ``short`` decides which calls run in the event loop instead of a thread.
 
 Invariants:
 
@@ -50,8 +50,8 @@ from typing import TYPE_CHECKING
 from consensus.runtime.exports import export_lazily
 
 if TYPE_CHECKING:
-    from statemachines.sqlite.transactions import commands, queries
+    from statemachines.sqlite.transactions import commands, queries, short
 
-__all__ = ["commands", "queries"]
+__all__ = ["commands", "queries", "short"]
 
 export_lazily(__name__, {})

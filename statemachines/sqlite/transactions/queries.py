@@ -8,6 +8,7 @@ from contextlib import closing
 
 from consensus import context
 from consensus.errors import StorageError, UncertainError
+from consensus.machines.short_calls import NeedsThread
 from statemachines.sqlite.protocol import Answer, Statement, Status, part_count
 from statemachines.sqlite.store import leases
 from statemachines.sqlite.store.connection import Connection
@@ -77,6 +78,10 @@ def _in_snapshot(
     answer = None
     try:
         answer = read_in(opened.reader)
+    except NeedsThread:
+        if name is not None and opened.reader.in_transaction:  # the thread needs this snapshot
+            opened.reader.failure, answer = None, Answer()
+        raise
     finally:
         if keeps and answer is not None and answer.status is not Status.CHANGED:
             began_s = time.monotonic() if answer.position else opened.began_s
