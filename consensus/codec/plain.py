@@ -56,6 +56,8 @@ def _plain_piece(value: Any, exact: bool) -> str:
 def _is_small_json(value: Any, depth: int) -> bool:
     """Return whether a value is a short list or object of JSON's types, as most arguments are."""
     kind = type(value)
+    if kind is tuple:  # such as a row of SQL; the caller need not try to encode it
+        raise TypeError("JSON changes the value")
     if (kind is not list and kind is not dict) or len(value) > 16:
         return False
     if kind is dict:

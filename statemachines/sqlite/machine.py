@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import shutil
 import sqlite3
-import tempfile
-import weakref
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from contextvars import Context
@@ -17,7 +14,6 @@ from consensus.calls.wakeups import signal
 from consensus.errors import StorageError
 from consensus.plugins import DurableMethodMachine, Hashes, RolledBack, Step, Steps, run_steps
 from statemachines.sqlite import store
-from statemachines.sqlite.browsing import tables_of
 from statemachines.sqlite.definitions import Functions, defined_names, describe
 
 if TYPE_CHECKING:
@@ -212,7 +208,7 @@ class SqliteMachine(DurableMethodMachine):
         ]
 
     def _raftyard_tables(self) -> object:
-        return tables_of(self.db)
+        return store.tables_of(self.db)
 
     # -- StateMachine --------------------------------------------------------------------------
 
@@ -300,18 +296,12 @@ def _directory(machine: SqliteMachine) -> store.Directory:
     """Return the machine's directory, or create a temporary one with all migrations applied."""
     directory = machine._raftyard_sqlite.directory
     if directory is None:
-        path = Path(tempfile.mkdtemp(prefix="raftyard-sqlite-"))
+        path = store.temporary_path()
         directory = _open(machine, path, temporary=True)
-        weakref.finalize(machine, _remove_temporary, directory, path)
+        store.remove_with(machine, directory, path)
         for number, script in enumerate(machine.migrations, 1):
             Context().run(getattr(machine, store.command_name(number)), script)
     return directory
-
-
-def _remove_temporary(directory: store.Directory, path: Path) -> None:
-    if directory.store:
-        directory.store.retire()
-    shutil.rmtree(path, ignore_errors=True)
 
 
 def opened_store(machine: SqliteMachine) -> Store | None:

@@ -10,7 +10,8 @@ from typing import Any, Final, NamedTuple
 Parameters = Sequence[Any] | Mapping[str, Any]
 
 _CACHED_CHARACTERS_MAX: Final = 2_000
-_LETTER: Final = r"[0-9A-Za-z_$\x80-\U0010ffff]"
+_LETTER: Final = r"[^\x00-\x23%-/:-@\[-^`{-\x7f]"
+"""Digits, letters, _, $ and all characters beyond ASCII. Their range would be slow to compile."""
 _PREFIX: Final = re.compile("[:@$#]")
 _PLACEHOLDER: Final = re.compile(
     rf"""--[^\n]*|/\*.*?(?:\*/|\Z)|'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]

@@ -106,13 +106,16 @@ class _Reply(_Record):
     error: Failure | None = None
 
     def encode(self) -> dict[str, Any]:
-        fields = {"status": None, **vars(self)} | {"status": self.status.value}  # it comes first
+        fields = {"status": None, **vars(self)}  # the status comes first
+        fields["status"] = str(self.status)
         return fields if self.error is None else {**fields, "error": list(self.error)}
 
     @classmethod
     def decode(cls, fields: Mapping[str, Any]) -> Self:
-        error = Failure(*fields["error"]) if "error" in fields else None
-        return cls(**{**fields, "status": Status(fields["status"]), "error": error})
+        reply = cls(**fields)
+        reply.status = Status(fields["status"])
+        reply.error = Failure(*fields["error"]) if "error" in fields else None
+        return reply
 
 
 class Turn(_Reply):

@@ -15,7 +15,6 @@ import marshal
 import os
 import sqlite3
 import sys
-import tempfile
 import weakref
 from collections.abc import Callable, Sequence
 from typing import IO, Any, Final
@@ -79,6 +78,8 @@ class LargeResult:
 
     def store_rest(self) -> Steps[None]:
         """Leave the transaction with all parts. An error is raised when the cursor reaches it."""
+        import tempfile  # few programs need it, and it would delay their start
+
         try:
             self._file = file = tempfile.TemporaryFile()  # noqa: SIM115
             try:

@@ -48,6 +48,8 @@ def _parse(sql: str) -> Parsed:
     verb = main_verb(sql)
     if verb in ("select", "values", "explain", ""):
         return Parsed("read")
+    if verb in ("insert", "update", "delete", "replace"):
+        return Parsed("write")
     if is_vacuum(sql):
         return Parsed("vacuum")
     if verb == "vacuum" and "into" in words_of(sql):

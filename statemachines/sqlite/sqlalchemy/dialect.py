@@ -106,7 +106,8 @@ class RaftyardDialect(SQLiteDialect):
         return True
 
     def is_disconnect(self, e: Exception, connection: Any, cursor: Any) -> bool:
-        return isinstance(e, dbapi.ProgrammingError) and "closed database" in str(e)
+        state = getattr(connection, "_state", None)  # the pool's proxy passes attributes on
+        return isinstance(e, dbapi.ProgrammingError) and state is not None and state.is_closed
 
     def _get_server_version_info(self, connection: Connection) -> tuple[int, ...]:
         driver: Any = connection.connection.dbapi_connection

@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING
 from consensus.runtime.exports import export_lazily
 
 if TYPE_CHECKING:
-    from statemachines.sqlite.store.directory import Directory
+    from statemachines.sqlite.store.browsing import tables_of
+    from statemachines.sqlite.store.directory import Directory, remove_with, temporary_path
     from statemachines.sqlite.store.errors import is_statement_error
     from statemachines.sqlite.store.hashing import combined
     from statemachines.sqlite.store.leases import changed_turns
@@ -31,12 +32,16 @@ __all__ = [
     "combined",
     "command_name",
     "is_statement_error",
+    "remove_with",
+    "tables_of",
+    "temporary_path",
 ]
 
 export_lazily(
     __name__,
     {
-        f"{__name__}.directory": ("Directory",),
+        f"{__name__}.browsing": ("tables_of",),
+        f"{__name__}.directory": ("Directory", "remove_with", "temporary_path"),
         f"{__name__}.errors": ("is_statement_error",),
         f"{__name__}.hashing": ("combined",),
         f"{__name__}.leases": ("changed_turns",),

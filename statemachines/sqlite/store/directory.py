@@ -8,6 +8,9 @@ from __future__ import annotations
 
 import contextlib
 import re
+import shutil
+import tempfile
+import weakref
 from collections.abc import Iterable, Iterator
 from concurrent.futures import Future, wait
 from functools import partial
@@ -153,3 +156,19 @@ def _set_position(path: Path, position: Position) -> None:
         tables.add_batch(run, position, None)
         run("COMMIT")
         run("PRAGMA wal_checkpoint(TRUNCATE)")  # unlike that of close(), it reports errors
+
+
+def temporary_path() -> Path:
+    """Create the directory of a machine that belongs to no member."""
+    return Path(tempfile.mkdtemp(prefix="raftyard-sqlite-"))
+
+
+def remove_with(machine: object, directory: Directory, path: Path) -> None:
+    """Delete a temporary directory when its machine is garbage collected."""
+
+    def remove() -> None:
+        if directory.store:
+            directory.store.retire()
+        shutil.rmtree(path, ignore_errors=True)
+
+    weakref.finalize(machine, remove)

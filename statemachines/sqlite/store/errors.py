@@ -10,8 +10,8 @@ from __future__ import annotations
 import os
 import sqlite3
 import tempfile
-from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -80,13 +80,22 @@ def storage_error(
     return confirmed_fault(error, path, connect) or _unusable(error, path)
 
 
-@contextmanager
-def storage_errors(path: Path, connect: Connect = sqlite3.connect) -> Iterator[None]:
-    """Raise ``storage_error`` for all errors of SQLite and of the system."""
-    try:
-        yield
-    except (sqlite3.Error, OSError) as error:
-        raise storage_error(error, path, connect) from error
+class storage_errors:
+    """A context that raises ``storage_error`` for all errors of SQLite and of the system.
+
+    Each command enters it four times, and a class is faster than ``contextmanager``.
+    """
+
+    def __init__(self, path: Path, connect: Connect = sqlite3.connect) -> None:
+        self._path = path
+        self._connect = connect
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        if error is not None and isinstance(error, sqlite3.Error | OSError):
+            raise storage_error(error, self._path, self._connect) from error
 
 
 def _unusable(error: BaseException, path: Path) -> StorageError:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import sqlite3
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from threading import current_thread, main_thread
@@ -30,6 +30,12 @@ _DENIED: Final = re.compile("^not authorized|^access to .* is prohibited$")
 Rows = list[Any]
 
 
+def _deadline_check(deadline_s: float) -> Callable[[], bool]:
+    """Return ``lambda: deadline_s < monotonic()`` without Python code, where a signal can raise."""
+    times = iter(monotonic, None)
+    return map(deadline_s.__lt__, times).__next__
+
+
 class _ShortReader(Reader):
     """``sqlite3`` discards a ``KeyboardInterrupt`` that is raised in one of its callbacks."""
 
@@ -40,8 +46,7 @@ class _ShortReader(Reader):
 
     def rows(self, sql: str, parameters: Parameters, named: bool) -> Rows | None:
         """Return the rows of a statement that has some columns; None if they are too large."""
-        is_late = map((monotonic() + RUN_S_MAX).__lt__, iter(monotonic, None)).__next__
-        self._raw.set_progress_handler(is_late, _PROGRESS_STEPS)  # it runs no Python code
+        self._raw.set_progress_handler(_deadline_check(monotonic() + RUN_S_MAX), _PROGRESS_STEPS)
         try:
             return self._rows(self._raw.execute(sql, parameters), named)
         finally:

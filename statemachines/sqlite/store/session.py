@@ -190,7 +190,8 @@ class StoreSession:
         try:
             return self._raw.execute(sql + _OWN, parameters).fetchall()
         except sqlite3.Error as error:
-            if code_of(error) == sqlite3.SQLITE_AUTH:  # only if a signal handler has raised
+            # A signal handler has raised in the authorizer. That must not be a command's result.
+            if self.writes and code_of(error) == sqlite3.SQLITE_AUTH:
                 raise StorageError(f"a statement on {self.path} was interrupted") from error
             raise
         finally:

@@ -167,3 +167,15 @@ async def test_a_cancelled_task_leaves_no_write_and_blocks_nobody(async_engine):
         await connection.execute(items.update().values(amount=items.c.amount + 1))
         assert await connection.scalar(AMOUNT) == 1
     await impatient.dispose()
+
+
+def test_only_a_closed_connection_leaves_the_pool(serve):
+    engine = sa.create_engine(f"sqlite+raftyard://{serve(SqlalchemyDatabase())}?reads=local")
+    with engine.connect() as connection:
+        driver = connection.connection.dbapi_connection
+        for is_closed in False, True:
+            with pytest.raises(sa.exc.ProgrammingError) as caught:
+                connection.exec_driver_sql("SELECT ?")
+            assert caught.value.connection_invalidated == is_closed
+            driver.close()
+    engine.dispose()

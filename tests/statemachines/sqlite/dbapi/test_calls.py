@@ -6,7 +6,9 @@ from consensus import Node, Replica
 from consensus.calls.proxies import ProxyMethod
 from consensus.errors import ReadFailed
 from statemachines.sqlite import Database, dbapi
+from statemachines.sqlite.dbapi import sizes
 from statemachines.sqlite.dbapi.calls import Calls
+from statemachines.sqlite.protocol import Statement
 
 
 @pytest.fixture
@@ -87,3 +89,10 @@ def test_local_reads_ask_the_group_only_before_a_write(replica, monkeypatch, rea
 def test_an_unknown_kind_of_reads_is_refused():
     with pytest.raises(dbapi.InterfaceError, match="reads must be 'linearizable' or 'local'"):
         dbapi.connect("raftyard://127.0.0.1:1?reads=fast")
+
+
+@pytest.mark.parametrize("value", [None, b"", "\x01" * 99, "\U0001f600", -1e-300 / 3, -(2**63)])
+def test_the_estimate_of_a_commit_lets_no_longer_commit_pass(value):
+    writes = [Statement("", [value] * 500)]
+    with pytest.raises(dbapi.DataError, match="too large"):
+        sizes.CommitSize().check(writes, sizes._length(writes))
