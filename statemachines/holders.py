@@ -57,8 +57,8 @@ class HolderMachine(TimedMachine):
             self._drop_waiter(name, waiter[0])
         else:
             for each in self._waiters.get(name, ()):
-                if (called := each.called(now_ms)) is not each:
-                    self._set_waiter(name, called)
+                if (asked := each.asked_to_answer(now_ms)) is not each:
+                    self._set_waiter(name, asked)
                     signal(self, name, each.owner)
             self._grant_to_next(name, now_ms)
 

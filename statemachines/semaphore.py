@@ -189,7 +189,7 @@ class Semaphores(TimedMachine):
         if not self._drop_waiter(name, owner):
             self._drop(name, owner)
             for waiter in [*self._waiters.get(name, {}).values()]:
-                self._set_waiter(name, waiter.called(now_ms))
+                self._set_waiter(name, waiter.asked_to_answer(now_ms))
                 signal(self, name, waiter.owner)
         self._serve(name, now_ms)
 

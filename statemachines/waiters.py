@@ -26,8 +26,8 @@ class Waiter:
         """Return when a grant from ``now_ms`` expires unless the owner renews it."""
         return now_ms + self.ttl_ms
 
-    def called(self, now_ms: int) -> Waiter:
-        """Return this waiter after the expiry of a grant."""
+    def asked_to_answer(self, now_ms: int) -> Waiter:
+        """Return this waiter after a grant has expired, which asks each waiter to answer."""
         return self
 
     def postponed(self, by_ms: int) -> Waiter:
@@ -49,7 +49,7 @@ class AnsweringWaiter(Waiter):
     def grant_ends_ms(self, now_ms: int) -> int:
         return self.gives_up_ms if self.is_called else now_ms + self.answer_ms
 
-    def called(self, now_ms: int) -> Waiter:
+    def asked_to_answer(self, now_ms: int) -> Waiter:
         if self.is_called:
             return self
         gives_up_ms = min(self.gives_up_ms, now_ms + self.answer_ms)

@@ -224,7 +224,7 @@ class Replay(Generic[M]):
         history, adapter = self._history, adapter_of(self.machine)
         parts = self.machine.machines.values() if isinstance(self.machine, MachineSet) else ()
         for each in map(adapter_of, parts or [self.machine]):
-            if each.is_durable and not each.own.open_storage and each.position().index:
+            if not each.own.open_storage and each.position().index:
                 raise ConfigError("a replay would change this machine's files: give it new ones")
         if base is None:
             bases = [each for each in base_states(history) if _position(each).index <= index]

@@ -22,6 +22,7 @@ from consensus.errors import (
     SnapshotFailed,
     Unsupported,
 )
+from consensus.group.calls import headers
 from consensus.group.checks.observer import UNSTORABLE
 from consensus.group.durable import MACHINES_DIRECTORY, DurableGroupMachine
 from consensus.group.events.history import position_after
@@ -29,10 +30,8 @@ from consensus.group.machine import GroupMachine, PlainGroupMachine
 from consensus.group.plain import plain_files, storage_directory
 from consensus.group.service import Service
 from consensus.machines.adapter import Adapter
-from consensus.machines.durable import DurableAdapter
 from consensus.machines.machine_record import MachineRecord
 from consensus.machines.machine_set import MachineSet
-from consensus.machines.method_adapter import MethodAdapter
 from consensus.runtime.logs import get_logger
 
 if TYPE_CHECKING:
@@ -47,10 +46,13 @@ CHECKPOINT_SHARE: Final = 0.05
 
 def takes_calls(adapter: Adapter) -> bool:
     """Return whether the framework may add headers to commands, and sections to snapshots."""
-    if isinstance(adapter, MethodAdapter):
-        return isinstance(adapter, DurableAdapter) or not adapter.is_durable
-    names = ("prepare_command", "apply", "apply_batch", "query", "snapshot")
-    return all(getattr(type(adapter.machine), name) is getattr(MachineSet, name) for name in names)
+    kind, names = (
+        type(adapter.machine),
+        ("prepare_command", "apply", "apply_batch", "query", "snapshot"),
+    )
+    return adapter.takes_headers or all(
+        getattr(kind, name) is getattr(MachineSet, name) for name in names
+    )
 
 
 def attach_to(group: GroupMember, record: MachineRecord) -> Attachment:
@@ -166,6 +168,10 @@ class Attachment:
                 adapter.check_state()
             await self._engine.save_snapshot()
 
+    def split_headers(self, command: bytes) -> tuple[bytes, bytes]:
+        """Return the headers of a command, and the part that can name a machine or a service."""
+        return headers.split(command)
+
     def event_position(self) -> int:
         """Return the position after the events of all applied commands."""
         return position_after(self._group.machine.applied_index)
@@ -259,6 +265,10 @@ class PlainAttachment(Attachment):
 
     def may_save(self) -> bool:
         return self._group.compare and self._files.needs_snapshots and super().may_save()
+
+    def split_headers(self, command: bytes) -> tuple[bytes, bytes]:
+        """No part of a command has a meaning for the framework."""
+        return b"", b""
 
     def event_position(self) -> int:
         raise Unsupported("only the commands of a MethodMachine emit events")

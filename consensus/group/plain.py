@@ -79,8 +79,8 @@ class PlainMachine(Adapter):
         from consensus.group.checks.hashing import complete_steps
 
         with contextlib.suppress(Exception):
-            if not self.is_durable:
-                hashes = yield from complete_steps((yield from self.hash_steps()))
+            if (begun := (yield from self.storage.effect_steps())) is not None:
+                hashes = yield from complete_steps(begun)
                 return effect_of({part: each[:12].hex() for part, each in hashes.items()}, None)
         return UNKNOWN_EFFECT
 

@@ -11,7 +11,7 @@ import ssl
 import threading
 from collections.abc import Callable, Coroutine, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Final, TypeVar, Unpack, overload
 
 from consensus.calls.callers import MachineCaller
 from consensus.calls.options import CallOptions
@@ -40,6 +40,8 @@ if TYPE_CHECKING:
     from consensus.statemachine import StateMachine
 
 T = TypeVar("T")
+
+_NEEDS_NAME: Final = "beside other machines, one that is not a MethodMachine needs name="
 
 
 class Replica(ThreadedMember):
@@ -198,20 +200,26 @@ class Replica(ThreadedMember):
         if self._host is not None:
             raise ConfigError("call replicate() for every machine before the replica is started")
         require_machine(machine)
-        is_only = not (name or isinstance(machine, MethodMachine))
-        if self._only_machine is not None or (is_only and self._machines.machines):
-            raise ConfigError("beside other machines, one that is not a MethodMachine needs name=")
-        if is_only:
-            self._only_machine = machine
-            return MachineCaller(b"", self._get_dispatcher, self._timeout_s)
+        if not isinstance(machine, MethodMachine):
+            return self._replicate_plain(machine, name)
+        if self._only_machine is not None:
+            raise ConfigError(_NEEDS_NAME)
         adapter = adapter_of(machine)
         name = name or adapter.default_name
-        if not isinstance(machine, MethodMachine):
-            self._machines.add(name, machine)
-            return MachineCaller(prefix_of(name), self._get_dispatcher, self._timeout_s)
         adapter.check_state()
         self._machines.add(name, machine)
         return member_proxy(machine, name, self._get_dispatcher, self._options)
+
+    def _replicate_plain(self, machine: StateMachine, name: str | None) -> MachineCaller:
+        if self._only_machine is not None or (not name and self._machines.machines):
+            raise ConfigError(_NEEDS_NAME)
+        if name:
+            self._machines.add(name, machine)
+        else:
+            self._only_machine = machine
+        return MachineCaller(
+            prefix_of(name) if name else b"", self._get_dispatcher, self._timeout_s
+        )
 
     def start(self) -> None:
         """Open the data directory and connect to the other members, without waiting for them.

@@ -27,8 +27,8 @@ from consensus.hosting.compatibility import check_backup, check_start
 from consensus.hosting.leader import POLL_S, LeaderService
 from consensus.hosting.reporter import Reporter
 from consensus.hosting.stuck_leader import leave_leadership_when_stuck
+from consensus.machines.adapter import adapter_of
 from consensus.machines.machine_set import MachineSet
-from consensus.machines.method_machine import MethodMachine
 from consensus.node.node import Node
 from consensus.problems import Code, Problem
 from consensus.runtime.clock import Clock
@@ -317,10 +317,9 @@ class Runner:
                 self._node_tasks.start("report", self.reporter.run)
                 if (backups := self.backups) is not None:
                     self._node_tasks.start("backups", partial(backups.run, node, self.wait_ready))
-                if node.group.deduplicates:
-                    watch = PendingCallWatch(node.group.machine, node.group.monitor)
-                    self._node_tasks.start("pending calls", watch.run)
-                    self._node_tasks.start("leadership", partial(leave_leadership_when_stuck, node))
+                watch = PendingCallWatch(node.group.machine, node.group.monitor)
+                self._node_tasks.start("pending calls", watch.run)
+                self._node_tasks.start("leadership", partial(leave_leadership_when_stuck, node))
         except BaseException:
             await self._node_tasks.stop()
             await node.stop()
@@ -420,5 +419,4 @@ def _can_reopen(machine: StateMachine) -> bool:
     """Return whether a new node can use a machine that another node has closed."""
     if isinstance(machine, MachineSet):
         return all(map(_can_reopen, machine.machines.values()))
-    opens_storage = type(machine).open_storage is not StateMachine.open_storage
-    return isinstance(machine, MethodMachine) or opens_storage
+    return adapter_of(machine).can_reopen

@@ -45,6 +45,8 @@ class Adapter(StateMachine):
 
     has_json_state = False
     """Whether the machine's snapshot is in the format of the codec."""
+    takes_headers = False
+    """Whether the adapter lets the framework add headers to the machine's logged commands."""
     queries_leave_loop = False
     """Whether ``MemoryQueries`` runs the machine's queries. It is decided in ``attach``."""
 
@@ -54,6 +56,8 @@ class Adapter(StateMachine):
         """Implements the methods of ``StateMachine``."""
         self.owners = resolve_overrides(type(machine))
         self.own = Overrides(**bind_overrides(machine, Overrides._fields))
+        self.can_reopen = bool(self.own.open_storage)
+        """Whether a new node can use the machine after another node has closed it."""
         self.context: NodeContext | None = None
         """Set by the node to which the machine belongs."""
         self.is_running = False

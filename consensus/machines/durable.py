@@ -244,6 +244,7 @@ class DurableAdapter(MethodAdapter):
         self.store = StoreMethods(**bind_overrides(machine, StoreMethods._fields))
         super().__init__(machine, create)
         self.has_json_state = False
+        self.takes_headers = True
         self.ordinary_errors = type(machine).ordinary_errors
         self._readers: QueryThreads | None = None
         self.short_calls = ShortCalls(machine, {})

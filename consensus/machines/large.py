@@ -94,6 +94,10 @@ class LargeChecks:
         finally:
             self.waiting -= 1
 
+    async def wait_for_earlier(self) -> None:
+        """Wait until the commands that came first are checked."""
+        await self.run(0, lambda: None)
+
 
 class _LargeResult(NamedTuple):
     copy: Callable[[Any], Any]

@@ -90,6 +90,8 @@ class MethodAdapter(Adapter):
     def __init__(self, machine: Any, create: Callable[[], Any]) -> None:
         super().__init__(machine)
         self.create = create
+        self.can_reopen = True
+        self.takes_headers = not self.is_durable  # on disk, only a ``DurableAdapter`` can replay
         self.table: MethodTable = type(machine)._raftyard_methods
         self.observer = AdapterObserver()
         self.time = GroupTime()
@@ -151,7 +153,7 @@ class MethodAdapter(Adapter):
             isolate_class_attributes(self.machine)
         super().attach(context)
         self.time = context.group_time
-        self.observer = context.observe(self) or AdapterObserver()
+        self.observer = self.storage.observer(context) or AdapterObserver()
         # A class's own ``query`` is promised the loop, and the checking mode takes hashes.
         self.queries_leave_loop = not (self.own.query or self.observer.run_query)
 

@@ -94,7 +94,7 @@ class RunningCommand(RunningCall):
     def undo_timers(self, count: int) -> None:
         """Drop the changes of timers that have followed the first ``count`` items of ``events``.
 
-        The events remain, because members of release 0.2.0 give them positions.
+        The events remain, because the logs of all releases give them positions.
         """
         self.events[count:] = [each for each in self.events[count:] if not each.startswith(CHANGE)]
 

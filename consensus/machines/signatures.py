@@ -19,7 +19,6 @@ from consensus.codec import ClassTable, InvalidValue, Level, ValueCodec
 from consensus.codec.sharing import is_mutable
 from consensus.errors import InvalidCommand
 from consensus.machines.calls import Call, decode_call, encode_call
-from consensus.machines.dropped import dropped_names
 from consensus.machines.overrides import MARK
 
 BODY: Final = "_raftyard_body"
@@ -103,7 +102,7 @@ class Method:
             hints = {}
         json_types = {each: _json_types(hints.get(each)) for each in signature.parameters}
         parameters = list(signature.parameters.values())[1:]
-        parts = (each.partition(".") for each in dropped_names(owner))
+        parts = (each.partition(".") for each in _dropped_names(owner))
         dropped = [
             each for command, _, each in parts if each and command in (name, *mark.former_names)
         ]
@@ -243,7 +242,7 @@ class MethodTable:
 
     def __init__(self, machine: type, *, json_only: bool = False) -> None:
         self.machine = machine
-        self.dropped = dropped_names(machine)
+        self.dropped = _dropped_names(machine)
         classes = ClassTable(machine)
         self.codec = ValueCodec(classes)
         self._strict_codec = ValueCodec(classes, strict=True)
@@ -361,3 +360,18 @@ def _json_types(annotation: Any) -> tuple[type, ...]:
         parts = [_json_types(part) for part in typing.get_args(annotation)]
         return _ANY_TYPE if _ANY_TYPE in parts else tuple(kind for part in parts for kind in part)
     return _ANY_TYPE
+
+
+def _dropped_names(machine: type) -> frozenset[str]:
+    """Return ``__dropped__``: the parts of the program that were removed on purpose.
+
+    It names attributes, commands and classes, and after a dot their arguments, fields and members.
+
+    Raises:
+        TypeError: the declaration is not a collection of names.
+    """
+    declared = getattr(machine, "__dropped__", ())
+    is_collection = isinstance(declared, tuple | list | set | frozenset)
+    if not is_collection or not all(isinstance(name, str) for name in declared):
+        raise TypeError(f'{machine.__name__}.__dropped__ is a list of names, as ["Person.mail"] is')
+    return frozenset(declared)

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
 from consensus.errors import SnapshotFailed
 from consensus.statemachine import (
+    Hashes,
+    NodeContext,
     Steps,
     digest_steps,
     read_chunks,
@@ -27,6 +30,26 @@ class StateStorage:
 
     def __init__(self, adapter: Adapter) -> None:
         self._adapter = adapter
+
+    def open(self, directory: Path) -> None:
+        """Let the machine open its files."""
+        self._adapter.open_storage(directory)
+
+    def observer(self, context: NodeContext) -> Any:
+        """Return the observer that reports data which a snapshot would lose, or None."""
+
+    def attributes(self, dump: Callable[[], Any]) -> Any:
+        """Return the attributes that are the state; ``dump`` returns those of the machine."""
+        return {}
+
+    def is_unstorable(self, error: Exception) -> bool:
+        """Return whether the error of a hash shows that no snapshot can be written."""
+        return False
+
+    def effect_steps(self) -> Steps[Hashes | None]:
+        """Return the hashes after a failed command; None if the machine cannot tell its effect."""
+        yield from ()
+        return None
 
     def check_beginning(self) -> None:
         """Raise ``TypeError`` if the beginning of a snapshot cannot be written."""
@@ -50,6 +73,21 @@ class MemoryStorage(StateStorage):
     """A state in memory. It outlives a member only as a snapshot, so that must be possible."""
 
     _initial_state: list[bytes] | None = None
+
+    def open(self, directory: Path) -> None:
+        """There are no files."""
+
+    def observer(self, context: NodeContext) -> Any:
+        return context.observe(self._adapter)
+
+    def attributes(self, dump: Callable[[], Any]) -> Any:
+        return dump()
+
+    def is_unstorable(self, error: Exception) -> bool:
+        return isinstance(error, TypeError | SnapshotFailed)
+
+    def effect_steps(self) -> Steps[Hashes | None]:
+        return self._adapter.hash_steps()
 
     def check_beginning(self) -> None:
         with releasing(self._adapter.trial_snapshot()) as snapshot:

@@ -211,7 +211,7 @@ class Versions:
     def activate(
         self, machine: Any, version: int, code: str, index: int, reset: Callable[[], None]
     ) -> int:
-        """Do the work of the command at ``index``, and return the active version.
+        """Migrate the machine to ``version`` at ``index``, and return the active version.
 
         Several members may have proposed it. ``reset`` gives the machine its initial state.
         """

@@ -6,7 +6,6 @@ import re
 from typing import Any, Final
 
 from consensus.errors import InvalidCommand
-from consensus.group.calls import headers
 from consensus.group.events.consumers import PREFIX as CONSUMERS_PREFIX
 from consensus.machines import versions
 from consensus.machines.calls import decode_call
@@ -26,9 +25,9 @@ def check_command(node: Node, command: bytes, held: Right) -> None:
     Applications need only the entries of consumers. The node refuses the votes of every client. A
     machine names its own setup commands, which end in a number, with ``_raftyard_setup_prefix``.
     """
-    if held is Right.ADMIN or not node.group.deduplicates:  # a plain machine has no such entries
+    if held is Right.ADMIN:
         return
-    command = headers.split(command)[1]
+    command = node.group.attachment.split_headers(command)[1]
     if command.startswith(CONSUMERS_PREFIX):
         return
     if _TO_A_SERVICE.match(command):

@@ -347,13 +347,10 @@ class StateMachineContract(abc.ABC):
     # -- inside -------------------------------------------------------------------------------
 
     @contextlib.contextmanager
-    def _machine(
-        self, tmp_path: Path, name: str, applied: int | None = None
-    ) -> Iterator[StateMachine]:
+    def _machine(self, tmp_path: Path, name: str, applied: int | None = None) -> Iterator[Adapter]:
         """Open the machine in the directory ``name`` and apply that many commands, or all."""
         machine = adapter_of(self.make_machine(_directory(tmp_path, name)))
-        if machine.is_durable:
-            machine.open_storage(_directory(tmp_path, name))
+        machine.storage.open(_directory(tmp_path, name))
         if entries := entries_of(self.commands()[:applied]):
             machine.apply_batch(entries)
         try:
@@ -457,7 +454,7 @@ def _wait_for_next_second() -> None:
         time.sleep(0.01)
 
 
-def _describe_difference(what: str, restored: StateMachine, source: StateMachine) -> str:
+def _describe_difference(what: str, restored: Adapter, source: Adapter) -> str:
     """Return a message with the plain attributes in which two machines differ."""
     ours, theirs = _plain_attributes(restored), _plain_attributes(source)
     names = [name for name in {**theirs, **ours} if ours.get(name) != theirs.get(name)]
@@ -468,9 +465,9 @@ def _describe_difference(what: str, restored: StateMachine, source: StateMachine
     )
 
 
-def _plain_attributes(machine: StateMachine) -> dict[str, Any]:
+def _plain_attributes(adapter: Adapter) -> dict[str, Any]:
     plain = (bool, int, float, str, bytes, list, tuple, dict, set)
-    attributes = get_state(machine.machine if isinstance(machine, Adapter) else machine)
+    attributes = get_state(adapter.machine)
     return {name: value for name, value in attributes.items() if isinstance(value, plain)}
 
 

@@ -280,7 +280,7 @@ class Request(abc.ABC):
 
     @abc.abstractmethod
     async def _watch_holders(self) -> None:
-        """Do the work of ``_wait_for_turn`` with the queries of release 0.2.0."""
+        """Wait for this owner's turn, with only the queries of release 0.2.0."""
 
     @abc.abstractmethod
     async def _withdraw(self) -> int | None:

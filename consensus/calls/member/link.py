@@ -60,8 +60,8 @@ class NodeLink(Link):
         began_s = perf_counter()
         try:
             if checked:
-                if self.node.group.large_checks.waiting:  # earlier commands go first
-                    await self.node.group.large_checks.run(0, int)
+                if self.node.group.large_checks.waiting:
+                    await self.node.group.large_checks.wait_for_earlier()
                 return await self.node.propose_batch(commands, timeout_s)
             return await self._check_and_propose(commands, timeout_s)
         finally:

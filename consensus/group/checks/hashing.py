@@ -16,7 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from consensus.codec.hashing import DeferredHashes
-from consensus.errors import DataDamaged, SnapshotFailed
+from consensus.errors import DataDamaged
 from consensus.group.checks.reports import StateHashes
 from consensus.runtime.logs import get_logger
 from consensus.runtime.steps import wait_step
@@ -196,10 +196,7 @@ class StateHasher:
             steps.close()
 
     def _failed(self, name: str, error: Exception) -> None:
-        if (
-            isinstance(error, TypeError | SnapshotFailed)
-            and not self._router.adapters[name].is_durable
-        ):
+        if self._router.adapters[name].storage.is_unstorable(error):
             self._storable(name, str(error))
         else:
             log.info("a state was not hashed", machine=name, error=type(error).__name__)

@@ -102,12 +102,11 @@ class Monitor(Service):
         ):
             log.warning(warning)
 
-    def observe(self, machine: str, adapter: MethodAdapter) -> MachineObserver | None:
+    def observe(self, machine: str, adapter: MethodAdapter) -> MachineObserver:
         """Return the observer for a method machine in memory; see ``NodeContext.observe``."""
-        if not adapter.is_durable:
-            report, trace = partial(self._report, machine), self._trace if self._checking else None
-            self._observers[adapter] = new_observer(adapter, report, trace)
-        return self._observers.get(adapter)
+        report, trace = partial(self._report, machine), self._trace if self._checking else None
+        self._observers[adapter] = new_observer(adapter, report, trace)
+        return self._observers[adapter]
 
     def start(self) -> None:
         self.replay.started(self._engine.status().log_index)

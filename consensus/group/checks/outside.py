@@ -162,7 +162,8 @@ def _variables(machine: type, commands: Collection[str]) -> list[Variable]:
                 elif operation.endswith(("_ATTR", "_METHOD")):
                     attributes.add(name)
         elif type(value) is ModuleType:
-            owners += [value] * is_own_code(vars(value), machine)
+            if is_own_code(vars(value), machine):
+                owners.append(value)
         elif not issubclass(type(value), type):
             pending.append(type(value))
         elif _is_own_class(value, machine):

@@ -107,7 +107,7 @@ def _describe_machine(adapter: MethodAdapter | None) -> MachineDescription:
 
 def _stored_attributes(adapter: MethodAdapter) -> Any:
     """Return the machine's attributes by name; none if it stores its state in its own way."""
-    return {} if adapter.is_durable or adapter.own.dump_state else adapter.dump_state()
+    return {} if adapter.own.dump_state else adapter.storage.attributes(adapter.dump_state)
 
 
 def _describe_command(machine: type, method: Method) -> CommandDescription:

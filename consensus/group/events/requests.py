@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 from consensus.errors import EventsCompacted, FeatureUnavailable, InvalidCommand
-from consensus.group.calls import headers
 from consensus.group.events.consumers import (
     COMMANDS_OF_0_4,
     CONSUMERS,
@@ -46,9 +45,7 @@ def explaining_release(method: str) -> Iterator[None]:
 
 def prepare_command(node: Node, command: bytes) -> bytes:
     """Like ``Node.prepare_command``; it also accepts the commands of consumers."""
-    if not node.group.deduplicates:
-        return node.prepare_command(command)
-    header, rest = headers.split(command)
+    header, rest = node.group.attachment.split_headers(command)
     if not rest.startswith(PREFIX):
         return node.prepare_command(command)
     call = decode_command(rest.removeprefix(PREFIX))

@@ -6,7 +6,7 @@ import copy
 import functools
 import inspect
 import tempfile
-from collections.abc import Hashable, Mapping
+from collections.abc import Callable, Hashable, Mapping
 from datetime import datetime
 from pathlib import Path
 from typing import Any
@@ -71,18 +71,24 @@ class Model:
     def apply(self, entry: Entry, release: Release) -> Answer:
         """Apply the next entry as ``release`` does, and return what its caller must receive."""
         adapter = adapter_of(self.machine)
-        if isinstance(adapter, MethodAdapter):
-            adapter.time.release = release
-            adapter.versions.active = self._version
-            if not self._position.index:
-                adapter.versions.begin(entry)
+        is_first = not self._position.index
         self._position = Position(entry.index, entry.term, entry.clock_ms)
+        if not isinstance(adapter, MethodAdapter):
+            return self._run(entry, Answer.of)
+        adapter.time.release = release
+        adapter.versions.active = self._version
+        if is_first:
+            adapter.versions.begin(entry)
+        return self._run(entry, lambda result: self._answer_call(adapter, entry, result))
+
+    def _run(self, entry: Entry, answer: Callable[[Any], Answer]) -> Answer:
         try:
             (result,) = adapter_of(self.machine).apply_batch([entry])
         except Exception as error:
             return Answer.of_error(error.error if isinstance(error, UncertainFailure) else error)
-        if not isinstance(adapter, MethodAdapter):
-            return Answer.of(result)
+        return answer(result)
+
+    def _answer_call(self, adapter: MethodAdapter, entry: Entry, result: Any) -> Answer:
         self._version = adapter.versions.active
         emitted = _EMITTED.pop(id(self.machine), [])
         for text in emitted if type(result) is not ErrorResult else ():

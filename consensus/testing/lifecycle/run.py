@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import re
 import tempfile
 import threading
 import time
@@ -20,6 +19,7 @@ from consensus.errors import ConsensusError, MemberWasRemoved, Removed
 from consensus.hosting.replica import Replica
 from consensus.machines.adapter import adapter_of
 from consensus.machines.method_adapter import MethodAdapter
+from consensus.problems import Code, Problem
 from consensus.statemachine import StateMachine
 from consensus.testing import disks
 from consensus.testing.group import Machines, ReplicaGroup
@@ -325,7 +325,7 @@ class Run:
     def begin(
         self, name: str, work: Callable[[], object], *, ends: bool = True
     ) -> threading.Thread:
-        """Do the work of an operation in a thread; ``settle`` waits for it if it ``ends``."""
+        """Call ``work`` in a thread; ``settle`` waits for it if it ``ends``."""
         records = self.records
 
         def run() -> None:
@@ -402,16 +402,15 @@ class Run:
             if not (index := status.paused_index) or name in leaving:
                 continue
             text = " ".join(status.problems)
-            if "decided against" in text and not self.records.skipped:
+            problems = {each.code: each for each in map(Problem.of, status.problems)}
+            if Code.SKIPPED_COMMAND_APPLIED in problems and not self.records.skipped:
                 raise Violation(9, "member blamed for a failed command", f"{name}: {text}")
             self.start_absent()
-            silent = re.search(r"and (.*) may have applied it and did not answer", text)
-            is_final = "before a restart" in text or "was removed" in text
-            is_final = is_final or bool(gone and "cannot vote" in text)
+            pending = problems.get(Code.VOTE_PENDING)
             paused_s = time.monotonic() - self.records.paused_s.setdefault(index, time.monotonic())
             # A rebuilt member abstains only if it knows that it has not applied the command.
             mute = {*gone, *(rebuilt if paused_s > ABSTENTION_S else ())}
-            if is_final or (silent and mute.intersection(silent[1].split(", "))):
+            if Code.VOTE_UNDECIDABLE in problems or (pending and mute & set(pending.subjects)):
                 self.records.skipped.add(index)
                 with contextlib.suppress(ConsensusError):
                     replica.skip_entry(index)
