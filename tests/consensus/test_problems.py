@@ -5,6 +5,8 @@ from __future__ import annotations
 import copy
 import json
 import pickle
+import re
+from pathlib import Path
 
 import pytest
 
@@ -47,3 +49,10 @@ def test_each_code_has_a_remedy_and_is_spelled_as_its_name() -> None:
     for code in Code:
         assert code.remedy.endswith(".")
         assert code.value == code.name.lower().replace("_", "-")
+
+
+def test_each_code_is_reported_somewhere() -> None:
+    root = Path(__file__).parents[2]
+    paths = [*root.glob("consensus/**/*.py"), *root.glob("statemachines/**/*.py")]
+    used = {name for path in paths for name in re.findall(r"Code\.(\w+)", path.read_text())}
+    assert {code.name for code in Code} - used == set()

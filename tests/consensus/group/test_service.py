@@ -1,0 +1,93 @@
+"""A new service needs only its class and a place in the list of its attachment."""
+
+import asyncio
+
+import pytest
+
+from consensus.errors import Unsupported
+from consensus.group.attachment import Attachment
+from consensus.group.service import LeaderRequest, Service
+from consensus.group.snapshots import LinesSnapshot, read_lines
+from consensus.machines.calls import encode_call, prefix_of
+from consensus.problems import Code, Problem
+from consensus.statemachine import read_chunks, run_steps
+from statemachines import Counter
+from tests.waiting import wait_until
+
+
+class Indexes(list):
+    def snapshot(self):
+        lines = [[index] for index in self]
+        return LinesSnapshot(lambda: lines)
+
+    def load_steps(self, chunks):
+        return read_lines(chunks, self.append)
+
+
+class Marks(Service):
+    """Remembers the indexes of its commands."""
+
+    section = commands = "$marks"
+    request = LeaderRequest(b"marks ")
+    new_state = Indexes
+
+    def __init__(self, group):
+        self.group, self.state, self.task = group, Indexes(), None
+
+    def start(self):
+        self.group.tasks.run_once("marks", self._work)
+
+    async def _work(self):
+        self.task = asyncio.current_task()
+        await asyncio.Event().wait()
+
+    def apply(self, entry):
+        self.state.append(entry.index)
+        return len(self.state)
+
+    async def answer(self, request):
+        return request in self.state
+
+    def problems(self):
+        return [Problem(Code.OTHER, f"{index} is marked") for index in self.state]
+
+    async def mark(self):
+        command = prefix_of(self.commands) + encode_call("mark", {}, checked=True)
+        loop = asyncio.get_running_loop()
+        return (await self.group.parts.proposals.propose_all([command], 30, loop))[0].result
+
+
+@pytest.fixture(autouse=True)
+def with_marks(monkeypatch):
+    services = Attachment.services
+    monkeypatch.setattr(Attachment, "services", lambda self: [*services(self), Marks(self._group)])
+
+
+async def test_a_service_has_commands_problems_and_requests(start):
+    a, b = await start("a", Counter()), await start("b", Counter())
+    assert await b.group.services[-1].mark() == 1
+    await a.read_index()
+    assert list(a.status().problems) == ["1 is marked"]
+    assert [await Marks.request.ask(b.engine, index, 30) for index in (1, 2)] == [True, False]
+    with pytest.raises(Unsupported):
+        await LeaderRequest(b"unknown ").ask(b.engine, 1, 30)
+
+
+async def test_the_state_of_a_service_is_restored_and_discarded(start):
+    node = await start("a", Counter())
+    marks, machine = node.group.services[-1], node.group.machine
+    assert b"$marks" not in b"".join(read_chunks(machine.snapshot()))
+    await marks.mark()
+    chunks = read_chunks(machine.snapshot())
+    machine.discard()
+    assert marks.state == []
+    run_steps(machine.restore_steps(chunks, node._applier.applied))
+    assert marks.state == [1]
+
+
+async def test_the_task_of_a_service_ends_with_a_halt(start):
+    node = await start("a", Counter())
+    marks = node.group.services[-1]
+    await wait_until(lambda: marks.task is not None)
+    node.halt("on purpose")
+    await wait_until(marks.task.cancelled)
