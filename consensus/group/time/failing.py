@@ -23,7 +23,7 @@ class TimerRun(NamedTuple):
         next_number: the number of the timer's next run; 0 if there is none.
     """
 
-    index: int
+    index: int  # type: ignore[assignment]
     machine: str
     timer: Timer
     clock_ms: int
