@@ -38,6 +38,8 @@ STUCK_CONSUMER_S: Final = 30.0
 KEY_CHARACTERS_MAX: Final = 200
 BACKUP_GRACE_S: Final = 10.0
 
+_SCALARS: Final = frozenset({int, float, str, bool, type(None)})
+
 
 @attrs.frozen
 class Histogram:
@@ -384,6 +386,8 @@ def shortened_key(key: str) -> str:
 
 def to_json(value: Any) -> Any:
     """Return records of this module, or a tuple of them, as JSON values."""
+    if type(value) in _SCALARS:
+        return value
     if isinstance(value, Problem):
         return value.to_json()
     if isinstance(value, tuple):
@@ -395,6 +399,8 @@ def to_json(value: Any) -> Any:
 
 def from_json(kind: type[T], value: Any) -> T:
     """Return the value of type ``kind`` for a result of ``to_json``."""
+    if kind in _SCALARS:
+        return value  # type: ignore[no-any-return]
     origin, arguments, result = get_origin(kind), get_args(kind), value
     if origin is types.UnionType:
         result = None if value is None else from_json(arguments[0], value)

@@ -77,9 +77,9 @@ class Reporter:
 
     async def refresh(self, timeout_s: float | None = None) -> None:
         """Ask for the leader's view, and keep the former one if no answer comes."""
-        if not self._asks_leader:
-            return
         engine = self._runner.node.engine
+        if not self._asks_leader or engine.status().leader == engine.node_id:
+            return
         with contextlib.suppress(ConsensusError):
             request = engine.node_id, to_json(self.details())
             timeout_s = timeout_s or engine.scaled_timeout_s(ASK_TIMEOUT_S)
