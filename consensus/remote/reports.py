@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
 
 import attrs
 
 from consensus.errors import ReadFailed
 from consensus.problems import Problem
 from consensus.report import GroupReport, MemberDetails, MemberView, from_json
+
+RECENT_S: Final = 3.0
 
 Answers = Mapping[str, Mapping[str, Any]]
 """The answer of each endpoint, or ``{"error": reason}``."""
@@ -54,13 +56,15 @@ def _knowledge(report: GroupReport) -> tuple[Any, ...]:
 def _completed(seen: MemberView, own: MemberView) -> MemberView:
     """Return a member as its group sees it, and as it sees itself where the group knows less."""
     reachable = own.reachable if seen.reachable is None else seen.reachable
+    # A member that starts or is busy may have answered only ``GET /status``, which tells less.
+    knows_more = not own.release and seen.details and seen.details.age_s < RECENT_S
     return attrs.evolve(
         seen,
         release=seen.release or own.release,
         reachable=reachable,
         available=bool(reachable) and own.available,
         lag=own.lag if seen.lag is None else seen.lag,
-        details=own.details,
+        details=seen.details if knows_more else own.details,
     )
 
 

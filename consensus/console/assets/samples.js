@@ -79,7 +79,8 @@ export class History {
 
   /** Returns two recent reports of a member from one run, and the seconds between them. */
   #interval({ name, reachable, details: last }) {
-    if (!reachable || !last || last.age_s > STALE_S) return null;
+    // Details without an uptime are from `GET /status`, which has no counters.
+    if (!reachable || !last?.uptime_s || last.age_s > STALE_S) return null;
     const earlier = (this.#details.get(name) ?? []).filter((it) => it.uptime_s < last.uptime_s);
     const from = earlier.findLastIndex((each) => each.uptime_s <= last.uptime_s - RATE_S);
     const kept = earlier.slice(Math.max(0, from));

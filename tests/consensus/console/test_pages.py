@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import signal
 import time
 from dataclasses import dataclass
@@ -12,6 +13,7 @@ import pytest
 
 from consensus import MethodMachine, Refused, Replica, Table, command, context, query
 from consensus.launcher.ports import free_addresses
+from consensus.report import GroupReport, Histogram, MemberDetails, MemberView
 from consensus.runtime.credentials import create_credential
 from statemachines import subscribe
 from tests.chaos.report.browser import chromium
@@ -200,6 +202,22 @@ def test_percentiles_are_interpolated_within_a_bucket(tab, url):
         2,
         None,
     ]
+
+
+def test_details_without_counters_give_no_rate(tab, url):
+    def report(**counters):
+        details = MemberDetails("leader", 1, 1, 1, **counters)
+        member = MemberView("a", "a:1", "leader", reachable=True, details=details)
+        return GroupReport("a", "a", 1, (member,)).to_json()
+
+    counted = [report(uptime_s=n, query_seconds=Histogram((1,), (3 * n, 0))) for n in (1, 2)]
+    tab.open(url, "timers")
+    rates = f"""{{
+        const history = new m.History();
+        for (const report of {json.dumps([report(), *counted])}) history.add(0, report);
+        return history.samples.map(({{ queries }}) => String(queries.rate));
+    }}"""
+    assert tab.run("samples", rates) == ["null", "null", "3"]
 
 
 def test_a_user_kills_the_leader_and_sees_a_refused_source(tab, tmp_path: Path):

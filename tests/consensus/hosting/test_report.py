@@ -10,6 +10,7 @@ import pytest
 from consensus import ConfigError, GroupReport, MethodMachine, ReadFailed, command, context
 from consensus.hosting import reporter
 from consensus.problems import Code
+from consensus.remote.reports import combine
 from consensus.report import BackupReport, MemberDetails, MemberView, from_json
 from consensus.testing import ReplicaGroup
 from statemachines import subscribe
@@ -59,28 +60,32 @@ def wait_for(read, condition):
 
 def test_each_member_reports_the_group_and_its_failures(group):
     group.proxy(Shop).sell(1)
-    leader = group.leader()
-    dead, other = sorted({*group.names} - {leader})
+
+    def is_complete(report):  # on a busy host the leader can change at any time
+        lags = [each.lag for each in report.members if each.details]
+        return lags == [0] * 3 and report.from_leader and not report.problems
+
     for name in group.names:
-        report = wait_for(
-            group.client(name).report,
-            lambda it: [each.lag for each in it.members] == [0] * 3 and len(it.details) == 3,
-        )
-        assert (report.reporter, report.leader, report.from_leader) == (name, leader, True)
-        assert (report.tolerated_failures, report.problems) == (1, {})
-        assert {each.name for each in report.members if each.role == "leader"} == {leader}
+        report = wait_for(group.client(name).report, is_complete)
+        assert (report.reporter, report.tolerated_failures) == (name, 1)
+        assert {each.name for each in report.members if each.role == "leader"} == {report.leader}
         assert all(each.release and each.last_contact_s < 30 for each in report.members)
     assert from_json(GroupReport, json.loads(json.dumps(report.to_json()))) == report
 
+    leader = group.leader()
+    dead, other = sorted({*group.names} - {leader})
     group.stop(dead, crash=True)
     group.proxy(Shop).sell(2)
-    report = wait_for(group.replicas[other].report, lambda it: it.problems)
-    assert codes(report) == [Code.MEMBER_UNREACHABLE, Code.REDUNDANCY_LOST]
+    warnings = [Code.MEMBER_UNREACHABLE, Code.REDUNDANCY_LOST]
+    report = wait_for(group.replicas[other].report, lambda it: codes(it) == warnings)
     (lost,) = (each for each in report.members if not each.reachable)
     assert (lost.name, report.tolerated_failures) == (dead, 0)
-    wait_for(group.replicas[other].report, lambda it: max(each.lag for each in it.members) >= 1)
-    health = group.replicas[other].health(30)
-    assert health.healthy and health.problems == tuple(report.problems)
+    wait_for(
+        group.replicas[other].report, lambda it: max(each.lag or 0 for each in it.members) >= 1
+    )
+    assert wait_for(
+        group.replicas[other].health, lambda it: it.ready and codes(it) == warnings
+    ).healthy
     assert group.replicas[other].status().problems == ()
     with httpx.Client(base_url=f"http://{group.client_address(other)}", trust_env=False) as http:
         wait_until_sync(lambda: http.get("/health").status_code == 200, 30)
@@ -89,7 +94,7 @@ def test_each_member_reports_the_group_and_its_failures(group):
         wait_until_sync(lambda: http.get("/health/strict").status_code == 200, 30)
 
     group.stop(dead, leader, crash=True)
-    report = wait_for(group.client().report, lambda it: len(it.problems) == 3)
+    report = wait_for(group.client().report, lambda it: not it.leader and len(it.problems) == 3)
     assert codes(report) == [Code.NO_LEADER, Code.MEMBER_UNREACHABLE, Code.MEMBER_UNREACHABLE]
     assert (report.reporter, report.from_leader, report.tolerated_failures) == (other, False, 0)
     group.stop(other, crash=True)
@@ -143,3 +148,19 @@ def test_a_backup_becomes_overdue_while_its_only_member_is_down(silent_s, other_
 
     report = GroupReport("a", "a", 1, (member("a", 0, other_saves), member("b", silent_s, True)))
     assert (Code.BACKUP_OVERDUE in codes(report)) == is_overdue
+
+
+def test_a_member_that_answers_only_with_its_status_keeps_its_backup_in_the_report():
+    details = MemberDetails("follower", 1, 1, 1, backup=BackupReport("/saved", 60, "1", 20, 0))
+    report = GroupReport("a", "a", 1, (MemberView("b", "b:1", "follower", details=details),), True)
+    status = {
+        "name": "b",
+        "role": "follower",
+        "leader": "a",
+        "term": 1,
+        "commit_index": 1,
+        "applied_index": 1,
+        "members": [{"id": "b", "address": "b:1", "learner": False}],
+    }
+    combined = combine({"a": report.to_json(), "b": {"error": "late"}}, {"b": status})
+    assert combined.last_backup == ("b", 20)
