@@ -22,6 +22,7 @@ from consensus.engines.native.background import BackgroundTasks
 from consensus.engines.native.capabilities import STATE_REQUEST_RELEASE
 from consensus.engines.native.config import EngineConfig, Services, Storage
 from consensus.engines.native.driver import Driver
+from consensus.engines.native.heartbeats import HeartbeatFilter
 from consensus.engines.native.long_transfers import LongTransfers
 from consensus.engines.native.membership.changes import MemberChanges
 from consensus.engines.native.membership.directory_ids import ChangingDirectoryIds, DirectoryIds
@@ -36,7 +37,14 @@ from consensus.engines.native.status_changes import StatusChanges
 from consensus.errors import ConsensusError, DataDamaged, Removed, Stopped, StorageError
 from consensus.raft.configuration import InvalidConfiguration
 from consensus.raft.invariants import InvariantViolated, LogRolledBack
-from consensus.raft.messages import AnyMessage, AppendEntriesResponse, InstallSnapshot, Propose
+from consensus.raft.messages import (
+    AnyMessage,
+    AppendEntriesResponse,
+    Heartbeat,
+    HeartbeatResponse,
+    InstallSnapshot,
+    Propose,
+)
 from consensus.runtime import forksafety
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import is_at_least
@@ -95,6 +103,7 @@ class RunningMember:
         directory_ids = self._open_directory_ids(data)
         self._rebuild_reason = data.rebuild_reason
         self.driver = driver = self._open_driver(data)
+        self._heartbeats = HeartbeatFilter(driver.core, self._send_held)
         self._log_thread = DiskThread("raftyard-log")
         self._snapshot_thread = DiskThread("raftyard-snapshots")
         services = Services(self.wake, self._spawn, self._halt)
@@ -272,6 +281,8 @@ class RunningMember:
                 self._halt(f"invalid message from {sender}: {error}")
                 return
             core = self.driver.core
+            if isinstance(message, HeartbeatResponse):
+                self._heartbeats.answered(message)
             if not isinstance(message, AppendEntriesResponse) or not core.is_leader:
                 self.wake()
             elif core.has_ready:  # not after the acknowledgement of a committed entry
@@ -400,8 +411,13 @@ class RunningMember:
             self._snapshots.send(message.receiver)
         elif isinstance(message, Propose) and not self.transport.connected(message.receiver):
             self.driver.pending.reject(message.request)  # not sent, so the node may repeat it
-        else:
+        elif not (isinstance(message, Heartbeat) and self._heartbeats.holds(message)):
             self.transport.send(message.receiver, to_wire(message, self._packer))
+
+    def _send_held(self, message: Heartbeat) -> None:
+        if not self.driver.closed:
+            self.transport.send(message.receiver, to_wire(message, self._packer))
+            self.transport.flush()
 
     def _spawn(self, work: Coroutine[None, None, None]) -> None:
         task = self._loop.create_task(work)
