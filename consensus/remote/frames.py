@@ -83,7 +83,7 @@ class FrameProtocol(asyncio.Protocol):
             if self.upgraded:
                 set_tcp_timeout(self.transport, DEAD_HOST_S)
         try:
-            while self.upgraded and self._read_frame():
+            while self.upgraded and self.received and self._read_frame():
                 pass
         except (ValueError, TypeError, RecursionError):
             self.transport.abort()

@@ -119,7 +119,7 @@ class CallServer:
     async def _describe(self, *_: object) -> dict[str, Any]:
         node = self.link.node
         try:
-            has_leader = node.status().engine.leader is not None and not node.is_halted()
+            has_leader = node.engine.status().leader is not None and not node.is_halted()
         except ConsensusError:  # it is starting
             has_leader = False
         query = node.queries.long_query()
@@ -231,7 +231,11 @@ class _ServerConnection(FrameProtocol):
             frame = encode_frame([number, self._server.clock_ms(), answer, None])
             if operation != "propose":
                 admit_answer(len(frame))
-            self.send(frame)
+            if len(self._requests) == 1:  # no other answer can share the write
+                self.unsent += frame
+                self.flush()
+            else:
+                self.send(frame)
             if len(self.unsent) > PIECE_BYTES:  # it counts before the next answer is admitted
                 self.flush()
         except BaseException as error:

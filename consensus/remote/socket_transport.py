@@ -48,7 +48,9 @@ class SocketTransport(asyncio.Transport):
         self._protocol = protocol
         self._unsent = bytearray()
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self._tls = tls and tls.wrap_bio(self._incoming, self._outgoing, server_hostname=host)
+        self._tls: ssl.SSLObject | None = None
+        if tls is not None:
+            self._tls = tls.wrap_bio(self._incoming, self._outgoing, server_hostname=host)
 
     async def establish(self, is_established: Callable[[], bool]) -> None:
         """Make the handshakes of TLS and of the protocol in the running event loop."""
