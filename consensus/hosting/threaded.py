@@ -37,8 +37,10 @@ class RunnerThread:
     """Starts and stops a runner from other threads. It takes no lock, for signal handlers."""
 
     def __init__(self, runner: Runner, name: str, switch_interval_s: float | None = None) -> None:
+        from consensus.runtime.gil import GilKeepingLoop  # it loads ctypes
+
         self.runner = runner
-        self.thread = LoopThread(name)
+        self.thread = LoopThread(name, GilKeepingLoop)
         self.dispatcher = Dispatcher(runner.link, self.thread)
         runner.background["starvation"] = partial(watch_starvation, switch_interval_s)
 

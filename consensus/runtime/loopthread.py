@@ -15,7 +15,7 @@ from typing import Any, Final, TypeVar
 from consensus.runtime import forksafety
 from consensus.runtime.portal import Portal
 from consensus.runtime.threads import Flag, in_thread, start_thread
-from consensus.runtime.turns import Turns, new_lending_loop
+from consensus.runtime.turns import LoopClass, Turns, new_lending_loop
 
 T = TypeVar("T")
 
@@ -29,7 +29,7 @@ cannot write a log record until that handler returns."""
 class LoopThread(Portal):
     """Runs coroutines for other threads; ``name`` is the name of the thread."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, loop_class: LoopClass = asyncio.SelectorEventLoop) -> None:
         self.closed_reason = f"the {name} was stopped or closed: create a new one"
         self._ended = Flag()
         self._errors: list[BaseException] = []
@@ -37,7 +37,7 @@ class LoopThread(Portal):
         self._closing = asyncio.Event()
         self._workers: set[asyncio.Future[Any]] = set()
         started = Flag()
-        self._join = start_thread(lambda: self._run_thread(started), name)
+        self._join = start_thread(lambda: self._run_thread(started, loop_class), name)
         started.wait()
         if self._errors:
             raise self._errors.pop()
@@ -66,10 +66,10 @@ class LoopThread(Portal):
         self._ended = Flag()
         self._ended.set()
 
-    def _run_thread(self, started: Flag) -> None:
+    def _run_thread(self, started: Flag, loop_class: LoopClass) -> None:
         try:
             self.turns = Turns()
-            loop = new_lending_loop(self.turns)
+            loop = new_lending_loop(self.turns, loop_class)
             super().__init__(loop)
             forksafety.detach_children(loop)
             self._run_in_pool = loop.run_in_executor

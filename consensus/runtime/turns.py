@@ -19,6 +19,7 @@ from typing import Any, Final, TypeVar
 from consensus.runtime.threads import thread_id, under_gevent, unpatched
 
 T = TypeVar("T")
+LoopClass = Callable[[selectors.BaseSelector], asyncio.AbstractEventLoop]
 
 POLL_CPU_S: Final = 0.001
 POLL_S: Final = 0.03
@@ -91,7 +92,7 @@ class LendingSelector(selectors.DefaultSelector):
             self._poll_cpu_s, self._poll_s = cpu_s + POLL_CPU_S, perf_counter() + POLL_S
 
 
-def new_lending_loop(turns: Turns) -> asyncio.AbstractEventLoop:
+def new_lending_loop(turns: Turns, loop_class: LoopClass) -> asyncio.AbstractEventLoop:
     """Return an event loop that lends its turn, unless the program has chosen another kind."""
     if under_gevent():
         # gevent's selector belongs to the thread that creates it, and uvloop would not let the
@@ -101,7 +102,7 @@ def new_lending_loop(turns: Turns) -> asyncio.AbstractEventLoop:
     if type(chosen) is not asyncio.SelectorEventLoop:
         return chosen
     chosen.close()
-    return asyncio.SelectorEventLoop(LendingSelector(turns))
+    return loop_class(LendingSelector(turns))
 
 
 def _may_be_suspended() -> bool:

@@ -21,7 +21,7 @@ from consensus.machines.memory_queries import Answer, can_leave_loop
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.query_threads import CHECK_S
 from consensus.node.node import Node
-from consensus.runtime.portal import Portal, TaskJob
+from consensus.runtime.portal import Job, Portal, TaskJob
 from consensus.statemachine import PendingAnswer
 from consensus.types import Consistency
 
@@ -65,6 +65,17 @@ class PendingQuery(TaskJob):
         self._queries.add(self)
 
 
+class _Iteration(Job):
+    """Lets the event loop run once. That costs a fraction of a query in the member's threads."""
+
+    def __init__(self, portal: Portal) -> None:
+        super().__init__()
+        self._portal = portal
+
+    def start(self) -> None:
+        self._portal.finish([self])
+
+
 class MemberQueries:
     """The queries to the node of ``link``, whose event loop is that of ``portal``."""
 
@@ -96,6 +107,9 @@ class MemberQueries:
         lock = queries.guard.lock
         if lock._is_owned():  # a query calls a proxy
             return ()
+        if turns.lent_s > lent_s_max > 0:
+            self._portal.wait(_Iteration(self._portal))
+            began_s = monotonic()
         answer: Answer = ()
         try:  # a KeyboardInterrupt can follow any call, also that of ``acquire``
             if (begun := turns.borrow(lent_s_max, self._begin_here, node, request)) is None:
