@@ -72,6 +72,18 @@ docs: $(VENV)/.dev ## Build the manual into site/; fails on a warning or a broke
 docs-serve: docs ## Show the manual at http://127.0.0.1:8000; Ctrl-C stops it
 	$(BIN)/python -m http.server --bind 127.0.0.1 --directory site 8000
 
+pictures: $(VENV)/.dev ## Take the manual's pictures of the consoles again; needs Chromium
+	$(BIN)/python -m docs.images.screenshots
+
+# An index refuses the tag "linux". auditwheel gives the wheel with the C extension a "manylinux" tag.
+dist: $(VENV)/.dev ## Build and check the files of both distributions for a package index, in dist/
+	rm -rf dist
+	$(BIN)/python -m build --outdir dist library
+	$(BIN)/python -m build --outdir dist
+	$(BIN)/python -m auditwheel repair --patcher none --wheel-dir dist dist/*-linux_*.whl
+	rm dist/*-linux_*.whl
+	$(BIN)/python -m twine check --strict dist/*
+
 bench-setup: $(VENV)/.dev ## Like setup, and install PostgreSQL, Valkey and dragonboat
 	$(INSTALL) --constraint constraints.txt --requirement benchmarks/requirements.txt
 	@tests/setup.sh benchmarks
@@ -90,6 +102,6 @@ upgrade: $(BIN)/python ## Install the newest packages, and write their versions 
 	mv $(VENV)/constraints.txt constraints.txt
 
 clean: ## Remove the virtual environment and caches
-	rm -rf $(VENV) .setup .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis *.egg-info build site kvstore/*/*.so .ci/eslint/node_modules
+	rm -rf $(VENV) .setup .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis *.egg-info library/*.egg-info library/build build dist site kvstore/*/*.so .ci/eslint/node_modules
 
-.PHONY: help install demo run test test-all coverage setup check fix proto docs docs-serve bench-setup bench upgrade clean
+.PHONY: help install demo run test test-all coverage setup check fix proto docs docs-serve pictures dist bench-setup bench upgrade clean

@@ -53,6 +53,18 @@ def test_both_distributions_have_the_same_bounds():
         assert library == {name: full[name] for name in library}
 
 
+def test_the_extra_all_has_everything_that_the_library_can_use():
+    project = tomllib.loads((ROOT / "library" / "pyproject.toml").read_text())["project"]
+    extras = project["optional-dependencies"]
+    everything = set(extras.pop("all"))
+    assert everything == {line for lines in extras.values() for line in lines}
+
+    tools = ("dev", "docs", "test")
+    full = declared(without=(*tools, *extras, "jwt"))
+    assert full == declared(without=(*tools, "all"))
+    assert full.keys() >= by_name(everything).keys()
+
+
 def test_generated_modules_accept_older_runtimes():
     files = [file for name in PACKAGES for file in (ROOT / name).rglob("*_pb2.py")]
     assert files
