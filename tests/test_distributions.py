@@ -15,7 +15,7 @@ from kvstore.client import Client
 from kvstore.mvcc.speedups import EXTENSION
 from tests.clusters import Cluster, Program, healthy
 from tests.examples import test_readme
-from tests.examples.test_readme import ROOT, programs
+from tests.examples.test_readme import ROOT, programs, save_programs
 from tests.interop import free_ports, unavailable
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), pytest.mark.xdist_group("distributions")]
@@ -76,10 +76,10 @@ def test_the_first_program_runs(sources, python, tmp_path, record_property):
 
 
 def run_the_first_program(scripts, directory):
-    (directory / "counter.py").write_text(programs("README.md")[0])
+    save_programs(directory, *programs("README.md"))
     address = f"127.0.0.1:{free_ports(1)[0]}"
     for total in (5, 10):
-        assert run(scripts / "python", "counter.py", address, cwd=directory) == f"{total}\n"
+        assert run(scripts / "python", "member.py", address, cwd=directory) == f"{total}\n"
 
 
 @pytest.mark.parametrize("source", ["wheel", "git", "full wheel", "full git"])

@@ -1,4 +1,4 @@
-"""Takes the screenshots of both consoles: ``.venv/bin/python -m docs.images.screenshots``.
+"""Takes the screenshots of both consoles: ``make pictures``.
 
 With a directory as its argument it saves every page there, in both themes and at phone width.
 The pictures of a group use the font Inter if it is installed (Debian: ``fonts-inter``).
@@ -22,9 +22,11 @@ from tests.waiting import wait_until_sync
 
 VARIANTS = {"light": ("light", 1180), "dark": ("dark", 1180), "phone": ("light", 375)}
 PHONE_HEIGHT = 760
+HEIGHTS = {"group-failover": 422}
+"""Pictures that show only the top of their page."""
 DOCUMENTED = {
     *("console-cluster-light", "console-history-dark", "console-locks-light"),
-    *("group-overview-light", "group-state-dark"),
+    *("group-failover-light", "group-overview-light", "group-state-dark"),
 }
 BEFORE_KILL_S, AFTER_KILL_S = 22, 12
 """The charts fill in this time."""
@@ -84,6 +86,7 @@ def visit_group_pages(tab: Tab, leader: str) -> Iterator[str]:
     tab.click(f"Kill {leader}")
     tab.see("was elected", ".changes")
     time.sleep(AFTER_KILL_S)
+    yield "failover"
     yield "overview"
     tab.go("state?path=Market&path=orders")
     tab.see("customer", "th")
@@ -108,7 +111,7 @@ def save_pictures(tab: Tab, names: Iterable[str], height: int, everything_to: st
         for variant, (theme, width) in VARIANTS.items():
             if everything_to or f"{name}-{variant}" in DOCUMENTED:
                 tab.page.prefer(theme)
-                tab.resize(width, PHONE_HEIGHT if variant == "phone" else height)
+                tab.resize(width, PHONE_HEIGHT if variant == "phone" else HEIGHTS.get(name, height))
                 tab.page.evaluate("scrollTo(0, 0); document.activeElement.blur()")
                 tab.screenshot(output / f"{name}-{variant}.webp")
 

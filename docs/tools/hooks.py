@@ -1,4 +1,4 @@
-"""Hooks of MkDocs: add the reference, and the files outside ``docs`` to which pages link.
+"""Hooks of MkDocs: add the README, the reference, and the linked files outside ``docs``.
 
 Pages link to ``../examples/bank.py`` so that they can be read in the repository. The site gets a
 page for each such file, and the link is changed to lead there.
@@ -25,9 +25,12 @@ OUTSIDE = "repository"
 """The directory of the site that has the files outside ``docs``."""
 LINK = re.compile(r"(?<=\]\()(?!\w+:)[^)#\s]+")
 ALWAYS = ("CHANGELOG.md", "CONTRIBUTING.md", "README.zh-CN.md", "examples/README.md")
+README_MARK = "<!-- The site puts the project's README here, up to its list of pages. -->"
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
+    home = files.src_uris["README.md"]
+    home.content_string = home.content_string.replace(README_MARK, _introduction())
     waiting = [ROOT / name for name in ALWAYS]
     for file in files.documentation_pages():
         waiting += _targets(file.content_string, DOCS / file.src_uri)
@@ -58,7 +61,14 @@ def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
         target = _target(link[0], source)
         return os.path.relpath(_uri(target), uri.parent) if target.exists() else link[0]
 
-    return LINK.sub(replace, markdown).replace("<!-- topics -->", reference.contents())
+    markdown = LINK.sub(replace, markdown)
+    return reference.overview(markdown) if uri.name == "REFERENCE.md" else markdown
+
+
+def _introduction() -> str:
+    """Return the README without its list of pages, with links that start from ``docs``."""
+    text, _ = (ROOT / "README.md").read_text().split("\n## Documentation\n")
+    return LINK.sub(r"../\g<0>", text)
 
 
 def _target(link: str, source: Path) -> Path:
@@ -72,6 +82,8 @@ def _targets(text: str, source: Path) -> list[Path]:
 
 def _uri(path: Path) -> str:
     """Return the place in the site of a file or directory of the repository."""
+    if path == ROOT / "README.md":
+        return "README.md"
     if path.is_relative_to(DOCS):
         return str(path.relative_to(DOCS))
     return f"{OUTSIDE}/{path.relative_to(ROOT)}".removesuffix(".md") + ".md"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dis
 import inspect
 import json
+import re
 import sqlite3
 import sys
 from collections.abc import Iterator
@@ -24,8 +25,14 @@ def pages() -> dict[str, str]:
     return {path: "\n\n".join(paragraphs) + "\n" for path, paragraphs in found.items()}
 
 
-def contents() -> str:
-    """Return a list of links to the topics."""
+def overview(markdown: str) -> str:
+    """Link the names on the reference's first page to their entries, and list the topics."""
+    common, rest = markdown.split("\n## All names\n")
+    common = re.sub(r"`(\w+\.[\w.]+)`", r"[`\1`][\1]", common)
+    return f"{common}\n## All names\n{rest.replace('<!-- topics -->', _contents())}"
+
+
+def _contents() -> str:
     links = [f"- [{topic.title}](../reference/{key}.md)" for key, topic in TOPICS.items()]
     links.insert(1, "- [Options of Replica](../reference/options.md)")
     return "\n".join(links)

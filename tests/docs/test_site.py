@@ -168,10 +168,12 @@ def test_pages_fit_and_searches_find_them(url, width, tmp_path):
     with chromium(require_program("chromium"), tmp_path) as page:
         metrics = {"width": width, "height": 800, "deviceScaleFactor": 1, "mobile": False}
         page.call("Emulation.setDeviceMetricsOverride", **metrics)
-        for path in "reference/replica/", "HOSTING/", "":
+        for path in "reference/replica/", "library/TUTORIAL/", "":
             page.call("Page.navigate", url=url + path)
             page.wait_for(f"location.href == '{url}{path}' && document.readyState == 'complete'")
             assert page.evaluate("document.documentElement.scrollWidth") <= width
+        assert "class Counter" in page.evaluate("document.querySelector('pre').innerText")
+        assert page.evaluate("[...document.images].map((i) => i.naturalWidth > 0)") == [True] * 2
         page.click(".md-search__input" if width > 1000 else ".md-header__button[for=__search]")
         page.wait_for("document.querySelector('.md-search-result__meta').innerText.match(/Type/)")
         for words, path in SEARCHES.items():

@@ -14,7 +14,6 @@ import pytest
 
 import statemachines
 from consensus import Replica
-from tests.docs.manual import Shell
 from tests.interop import free_ports
 from tests.waiting import wait_until_sync
 
@@ -28,6 +27,12 @@ def programs(readme: str) -> Sequence[str]:
     return re.findall(r"```python\n(.*?)```", (ROOT / readme).read_text(), re.DOTALL)
 
 
+def save_programs(directory: Path, machine: str, program: str) -> None:
+    """Save the two programs of a README under their names."""
+    (directory / "counter.py").write_text(machine)
+    (directory / "member.py").write_text(program)
+
+
 def added(member: subprocess.Popen[str]) -> int:
     """Return the total that a member printed after its own addition."""
     assert member.stdout is not None
@@ -38,9 +43,8 @@ def added(member: subprocess.Popen[str]) -> int:
 @pytest.mark.slow
 @pytest.mark.parametrize("readme", ["README.md", "README.zh-CN.md"])
 def test_the_first_program_keeps_its_count(readme: str, tmp_path: Path) -> None:
-    (program,) = programs(readme)
-    (tmp_path / "counter.py").write_text(program)
-    command = [sys.executable, "counter.py", f"127.0.0.1:{free_ports(1)[0]}"]
+    save_programs(tmp_path, *programs(readme))
+    command = [sys.executable, "member.py", f"127.0.0.1:{free_ports(1)[0]}"]
     for total in (5, 10):
         done = subprocess.run(command, cwd=tmp_path, input="", capture_output=True, text=True)
         assert (done.stdout, done.stderr) == (f"{total}\n", "")
@@ -80,21 +84,6 @@ def test_a_member_inside_a_program(tmp_path: Path) -> None:
     assert sorted(totals) == [5, 10, 15]
 
 
-@pytest.mark.slow
-def test_the_tutorial(tmp_path: Path) -> None:
-    ports = dict(zip((*FIRST_PORTS, "8001", "8002", "8003"), free_ports(6), strict=True))
-    text = (ROOT / "docs/library/TUTORIAL.md").read_text()
-    text = re.sub(r"\b[78]00[123]\b", lambda port: str(ports[port[0]]), text)
-    for name, program in re.findall(r"as `(\w+\.py)`:\n\n```python\n(.*?)```", text, re.DOTALL):
-        (tmp_path / name).write_text(program)
-    with contextlib.closing(Shell(tmp_path)) as shell:
-        output = "".join(map(shell.run, re.findall(r"```sh\n(.*?)```", text, re.DOTALL)))
-        for part in "2 passed", "Booking(guest='ann'", "seat 1 is taken", "c sees 2", '"bob"':
-            assert part in output
-        output = shell.run("sed -i s/context.now/datetime.now/ seats.py; pytest -q || true")
-        assert "is not deterministic: it called now()" in output
-
-
 LOAD = """
 import asyncio
 async def load():
@@ -109,17 +98,17 @@ print(counter.read(), flush=True)
 @pytest.mark.slow
 @pytest.mark.parametrize("style", ["plain", "attrs"])
 def test_the_first_program_survives_the_kill_of_all_members(style: str, tmp_path: Path) -> None:
-    (program,) = programs("README.md")
-    program = re.sub(r" +print\(counter.add.*", lambda _: textwrap.indent(LOAD, " " * 8), program)
+    machine, program = programs("README.md")
+    program = re.sub(r" +print\(counter.add.*", lambda _: textwrap.indent(LOAD, " " * 4), program)
     if style == "attrs":
         header = "import attrs\n@attrs.define\nclass Counter(MethodMachine):\n    value: int = 0"
-        program = re.sub(r"class Counter.*?value = 0", header, program, flags=re.DOTALL)
-    (tmp_path / "counter.py").write_text(program)
+        machine = re.sub(r"class Counter.*?value = 0", header, machine, flags=re.DOTALL)
+    save_programs(tmp_path, machine, program)
     addresses = [f"127.0.0.1:{port}" for port in free_ports(3)]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True, "cwd": tmp_path}
     for orders in ["load"], ["read"] * 3:
         with contextlib.ExitStack() as stack:
-            commands = [[sys.executable, "counter.py", own, *addresses] for own in addresses]
+            commands = [[sys.executable, "member.py", own, *addresses] for own in addresses]
             members = [stack.enter_context(subprocess.Popen(each, **pipes)) for each in commands]
             for member in members:
                 stack.callback(member.kill)
@@ -130,4 +119,4 @@ def test_the_first_program_survives_the_kill_of_all_members(style: str, tmp_path
 
 
 def test_the_small_distribution_shows_the_first_program() -> None:
-    assert programs("library/README.md") == programs("README.md")[:1]
+    assert programs("library/README.md") == programs("README.md")

@@ -14,6 +14,8 @@ from tests.docs.manual import ROOT, Shell
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
+PORT = r"(?:(?<=:)|(?<=--port ))[78]0\d\d\b"
+
 
 def blocks(page, title=None, language="sh"):
     text = (ROOT / "docs/library" / f"{page}.md").read_text()
@@ -33,9 +35,9 @@ class Reader(Shell):
 
     def follow(self, page, title=None):
         def free(port):
-            return self.ports.setdefault(port[0], f":{free_ports(1)[0]}")
+            return self.ports.setdefault(f":{port[0]}", f":{free_ports(1)[0]}")[1:]
 
-        return self.run(re.sub(r":[78]0\d\d\b", free, "".join(blocks(page, title))))
+        return self.run(re.sub(PORT, free, "".join(blocks(page, title))))
 
 
 @pytest.fixture

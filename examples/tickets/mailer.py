@@ -1,0 +1,17 @@
+"""Sends each paid ticket to its guest. A file in the directory "outbox" stands in for the mail."""
+
+import os
+from pathlib import Path
+
+from tickets import Ticket, Tickets
+
+from consensus import SyncClient, proxy
+from statemachines import subscribe
+
+outbox = Path("outbox")
+outbox.mkdir(exist_ok=True)
+
+client = SyncClient(os.environ["RAFTYARD_ENDPOINTS"], secret=os.environ.get("RAFTYARD_SECRET"))
+for event in subscribe(proxy(client, Tickets), Ticket, name="mailer"):
+    ticket = event.value
+    (outbox / f"{event.id}.txt").write_text(f"Dear {ticket.guest}, seat {ticket.seat} is yours.\n")
