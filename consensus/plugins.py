@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from consensus.machines.frames import FileSnapshot
     from consensus.machines.pages import StoredTable
     from consensus.machines.running import timer_savepoint
+    from consensus.machines.short_calls import NeedsThread, attempt_deadline_s
     from consensus.machines.versions import logged_migration
     from consensus.runtime.forksafety import call_in_children
     from consensus.runtime.stats import Durations, EngineStats, PeerTraffic
@@ -35,11 +36,13 @@ __all__ = [
     "FileSnapshot",
     "Flag",
     "Hashes",
+    "NeedsThread",
     "PeerTraffic",
     "RolledBack",
     "Step",
     "Steps",
     "StoredTable",
+    "attempt_deadline_s",
     "call_in_children",
     "channel_of",
     "command_bytes_max",
@@ -72,6 +75,7 @@ export_lazily(
         "consensus.machines.frames": ("FileSnapshot",),
         "consensus.machines.pages": ("StoredTable",),
         "consensus.machines.running": ("timer_savepoint",),
+        "consensus.machines.short_calls": ("NeedsThread", "attempt_deadline_s"),
         "consensus.machines.versions": ("logged_migration",),
         "consensus.runtime.forksafety": ("call_in_children",),
         "consensus.runtime.stats": ("Durations", "EngineStats", "PeerTraffic"),

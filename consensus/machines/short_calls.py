@@ -31,15 +31,25 @@ Rule = Callable[[Any, Mapping[str, Any]], bool]
 
 
 class NeedsThread(StorageError):
-    """Ends an attempt. Like any ``StorageError``, it never becomes the result of a command."""
+    """Ends a call that the event loop has attempted, so that a thread repeats it.
+
+    Like any ``StorageError``, it never becomes the result of a command.
+    """
 
 
 class _Attempt(threading.local):
     ends_s: float | None = None
-    """The monotonic time at which the store must stop it; None if this thread makes no attempt."""
 
 
 ATTEMPT: Final = _Attempt()
+
+
+def attempt_deadline_s() -> float | None:
+    """Return the monotonic time by which a store must end a call that the event loop attempts.
+
+    The result is None in any other call.
+    """
+    return ATTEMPT.ends_s
 
 
 class ShortCalls:

@@ -72,7 +72,7 @@ class Database(SqliteMachine):
         return hasattr(Database, method) and any(uses(it, capability) for it in _sql_in(arguments))
 
     def _raftyard_short_calls(self) -> Mapping[Callable[..., Any], Any]:
-        return transactions.short.rules(Database)
+        return transactions.short.rules(Database, type(self))
 
     def quick_query(
         self, function: Callable[..., Any], arguments: Mapping[str, Any]

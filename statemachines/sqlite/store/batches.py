@@ -15,8 +15,7 @@ from typing import Final
 
 from consensus import Position
 from consensus.errors import ReadFailed
-from consensus.machines.short_calls import ATTEMPT, NeedsThread
-from consensus.plugins import unpatched
+from consensus.plugins import NeedsThread, attempt_deadline_s, unpatched
 from statemachines.sqlite.store import leases, pending, tables
 from statemachines.sqlite.store.errors import is_statement_error, storage_errors
 from statemachines.sqlite.store.leases import Queue
@@ -205,7 +204,7 @@ class Batches:
         """Take the writer if it is free. An attempt of the event loop never waits for it."""
         if self._lock.acquire(False):
             return True
-        if ATTEMPT.ends_s is not None:
+        if attempt_deadline_s() is not None:
             raise NeedsThread
         return False
 

@@ -14,8 +14,7 @@ from typing import Any, ClassVar, Final, NamedTuple, NoReturn
 
 from consensus import context
 from consensus.errors import ReadFailed, StorageError, UncertainError
-from consensus.machines.short_calls import ATTEMPT, NeedsThread
-from consensus.plugins import hidden_failure
+from consensus.plugins import NeedsThread, attempt_deadline_s, hidden_failure
 from statemachines.sqlite import pragmas
 from statemachines.sqlite.callbacks import Report
 from statemachines.sqlite.definitions import Define, Functions
@@ -211,7 +210,7 @@ class StoreSession:
 
     def _watch_progress(self, sql: str) -> None:
         """Give the next statement the limit of an attempt, or the usual limits."""
-        if (ends_s := ATTEMPT.ends_s) is not None:
+        if (ends_s := attempt_deadline_s()) is not None:
             if self._attempted is None:
                 self._raw.set_progress_handler(self._is_late, _ATTEMPT_PROGRESS_STEPS)
             self._attempted, self._late_s = sql, min(ends_s, time.monotonic() + ATTEMPT_S_MAX)
@@ -240,7 +239,7 @@ class StoreSession:
         An attempt leaves all errors but those of constraints to a thread. Explaining them can take
         long, and ``sqlite3`` turns the exception of a signal handler into an error of SQL.
         """
-        if ATTEMPT.ends_s is None or isinstance(error, sqlite3.IntegrityError):
+        if attempt_deadline_s() is None or isinstance(error, sqlite3.IntegrityError):
             return self._explain(error)
         self.note_stop(self._attempted or "")
         self._has_error, self.failure = True, NeedsThread()

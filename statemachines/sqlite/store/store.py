@@ -12,8 +12,14 @@ from typing import Any, Final, TypeVar
 
 from consensus import StateSnapshot
 from consensus.errors import DataDamaged, ReadFailed, StorageError
-from consensus.machines.short_calls import ATTEMPT
-from consensus.plugins import Flag, start_thread, sync_data, sync_directory, unpatched
+from consensus.plugins import (
+    Flag,
+    attempt_deadline_s,
+    start_thread,
+    sync_data,
+    sync_directory,
+    unpatched,
+)
 from statemachines.sqlite.definitions import defined_names
 from statemachines.sqlite.store import tables
 from statemachines.sqlite.store.batches import Batches
@@ -109,7 +115,7 @@ class Store:
         self._checkpoint_at = min(self._checkpoint_at, frames + CHECKPOINT_FRAMES)
         is_due = frames >= self._checkpoint_at
         self.next_commit_syncs = is_due or not frames or self._checkpoint is not None
-        if ATTEMPT.ends_s is not None:  # the next commit runs in a thread if there is work
+        if attempt_deadline_s() is not None:  # the next commit runs in a thread if there is work
             return
         is_long = frames > _OPEN_READS_CHECKPOINTS * CHECKPOINT_FRAMES
         self._end_reads(self.open_reads.take_surplus(0 if is_long else OPEN_MAX))

@@ -8,7 +8,7 @@ from contextlib import closing
 
 from consensus import context
 from consensus.errors import StorageError, UncertainError
-from consensus.machines.short_calls import NeedsThread
+from consensus.plugins import NeedsThread
 from statemachines.sqlite.protocol import Answer, Statement, Status, part_count
 from statemachines.sqlite.store import leases
 from statemachines.sqlite.store.connection import Connection

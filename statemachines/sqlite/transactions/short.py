@@ -8,10 +8,13 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from consensus.machines.short_calls import Rule
 from statemachines.sqlite.machine import opened_store
 from statemachines.sqlite.store.store import Store
 
+_STORE_METHODS: Final = (
+    "begin_batch", "command_scope", "ends_batch", "commit_batch", "abort_batch", "query_scope",
+)  # fmt: skip
+"""An override of these is promised a thread."""
 _STATEMENTS_MAX: Final = 32
 _STEPS_LIMIT_MIN: Final = 10_000_000
 """An attempt counts no steps. It is stopped long before it could reach such a limit."""
@@ -19,8 +22,12 @@ _STEPS_LIMIT_MIN: Final = 10_000_000
 Arguments = Mapping[str, Any]
 
 
-def rules(database: Any) -> dict[Callable[..., Any], Rule]:
+def rules(
+    database: Any, subclass: type
+) -> dict[Callable[..., Any], Callable[[Any, Arguments], bool]]:
     """Return the rules for the methods of the class ``Database``."""
+    if any(getattr(subclass, name) is not getattr(database, name) for name in _STORE_METHODS):
+        return {}
     return {
         database.transaction_lock: _has_no_statement,
         database.transaction_renew: _has_no_statement,

@@ -1,5 +1,7 @@
 """The event loop attempts short calls. An attempt that is stopped has no effect."""
 
+import asyncio
+
 import pytest
 
 from consensus import Replica
@@ -124,3 +126,24 @@ def test_only_statements_that_can_be_stopped_pass_the_examination(drive):
     }
     store = member.machine._raftyard_sqlite.directory.store
     assert {sql: store._examine(sql, []).result(60) for sql in expected} == expected
+
+
+def test_an_override_of_a_method_of_the_store_stays_in_its_thread():
+    class Hooked(Database):
+        def begin_batch(self):
+            super().begin_batch()
+
+    assert WithFunctions()._raftyard_short_calls() and not Hooked()._raftyard_short_calls()
+
+
+async def test_attempts_leave_the_loop_time_for_other_work(monkeypatch):
+    durations = [1.0]
+    monkeypatch.setattr(short_calls, "monotonic", lambda: sum(durations))
+    calls = short_calls.ShortCalls(None, {})
+    for duration_s, continues in (0.03, True), (0.5, False):
+        calls.attempt(durations.append, duration_s)
+        assert not calls.has_time
+        await asyncio.sleep(0)
+        assert calls.has_time == continues
+    durations.append(10)
+    assert calls.has_time
