@@ -91,6 +91,7 @@ class CommandBatch:
         self.commands = commands
         self.first_sent_ms: int | None = None
         """When it was first sent with headers."""
+        self.is_repeated = False
 
 
 class Dispatcher:
@@ -265,7 +266,7 @@ class Dispatcher:
                 is_committed = isinstance(outcome, OutcomeUnknown) and outcome.committed
                 failed |= isinstance(outcome, ProposalDropped | OutcomeUnknown) and not is_committed
                 if isinstance(outcome, OutcomeUnknown) and (is_committed or not command.uncertain):
-                    command.uncertain = outcome
+                    command.uncertain = _with_timeout(outcome, batch)
                 deduplicated = batch.first_sent_ms is not None
                 if retry.allows(outcome, deduplicated=deduplicated) and not command.abandoned:
                     repeated.append(command)
@@ -277,7 +278,7 @@ class Dispatcher:
             else:
                 command.result = outcome
             finished.append(command)
-        batch.commands = repeated
+        batch.commands, batch.is_repeated = repeated, True
         self.portal.finish(finished)
         return failed
 
@@ -289,3 +290,12 @@ class Dispatcher:
                 del self.open_batches[batch.kind]
             error = OutcomeUnknown("the member or client was stopped during the call")
             self._settle(batch, [error] * len(batch.commands), Retry(0))
+
+
+def _with_timeout(error: OutcomeUnknown, batch: CommandBatch) -> OutcomeUnknown:
+    """Name the caller's timeout in the error of a later attempt, which had only a part of it."""
+    if not batch.is_repeated:
+        return error
+    named = OutcomeUnknown(f"{error} (a repeated attempt; the timeout is {batch.kind[1]:g} s)")
+    named.committed = error.committed
+    return named

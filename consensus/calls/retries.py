@@ -29,7 +29,10 @@ class Retry:
     @property
     def left_s(self) -> float:
         """The timeout of the next attempt."""
-        return min(max(round(self._ends_s - time.monotonic(), 2), 0.01), ATTEMPT_S_MAX)
+        left_s = self._ends_s - time.monotonic()
+        if left_s >= ATTEMPT_S_MAX:
+            return ATTEMPT_S_MAX
+        return round(left_s * 100) / 100 if left_s > 0.01 else 0.01  # ``round(x, 2)`` is slow
 
     def allows(self, error: BaseException, *, deduplicated: bool = False) -> bool:
         """Return whether there is time for another attempt, which cannot apply a call twice.

@@ -17,7 +17,7 @@ import asyncio
 import socket
 import ssl
 import time
-from collections.abc import Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
@@ -50,10 +50,12 @@ class PoolDispatcher(Dispatcher):
         super().__init__(shared, portal)
         self._routes = [_BlockingEndpoints(shared, portal) for _ in range(POOL_SIZE)]
         self._idle = [Dispatcher(route, portal) for route in self._routes]
+        self._batched: list[None] = []
+        """An item for each blocking call in the event loop. Unlike a counter, it needs no lock."""
 
     def read_blocking(self, target: Target, request: Any, options: CallOptions) -> Any:
         if (own := self._take()) is None:
-            return super().read_blocking(target, request, options)
+            return self._in_batch(super().read_blocking, target, request, options)
         try:
             return run_blocking(own.read(target, request, options))
         finally:
@@ -61,7 +63,7 @@ class PoolDispatcher(Dispatcher):
 
     def replicate_blocking(self, command: PendingCommand) -> None:
         if (own := self._take()) is None:
-            return super().replicate_blocking(command)
+            return self._in_batch(super().replicate_blocking, command)
         try:
             return run_blocking(own.replicate(CommandBatch(command.kind, [command])))
         finally:
@@ -71,7 +73,16 @@ class PoolDispatcher(Dispatcher):
         await asyncio.gather(*(route.close() for route in self._routes))
         await super().close()
 
+    def _in_batch(self, call: Callable[..., T], *arguments: Any) -> T:
+        try:
+            self._batched.append(None)
+            return call(*arguments)
+        finally:
+            self._batched.pop()
+
     def _take(self) -> Dispatcher | None:
+        if len(self._batched) >= POOL_SIZE:
+            return None  # joining a large batch costs less than a request
         if self.portal.closed or asyncio._get_running_loop() is self.portal.loop:
             return None  # the portal refuses the call
         try:

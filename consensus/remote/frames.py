@@ -42,6 +42,7 @@ DEAD_HOST_S: Final = 60.0
 
 _LENGTHS: Final = struct.Struct("<II")
 _dumps: Final = json.JSONEncoder(separators=(",", ":")).encode
+_parse: Final = json.JSONDecoder().raw_decode  # ``json.loads`` takes twice as long
 
 
 def encode_frame(fields: list[Any], data: bytes = b"") -> bytes:
@@ -135,5 +136,8 @@ class FrameProtocol(asyncio.Protocol):
             return False
         text, data = received[_LENGTHS.size : middle].decode(), bytes(received[middle:end])
         del received[:end]
-        self.frame_received(json.loads(text), data)
+        fields, parsed = _parse(text)
+        if parsed != len(text):
+            raise ValueError("the frame has text after its list")
+        self.frame_received(fields, data)
         return True

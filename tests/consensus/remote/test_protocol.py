@@ -49,6 +49,7 @@ def test_a_raw_result_is_a_value_or_an_error(member):
         struct.pack("<II", 2**31, 0),
         struct.pack("<II", 2, 2**31),
         struct.pack("<II", 1, 0) + b"\xff",
+        struct.pack("<II", 17, 0) + b'[1,"describe",0]x',
         encode_frame([]),
         encode_frame([[], "query", 1]),
         encode_frame([1, "query", float("nan")]),
