@@ -52,9 +52,9 @@ class Members(dict):
     def states(self):
         """Return the state of each member, which must be healthy."""
         for name, replica in self.items():
-            # The leader's view of a member that has just taken a state can be out of date.
+            # The leader's view of a member that has just started or taken a state can be old.
             problems = replica.health(60).problems
-            expected = Code.REDUNDANCY_LOST, Code.TIMER_FAILING
+            expected = Code.REDUNDANCY_LOST, Code.MEMBER_UNREACHABLE, Code.TIMER_FAILING
             assert [each for each in problems if each.code not in expected] == [], name
         return [self.proxies[name].read() for name in sorted(self)]
 
