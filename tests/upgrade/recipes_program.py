@@ -9,7 +9,7 @@ import sys
 import threading
 from pathlib import Path
 
-from consensus import Replica, SyncClient, proxy
+from consensus import Replica, SyncClient, proxy, with_options
 from statemachines import Locks, Queue, Semaphores, consume, hold, singleton
 
 TTL_S = 20
@@ -24,7 +24,7 @@ def exclusively(name):
 
 def work():
     global rounds
-    semaphores.configure("a", 1)
+    with_options(semaphores, timeout_s=100).configure("a", 1)  # the members are still starting
     while not stopping.is_set():
         with hold(locks, "a", ttl_s=TTL_S):
             exclusively("lock")
