@@ -111,16 +111,20 @@ class MemberQueries:
             self._portal.wait(_Iteration(self._portal))
             began_s = monotonic()
         answer: Answer = ()
+        may_have_lock = True
         try:  # a KeyboardInterrupt can follow any call, also that of ``acquire``
             if (begun := turns.borrow(lent_s_max, self._begin_here, node, request)) is None:
                 return ()
             if isinstance(begun, tuple):
                 answer = queries.answer_here(begun[0], begun[1], began_s + timeout_s)
-            elif (result := begun()) is not None:
-                answer = (result,)
+            else:
+                may_have_lock = False
+                if (result := begun()) is not None:
+                    answer = (result,)
         finally:
-            try:  # noqa: SIM105
-                lock.release()
+            try:
+                if may_have_lock:
+                    lock.release()
             except RuntimeError:
                 pass
         took_s = monotonic() - began_s

@@ -10,25 +10,23 @@ so the safety of reads does not depend on this module.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 
+from consensus.engines.native.driver import Driver
 from consensus.engines.native.proposals.batcher import DELAY_S
-from consensus.raft.core import Core
 from consensus.raft.messages import Heartbeat, HeartbeatResponse
 from consensus.raft.quorum import committed_index
+from consensus.transport.codec import EntryPacker, to_wire
+from consensus.transport.tcp import TcpTransport
 from consensus.types import NodeId
 
 
 class HeartbeatFilter:
-    """Holds back the heartbeats of a leader that it probably does not need.
+    """Holds back the heartbeats of a leader that it probably does not need."""
 
-    Args:
-        send: sends a heartbeat that was held back.
-    """
-
-    def __init__(self, core: Core, send: Callable[[Heartbeat], None]) -> None:
-        self._core = core
-        self._send = send
+    def __init__(self, driver: Driver, transport: TcpTransport) -> None:
+        self._driver = driver
+        self._core = driver.core
+        self._transport = transport
         self._tick = -1
         self._first_round = 0
         self._fastest: dict[NodeId, bool] = {}
@@ -58,6 +56,7 @@ class HeartbeatFilter:
 
     def _release(self) -> None:
         held, self._held = self._held, {}
-        if self._core.read_rounds:
+        if self._core.read_rounds and not self._driver.closed:
             for message in held.values():
-                self._send(message)
+                self._transport.send(message.receiver, to_wire(message, EntryPacker()))
+            self._transport.flush()

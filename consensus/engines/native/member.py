@@ -103,7 +103,7 @@ class RunningMember:
         directory_ids = self._open_directory_ids(data)
         self._rebuild_reason = data.rebuild_reason
         self.driver = driver = self._open_driver(data)
-        self._heartbeats = HeartbeatFilter(driver.core, self._send_held)
+        self._heartbeats = HeartbeatFilter(driver, self.transport)
         self._log_thread = DiskThread("raftyard-log")
         self._snapshot_thread = DiskThread("raftyard-snapshots")
         services = Services(self.wake, self._spawn, self._halt)
@@ -413,11 +413,6 @@ class RunningMember:
             self.driver.pending.reject(message.request)  # not sent, so the node may repeat it
         elif not (isinstance(message, Heartbeat) and self._heartbeats.holds(message)):
             self.transport.send(message.receiver, to_wire(message, self._packer))
-
-    def _send_held(self, message: Heartbeat) -> None:
-        if not self.driver.closed:
-            self.transport.send(message.receiver, to_wire(message, self._packer))
-            self.transport.flush()
 
     def _spawn(self, work: Coroutine[None, None, None]) -> None:
         task = self._loop.create_task(work)

@@ -7,6 +7,7 @@ import pytest
 
 from consensus.engines.native.heartbeats import HeartbeatFilter
 from consensus.raft.messages import Heartbeat, HeartbeatResponse
+from consensus.transport.codec import from_wire
 
 
 class Leader:
@@ -17,7 +18,14 @@ class Leader:
         )
         self.peers = sorted({*voters, *outgoing} - {"a"})
         self.late = asyncio.Queue()
-        self.filter = HeartbeatFilter(self.core, self.late.put_nowait)
+        self.unsent = []
+        self.filter = HeartbeatFilter(SimpleNamespace(core=self.core, closed=False), self)
+
+    def send(self, receiver, envelope):
+        self.unsent.append(from_wire(envelope, "a", receiver))
+
+    def flush(self):
+        self.late.put_nowait(self.unsent)
 
     def receivers(self, number):
         messages = [Heartbeat("a", peer, 1, 0, number) for peer in self.peers]
@@ -51,4 +59,4 @@ async def test_an_unconfirmed_round_goes_to_the_others_before_the_next_tick():
     leader.answer("c", 1)
     assert leader.receivers(2) == leader.receivers(3) == "c"
     leader.core.read_rounds.append(3)
-    assert await asyncio.wait_for(leader.late.get(), 60) == Heartbeat("a", "b", 1, 0, 3)
+    assert await asyncio.wait_for(leader.late.get(), 60) == [Heartbeat("a", "b", 1, 0, 3)]
