@@ -4,16 +4,20 @@
 """
 
 import os
+import re
 import subprocess
 import sys
 from importlib.metadata import distributions
 from pathlib import Path
 
+import httpx
 import pytest
 
+from consensus.launcher.processes import spawn, stop_all
 from kvstore.client import Client
 from kvstore.mvcc.speedups import EXTENSION
 from tests.clusters import Cluster, Program, healthy
+from tests.consensus.console.programs import Console
 from tests.examples import test_readme
 from tests.examples.test_readme import ROOT, programs, save_programs
 from tests.interop import free_ports, unavailable
@@ -40,15 +44,18 @@ def install(python, source, directory, *beside):
 
 @pytest.fixture(scope="module")
 def sources(tmp_path_factory):
+    """Return arguments for pip. Each wheel is built from its source archive."""
+    if EXTENSION is None:
+        unavailable("`make dist` needs a C compiler")
     clone = tmp_path_factory.mktemp("clone")
     run("git", "clone", ROOT, ".", cwd=clone)
-    run(sys.executable, "-m", "build", "library", "--outdir", "dist", cwd=clone)
-    run(sys.executable, "-m", "build", "--outdir", "dist/full", cwd=clone)
+    output = run("make", "dist", f"VENV={sys.prefix}", f"--old-file={sys.prefix}/.dev", cwd=clone)
+    assert output.count("PASSED") == 4
     return {
-        "full wheel": next(clone.glob("dist/full/*.whl")),
+        "full wheel": next(clone.glob("dist/raftyard-*manylinux*.whl")),
         "full git": f"git+{clone.as_uri()}",
-        "wheel": next(clone.glob("dist/*.whl")),
-        "sdist": next(clone.glob("dist/*.tar.gz")),
+        "wheel": next(clone.glob("dist/raftyard_consensus-*.whl")),
+        "sdist": next(clone.glob("dist/raftyard_consensus-*.tar.gz")),
         "git": f"git+{clone.as_uri()}#subdirectory=library",
     }
 
@@ -82,12 +89,33 @@ def run_the_first_program(scripts, directory):
         assert run(scripts / "python", "member.py", address, cwd=directory) == f"{total}\n"
 
 
+def run_the_first_command(scripts, directory):
+    """Follow the README: start three members, add, and kill the leader."""
+    save_programs(directory, *programs("README.md"))
+    arguments = re.search(r"\$ raftyard (dev [^#]*)", (ROOT / "README.md").read_text())[1].split()
+    log = directory / "dev.log"
+    process = spawn([str(scripts / "raftyard"), *arguments], log, {}, directory)
+    try:
+        console = Console(process, log)
+        for asset in "", "main.js", "console.css":
+            assert httpx.get(console.url + asset, timeout=50, trust_env=False).status_code == 200
+        options = "--timeout=50", "--endpoints", console.wait_for(r"ENDPOINTS=(\S+)")[1]
+        add = scripts / "raftyard", "call", "add", "amount=5", *options
+        assert run(*add, cwd=directory) == "5\n"
+        assert "error" not in console.call("kill", name=console.call("report")["report"]["leader"])
+        assert run(*add, cwd=directory) == "10\n"
+    finally:
+        stop_all([process])
+
+
 @pytest.mark.parametrize("source", ["wheel", "git", "full wheel", "full git"])
 def test_installs_next_to_opentelemetry(sources, source, tmp_path):
     scripts = install(sys.executable, sources[source], tmp_path, *OPENTELEMETRY)
     both = "import opentelemetry.proto.trace.v1.trace_pb2, consensus.transport.wire_pb2"
     run(scripts / "python", "-c", both, cwd=tmp_path)
     run_the_first_program(scripts, tmp_path)
+    if source == "full wheel":
+        run_the_first_command(scripts, tmp_path)
     if source.startswith("full"):
         run(scripts / "chaos", "--help", cwd=tmp_path)
         with Cluster(Program("kvstore", (str(scripts / "kvstore"),)), tmp_path, size=1) as cluster:
@@ -107,6 +135,7 @@ def test_the_wheel_keeps_the_state_when_all_members_are_killed(sources, tmp_path
 
 def test_the_extras_provide_the_command_and_the_other_engine(sources, tmp_path):
     scripts = install(PYTHONS[-1], f"{sources['wheel']}[cli,pysyncobj]", tmp_path)
+    run_the_first_command(scripts, tmp_path)
     client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
     serve = [scripts / "raftyard", "serve", "statemachines:Counter", "--engine=pysyncobj"]
     serve += [f"--listen-client-urls={client}", f"--listen-peer-urls={peer}"]
