@@ -76,28 +76,31 @@ nav:
   - Home: README.md
   - Library:
       - Tutorial: library/TUTORIAL.md
-      - Guides:
+      - Examples: repository/examples/README.md
+      - Write:
           - library/MACHINES.md
           - library/CALLS.md
           - library/TIME.md
           - library/RECIPES.md
           - library/TABLES.md
+          - library/TESTING.md
+          - library/VERSIONS.md
+          - library/PYSYNCOBJ.md
+          - library/EXTENDING.md
+      - Use SQL:
           - library/SQLITE.md
           - library/DBAPI.md
           - library/ORM.md
-          - library/TESTING.md
-          - library/VERSIONS.md
+      - Run:
           - library/HOSTING.md
           - library/SERVICE.md
           - library/MONITORING.md
           - library/CONSOLE.md
           - library/BACKUP.md
+      - Repair:
+          - library/TROUBLESHOOTING.md
           - library/INSPECTION.md
           - library/FAILURES.md
-          - library/TROUBLESHOOTING.md
-          - library/PYSYNCOBJ.md
-          - library/EXTENDING.md
-          - Examples: repository/examples/README.md
       - Explanations:
           - library/CONCEPTS.md
           - library/GUARANTEES.md

@@ -50,6 +50,8 @@ def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
     source = DOCS / uri
     if {"decisions", "reference", "results"} & set(uri.parts) and uri.stem != "options":
         page.meta["search"] = {"boost": 0.4}  # a search shows the guides first
+    if page.is_homepage:
+        page.meta["hide"] = ["navigation"]  # it would list only this page
     if uri.parts[0] == OUTSIDE:
         source = ROOT / uri.relative_to(OUTSIDE)
         if not source.exists():  # the text of a program, or the list of a directory

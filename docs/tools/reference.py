@@ -28,8 +28,13 @@ def pages() -> dict[str, str]:
 def overview(markdown: str) -> str:
     """Link the names on the reference's first page to their entries, and list the topics."""
     common, rest = markdown.split("\n## All names\n")
-    common = re.sub(r"`(\w+\.[\w.]+)`", r"[`\1`][\1]", common)
+    common = re.sub(r"`(\w+\.[\w.]+)`", _link, common)
     return f"{common}\n## All names\n{rest.replace('<!-- topics -->', _contents())}"
+
+
+def _link(path: re.Match[str]) -> str:
+    """Return a link to an entry. On a phone, its text wraps after the dots."""
+    return f"[<code>{path[1].replace('.', '.<wbr>')}</code>][{path[1]}]"
 
 
 def _contents() -> str:
