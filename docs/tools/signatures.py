@@ -20,6 +20,7 @@ import attrs
 import griffe
 
 from consensus.calls.callers import blocking
+from consensus.problems import Code
 from docs.tools.public import TWINS, is_definition, main_paths
 
 _CONSTANT = re.compile(r"[A-Z_]+")
@@ -71,6 +72,16 @@ def _complete_class(found: griffe.Class, item: type) -> None:
             _complete_function(member, getattr(value, "__func__", value))
     if attrs.has(item) and "__init__" not in found.members:
         found.set_member("__init__", _constructor(found, item))
+    if item is Code:
+        _describe_codes(found)
+
+
+def _describe_codes(found: griffe.Class) -> None:
+    """Describe each code of a problem with its severity and its remedy."""
+    for code in Code:
+        member = found.attributes[code.name]
+        member.value = repr(code.value)
+        member.docstring = _docstring(f"{code.severity.title()}. {code.remedy}", member)
 
 
 def _describe_class_attribute(owner: griffe.Class, name: str, value: type) -> None:
