@@ -12,7 +12,8 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Collection, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 import attrs
 
@@ -34,7 +35,6 @@ from consensus.types import (
 if TYPE_CHECKING:
     from consensus.backup.entries import LogFilter, LoggedCommand
     from consensus.backup.file import BackupInfo
-    from consensus.backup.saving import Destination
     from consensus.report import GroupReport, PendingTimer
 
 TIMEOUT_S: Final = 30.0
@@ -127,7 +127,7 @@ class Operations(abc.ABC):
     @abc.abstractmethod
     async def backup(
         self,
-        path: Destination,
+        path: Path | str | BinaryIO,
         *,
         consistency: Consistency = Consistency.LINEARIZABLE,
         timeout_s: float | None = None,

@@ -25,8 +25,6 @@ CLEAN_UP_S: Final = 5.0
 
 T = TypeVar("T")
 
-Destination = Path | str | BinaryIO
-
 
 async def on_disk(function: Callable[..., T], *arguments: Any) -> T:
     """Run a file operation in a thread. A cancellation lets it end, so that a stop is complete."""
@@ -38,7 +36,9 @@ async def on_disk(function: Callable[..., T], *arguments: Any) -> T:
         raise
 
 
-async def save_backup(path: Destination, blocks: AsyncGenerator[bytes, None]) -> BackupInfo:
+async def save_backup(
+    path: Path | str | BinaryIO, blocks: AsyncGenerator[bytes, None]
+) -> BackupInfo:
     """Write the content of a backup, and verify it."""
     async with contextlib.aclosing(blocks):
         if not isinstance(path, str | os.PathLike):

@@ -7,12 +7,13 @@ import contextlib
 import time
 from collections.abc import AsyncGenerator, Collection, Sequence
 from functools import partial
-from typing import Final
+from pathlib import Path
+from typing import BinaryIO, Final
 
 from consensus.backup.entries import LogFilter, LoggedCommand
 from consensus.backup.file import BackupInfo
 from consensus.backup.history import read_history
-from consensus.backup.saving import Destination, save_backup
+from consensus.backup.saving import save_backup
 from consensus.engine import REBUILD_REQUESTED
 from consensus.errors import (
     ConsensusError,
@@ -113,7 +114,7 @@ class LocalOperations(MemberOperations):
 
     async def backup(
         self,
-        path: Destination,
+        path: Path | str | BinaryIO,
         *,
         consistency: Consistency = Consistency.LINEARIZABLE,
         timeout_s: float | None = None,

@@ -10,7 +10,8 @@ import ssl
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Sequence
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, BinaryIO, Final, TypeVar
 
 from consensus import backup, errors
 from consensus.calls.retries import Retry
@@ -33,7 +34,6 @@ if TYPE_CHECKING:
 
     from consensus.backup.entries import LogFilter, LoggedCommand
     from consensus.backup.file import BackupInfo
-    from consensus.backup.saving import Destination
     from consensus.report import GroupReport, PendingTimer
 
 T = TypeVar("T")
@@ -125,7 +125,7 @@ class RemoteOperations(Operations):
 
     async def backup(
         self,
-        path: Destination,
+        path: Path | str | BinaryIO,
         *,
         consistency: Consistency = Consistency.LINEARIZABLE,
         timeout_s: float | None = None,

@@ -123,7 +123,7 @@ def test_every_option_of_replica_has_its_default(site):
 def test_signatures_show_values_and_blocking_methods(site):
     text = "".join(text_of((site / "reference/replica/index.html").read_text()).split())
     assert "timeout_s:float=30.0" in text
-    assert "backup(path:Path|str," in text
+    assert "backup(path:Path|str|BinaryIO," in text
 
 
 def test_no_signature_shows_a_constant_or_a_wrapper(reference):
