@@ -50,7 +50,8 @@ async def save_backup(
             return await on_disk(writer.finish)
         finally:
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(in_thread(writer.__exit__), CLEAN_UP_S)
+                async with asyncio.timeout(CLEAN_UP_S):
+                    await in_thread(writer.__exit__)
 
 
 async def _send(stream: BinaryIO, blocks: AsyncGenerator[bytes, None]) -> BackupInfo:

@@ -94,7 +94,8 @@ class LocalOperations(MemberOperations):
             raise Halted(self._runner.status().halted)
         index = node.status().applied_index
         try:
-            await asyncio.wait_for(node.engine.save_snapshot(), timeout_s)
+            async with asyncio.timeout(timeout_s):
+                await node.engine.save_snapshot()
         except TimeoutError:
             raise SnapshotFailed(f"the snapshot is not complete after {timeout_s:g} s") from None
         return index
@@ -151,7 +152,8 @@ class LocalOperations(MemberOperations):
 
         timeout_s = timeout_s or self._timeout_s
         try:
-            return await asyncio.wait_for(in_thread(read), timeout_s)
+            async with asyncio.timeout(timeout_s):
+                return await in_thread(read)
         except TimeoutError:
             raise ReadFailed(f"the log was not read within {timeout_s:g} s") from None
 

@@ -19,6 +19,9 @@ RESTART_MAX_S: Final = 60.0
 
 RECOVERED_S: Final = 10.0  # after running for so long, a task is not considered failing any more
 
+CANCEL_AGAIN_S: Final = 10.0
+"""The time that a cancelled task has for its cleanup."""
+
 Work = Callable[[], Awaitable[None]]
 
 
@@ -101,9 +104,18 @@ class TaskSupervisor:
                 task.cancel()
 
     async def stop(self) -> None:
-        """Cancel all tasks, and wait for their end."""
+        """Cancel all tasks, and wait for their end.
+
+        A task can miss a cancellation: an error of its cleanup replaces the ``CancelledError``,
+        and ``asyncio.wait_for`` of Python 3.11 drops it. So the cancellation is repeated.
+        """
         self.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        running = set(self._tasks)
+        while running:
+            _, running = await asyncio.wait(running, timeout=CANCEL_AGAIN_S)
+            for task in running:
+                log.warning("a background task continues after a stop", task=task.get_name())
+                task.cancel()
 
     def _add(self, name: str, running: Coroutine[Any, Any, None]) -> None:
         task = asyncio.create_task(running, name=name)

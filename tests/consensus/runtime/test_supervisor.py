@@ -136,3 +136,21 @@ async def test_run_once_passes_an_error_on_unchanged(error, stops):
     await asyncio.sleep(0)
     await tasks.stop()
     assert errors == ([error] if stops else [])
+
+
+async def test_a_stop_ends_a_task_that_has_missed_its_cancellation(monkeypatch):
+    monkeypatch.setattr("consensus.runtime.supervisor.CANCEL_AGAIN_S", 0.01)
+    tasks, started, cancellations = TaskSupervisor(pytest.fail), asyncio.Event(), []
+
+    async def work():
+        started.set()
+        while len(cancellations) < 2:
+            try:
+                await asyncio.Event().wait()
+            except asyncio.CancelledError as error:
+                cancellations.append(error)
+
+    tasks.start("backups", work)
+    await started.wait()
+    await tasks.stop()
+    assert len(cancellations) == 2
