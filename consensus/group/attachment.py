@@ -19,6 +19,7 @@ import attrs
 
 from consensus.errors import (
     ConfigError,
+    InvalidCommand,
     SnapshotFailed,
     Unsupported,
 )
@@ -168,6 +169,13 @@ class Attachment:
                 adapter.check_state()
             await self._engine.save_snapshot()
 
+    def resolve(self, name: str) -> str:
+        """Return the machine that a caller means; "" is the only one."""
+        resolved = name or self._router.default()
+        if resolved not in self._router.adapters:
+            raise InvalidCommand(f"name one of the machines {', '.join(self._router.adapters)}")
+        return resolved
+
     def split_headers(self, command: bytes) -> tuple[bytes, bytes]:
         """Return the headers of a command, and the part that can name a machine or a service."""
         return headers.split(command)
@@ -265,6 +273,9 @@ class PlainAttachment(Attachment):
 
     def may_save(self) -> bool:
         return self._group.compare and self._files.needs_snapshots and super().may_save()
+
+    def resolve(self, name: str) -> str:
+        return self._router.unnamed
 
     def split_headers(self, command: bytes) -> tuple[bytes, bytes]:
         """No part of a command has a meaning for the framework."""

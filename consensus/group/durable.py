@@ -95,6 +95,7 @@ class DurableGroupMachine(GroupMachine):
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
+        self._durable = set(self._router.on_disk)
         self._stores = durable_adapters(self._router.adapters)
         self._directory = Path()
         self._machine_directories: dict[str, Path] = {}

@@ -4,26 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import bisect
-import contextlib
 import sys
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import partial
-from itertools import takewhile
 from operator import itemgetter
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
-from consensus.codec import SCALARS, ValueCodec
-from consensus.errors import InvalidCommand
+from consensus.codec import SCALARS
 from consensus.group.calls import headers
 from consensus.group.events.history import EventHistory
 from consensus.group.failures.votes import NO_EFFECT, UNKNOWN_EFFECT, effect_of
+from consensus.group.runs import PLAIN_CODEC, Run, RunBuilder
 from consensus.group.service import Service
 from consensus.group.time.schedule import TIME
 from consensus.group.versions.activation import has_header
 from consensus.machines.adapter import Adapter
-from consensus.machines.calls import decode_call
 from consensus.machines.errors import UncertainFailure
 from consensus.machines.large import LARGE_BYTES, has_many_objects, thread_steps
 from consensus.machines.results import load_result
@@ -46,17 +43,9 @@ if TYPE_CHECKING:
 PART_ENTRIES: Final = 1000
 """A longer batch is applied in parts, because routing it would take too long for one step."""
 
-SUCCESSORS_MIN: Final = 4
-"""Consecutive calls of one caller are admitted together if there are at least this many."""
-
-_new: Final = tuple.__new__
 _index_of: Final = itemgetter(1)
 _clock_of: Final = itemgetter(2)
 _command_of: Final = itemgetter(3)
-_PLAIN_CODEC: Final = ValueCodec()
-
-Run = tuple[str, list[Entry]]
-"""The name of a machine, and commands that it applies in one step."""
 
 
 class GroupMachine(StateMachine):
@@ -83,8 +72,7 @@ class GroupMachine(StateMachine):
         self._resolver = group.failures.resolver
         self._hasher = monitor.hasher
         self._replay = monitor.replay
-        self._durable = set(router.on_disk)
-        self._codecs = {name: each.table.codec for name, each in router.with_methods.items()}
+        self._runs = RunBuilder(router, group.call_service, self._by_commands)
         self._calls = group.call_service
         self.time = group.time
         self.schedule = group.schedule_service.state
@@ -106,13 +94,6 @@ class GroupMachine(StateMachine):
     def events(self) -> EventHistory:
         """The current history. A restore replaces the object."""
         return self._group.event_service.state
-
-    def resolve(self, name: str) -> str:
-        """Return the machine that a caller means; "" is the only one."""
-        resolved = name or self._router.default()
-        if resolved not in self._router.adapters:
-            raise InvalidCommand(f"name one of the machines {', '.join(self._router.adapters)}")
-        return resolved
 
     def prepare_command(self, command: bytes) -> bytes:
         header, command = headers.split(command)
@@ -186,9 +167,9 @@ class GroupMachine(StateMachine):
         results: list[Any] = [None] * len(entries)
         is_large = max(map(len, map(_command_of, entries))) > LARGE_BYTES
         if is_large:  # a call with a key is parsed for its checksum
-            runs, repetitions = yield from thread_steps(self._route, entries)
+            runs, repetitions = yield from thread_steps(self._runs.divide, entries)
         else:
-            runs, repetitions = self._route(entries)
+            runs, repetitions = self._runs.divide(entries)
         deadline_s, pending = monotonic() + SLICE_S, runs[::-1]
         failures: dict[int, UncertainFailure] = {}
         while pending:
@@ -216,7 +197,7 @@ class GroupMachine(StateMachine):
             for index, result in zip(indexes, outcomes, strict=True):
                 results[index - first] = result
             self.schedule.note_results(indexes, outcomes)
-            codec = self._codecs.get(name, _PLAIN_CODEC)
+            codec = self._runs.codecs.get(name, PLAIN_CODEC)
             if not SCALARS.issuperset(map(type, outcomes)) and any(map(has_many_objects, outcomes)):
                 yield from thread_steps(records.keep_results, indexes, outcomes, codec)
             else:
@@ -224,9 +205,9 @@ class GroupMachine(StateMachine):
         for index, name, command, original in repetitions:
             if type(original) is int:
                 if is_large:
-                    decoder = yield from thread_steps(self._decoder, name, command)
+                    decoder = yield from thread_steps(self._runs.decoder, name, command)
                 else:
-                    decoder = self._decoder(name, command)
+                    decoder = self._runs.decoder(name, command)
                 original = load_result(records.result(original), decoder)
             results[index - first] = original
         self._applied_runs(runs, entries[-1])
@@ -308,84 +289,6 @@ class GroupMachine(StateMachine):
         hashes = (yield from self._hasher.memory_steps([name])).get(name)
         return UNKNOWN_EFFECT if hashes is None else effect_of(hashes, self.schedule.effect(name))
 
-    def _route(self, entries: Sequence[Entry]) -> tuple[list[Run], list[Any]]:
-        """Return the commands to apply, and the others with the result of ``CallRecords.admit``.
-
-        All commands of a durable machine form one run, which is one transaction.
-        """
-        runs: list[Run] = []
-        repetitions = []
-        durable_runs: dict[str, list[Entry]] = {}
-        run: list[Entry] = []
-        current, route, records = None, self._router.route_logged, self._calls.state
-        place = 0
-        while place < len(entries):
-            term, index, clock_ms, logged = entries[place]
-            place += 1
-            if is_numbered := logged.startswith(headers.NUMBERED_KIND):
-                name, command = route(logged[headers.NUMBERED.size :])
-                original = records.admit_numbered(logged, index, clock_ms)
-            else:
-                header, logged = headers.split(logged)
-                name, command = route(logged)
-                original = (
-                    records.admit(header, index, clock_ms, name, command) if header else index
-                )
-            if original != index:
-                repetitions.append((index, name, command, original))
-                continue
-            if name == TIME:  # it sees the effect of all earlier commands, and of no later one
-                current = None
-                durable_runs.clear()
-                runs.append((name, [_new(Entry, (term, index, clock_ms, command))]))
-                continue
-            if name != current:
-                current = name
-                if name in self._by_commands:  # the events before it must not depend on the batch
-                    durable_runs.clear()
-                run = durable_runs.setdefault(name, []) if name in self._durable else []
-                if not run:
-                    runs.append((name, run))
-            run.append(_new(Entry, (term, index, clock_ms, command)))
-            if is_numbered and place + SUCCESSORS_MIN <= len(entries):
-                successors = self._admit_successors(entries, place, name, command)
-                run += successors
-                place += len(successors)
-        return runs, repetitions
-
-    def _admit_successors(
-        self, entries: Sequence[Entry], start: int, name: str, previous: bytes
-    ) -> list[Entry]:
-        """Admit the calls from ``start`` on that continue the sequence of the call before them.
-
-        Their headers differ only in the sequence number. Returns the calls without headers.
-        """
-        logged = entries[start - 1].command
-        size = len(logged) - len(previous)
-        router = self._router
-        if (
-            not entries[start + SUCCESSORS_MIN - 1].command.startswith(logged[: headers.CALLER_END])
-            or not previous.startswith(b"{")
-            or not (name in router.adapters if size > headers.NUMBERED.size else router.default())
-        ):
-            return []
-        # Counts the matching headers without a loop in Python: this runs for most calls under load.
-        commands = map(_command_of, map(entries.__getitem__, range(start, len(entries))))
-        matches = map(bytes.startswith, commands, headers.successors(logged[: size + 1]))
-        found = entries[start : start + sum(takewhile(bool, matches))]
-        if not found or not self._calls.state.admit_successors(
-            logged, range(found[0].index, found[-1].index + 1), found[-1].clock_ms
-        ):
-            return []
-        return [_new(Entry, (term, index, ms, data[size:])) for term, index, ms, data in found]
-
-    def _decoder(self, name: str, command: bytes) -> ValueCodec | None:
-        """Return the codec for the result of a repeated call; None if its caller wants text."""
-        with contextlib.suppress(InvalidCommand):
-            if name in self._codecs and decode_call(command).encode_result:
-                return None
-        return self._codecs.get(name, _PLAIN_CODEC)
-
     def snapshot(self) -> StateSnapshot:
         if any(each.state for each in self._with_state):
             return self._snapshot_without(())
@@ -448,9 +351,6 @@ class PlainGroupMachine(GroupMachine):
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
         self._adapter: Adapter = self._router.adapters[self._router.unnamed]
-
-    def resolve(self, name: str) -> str:
-        return self._router.unnamed
 
     def _activates(self, entries: Sequence[Entry]) -> bool:
         return False

@@ -136,7 +136,7 @@ class GroupMember(Layer):
         Raises:
             Halted, Stopped: this node applies nothing any more.
         """
-        name = self.machine.resolve(name)
+        name = self.attachment.resolve(name)
         while self._failure is None and self.machine.changed_at.get(name, 0) <= after_index:
             await self.machine.changes[name].wait()
         if self._failure is not None:
@@ -145,7 +145,7 @@ class GroupMember(Layer):
 
     def events(self, name: str, after: int, limit: int) -> list[Event]:
         """Return the positions and texts of a machine's events; see ``EventHistory.read``."""
-        return self.machine.events.read(self.machine.resolve(name), after, limit)
+        return self.machine.events.read(self.attachment.resolve(name), after, limit)
 
     def event_position(self) -> int:
         """Return the position after the events of all applied commands."""
@@ -174,7 +174,7 @@ class GroupMember(Layer):
     def logged_name(self, name: str) -> str:
         """Return the name by which all members know a machine, for entries of the framework."""
         programs = self.monitor.exchange.table.programs().values()
-        return logged_name(self.router, programs, self.machine.resolve(name))
+        return logged_name(self.router, programs, self.attachment.resolve(name))
 
     def prepare_command(self, command: bytes) -> bytes | Coroutine[Any, Any, bytes]:
         """Check a command; see ``Layer.prepare``."""

@@ -226,8 +226,8 @@ class Reporter:
                 for method, count in sorted(node.group.slow_calls().items())
             ),
             commands=tuple(
-                CommandCounts(*command, *counts)
-                for command, counts in sorted(node.group.command_stats().items())
+                CommandCounts(machine, method, *counts)
+                for (machine, method), counts in sorted(node.group.command_stats().items())
             ),
             failing_timers=node.group.machine.schedule.failing_timers(node.clock_ms()),
             call_seconds=_histogram(runner.link.stats.commands),

@@ -131,4 +131,4 @@ async def next_judged_events(
 def _own_name(node: Node, name: str) -> str:
     """Return this member's name for a machine; a running consumer may use the former one."""
     node.group.event_position()  # refuses a machine without events
-    return node.group.machine.resolve(name and (current_name(node.group.router, name) or name))
+    return node.group.attachment.resolve(name and (current_name(node.group.router, name) or name))

@@ -10,10 +10,9 @@ from click.testing import CliRunner
 
 from consensus import MachineSet, Replica, with_options
 from consensus.cli.app import main
-from consensus.codec import ValueCodec
 from consensus.errors import IncompatibleProgram
 from consensus.launcher.ports import free_addresses
-from consensus.machines.router import Router
+from consensus.machines.adapter import Adapter
 from consensus.testing import ReplicaGroup, check_release
 from statemachines import SqliteMachine, subscribe
 from tests.waiting import wait_until_sync
@@ -271,7 +270,8 @@ def test_the_log_after_the_snapshot_is_checked(member, release):
 def test_data_without_a_description_get_a_warning(member, release, monkeypatch):
     first = release()
     with monkeypatch.context() as patch:
-        patch.setattr(Router, "_program", lambda self: {})
+        no_description = property(lambda _: None, lambda _, value: None)
+        patch.setattr(Adapter, "description", no_description, raising=False)
         member(first).keep(first.Person("ann@"))
         member.stop()
     member(release(RENAMED_FIELD)).keep(1)
@@ -343,6 +343,9 @@ def test_unchanged_rows_are_not_decoded_at_a_start(member, release, monkeypatch)
     member(first).put("k],[", first.Person("ann@"))
     member.stop()
     with monkeypatch.context() as patch:
-        patch.setattr(ValueCodec, "_class", lambda self, tag: pytest.fail(f"{tag} was decoded"))
+        patch.setattr(
+            "consensus.codec.decoding.class_of_tag",
+            lambda _, tag: pytest.fail(f"{tag} was decoded"),
+        )
         shop = member(release(("RED", "CRIMSON")))
     assert shop.read()[2][0].mail == "ann@"
