@@ -1,6 +1,6 @@
 """A member with a table, timers, a consumer and SQLite, in any release since 0.3.0.
 
-It makes calls without a pause. For each line of input it prints its acknowledged calls, the names
+It makes calls all the time. For each line of input it prints its acknowledged calls, the names
 in each part of the state, and its problems. The line "pause" ends the calls.
 """
 
@@ -10,6 +10,7 @@ import json
 import os
 import sys
 import threading
+import time
 from dataclasses import dataclass
 from datetime import date
 
@@ -72,14 +73,15 @@ def consume():
 
 def write():
     for number in itertools.count():
-        name = f"{os.getpid()}-{number}"
+        name, began_s = f"{os.getpid()}-{number}", time.monotonic()
         try:
             journal.add(Line(name, date(2030, 1, 1)))
             database.execute("INSERT INTO lines VALUES (?)", [name])
             acknowledged.append(name)
         except ConsensusError:
             pass
-        if pausing.wait(0.05):
+        # One consumer must keep up with three writers, also on a busy host.
+        if pausing.wait(min(0.05 + 2 * (time.monotonic() - began_s), 1)):
             return
 
 
