@@ -16,6 +16,12 @@ from click.testing import CliRunner, Result
 
 from chaos import guardian
 
+# Many classes inherit these from `consensus.testing`, which cannot use this project's markers.
+SLOW_CONTRACT_TESTS = {
+    "test_another_process_changes_nothing",
+    "test_a_killed_restore_leaves_old_or_new",
+}
+
 
 def pytest_configure() -> None:
     """Start the guardian, which stops all child processes even if this run is killed."""
@@ -29,9 +35,9 @@ def pytest_configure() -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Leave the tests that need etcd or Go out of ``make test``."""
+    """Leave the tests that need etcd or Go, and the slow contract tests, out of ``make test``."""
     for item in items:
-        if item.get_closest_marker("interop"):
+        if item.get_closest_marker("interop") or item.name in SLOW_CONTRACT_TESTS:
             item.add_marker(pytest.mark.slow)
 
 

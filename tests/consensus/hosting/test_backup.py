@@ -77,6 +77,7 @@ def test_a_new_group_restores_once_and_grows(hosts, backup):
     assert hosts.start("w", addresses("w"), join=members["y"]).all() == ["saved", "new"]
 
 
+@pytest.mark.slow
 def test_every_damaged_byte_and_truncation_is_refused_before_any_change(backup, tmp_path):
     data, members = backup.read_bytes(), addresses("x")
     for place in range(len(data)):
