@@ -14,7 +14,7 @@ from typing import Any, Final, TypeVar
 
 from consensus.runtime import forksafety
 from consensus.runtime.portal import Portal
-from consensus.runtime.threads import Flag, in_thread, start_thread
+from consensus.runtime.threads import Flag, in_thread, run_hub, start_thread
 from consensus.runtime.turns import LoopClass, Turns, new_lending_loop
 
 T = TypeVar("T")
@@ -83,6 +83,7 @@ class LoopThread(Portal):
                 loop.run_until_complete(self._cancel_tasks())
                 self.turns.close()
                 loop.close()
+                run_hub()  # before ``close`` returns, after which the interpreter may exit
         except BaseException as error:
             self._errors.append(error)
         finally:

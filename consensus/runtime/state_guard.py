@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from consensus.runtime.starvation import own_jobs
 from consensus.runtime.steps import call_when_done, is_waiting
-from consensus.runtime.threads import start_thread, unpatched
+from consensus.runtime.threads import jobs_of, start_thread, unpatched
 
 PATIENCE_S: Final = 0.02
 
@@ -113,7 +113,7 @@ class StateGuard:
 
 
 def _work(jobs: SimpleQueue[_Job | None], lock: Any) -> None:
-    for function, then in iter(jobs.get, None):
+    for function, then in jobs_of(jobs):
         with lock:
             function()
         then()

@@ -8,7 +8,7 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Any, TypeVar
 
-from consensus.runtime.threads import start_thread
+from consensus.runtime.threads import jobs_of, start_thread
 
 T = TypeVar("T")
 _Job = tuple[Future[Any], Callable[[], Any]]
@@ -44,7 +44,7 @@ class ThreadPool:
 
 
 def _work(jobs: SimpleQueue[_Job | None]) -> None:
-    for future, function in iter(jobs.get, None):
+    for future, function in jobs_of(jobs):
         if future.set_running_or_notify_cancel():
             try:
                 future.set_result(function())

@@ -71,7 +71,32 @@ def _run_functions(functions: SimpleQueue[Callable[[], object]]) -> None:
     sys.modules["gevent"].get_hub()
     while True:
         contextvars.Context().run(functions.get())
+        run_hub()
         _idle_threads.append(functions)
+
+
+def jobs_of(queue: SimpleQueue[T | None]) -> Iterator[T]:
+    """Return the jobs of a worker thread as they arrive, up to the first None."""
+
+    def take() -> T | None:
+        run_hub()
+        return queue.get()
+
+    return iter(take if under_gevent() else queue.get, None)
+
+
+def run_hub() -> None:
+    """Run gevent's callbacks of this thread, before the thread waits where gevent cannot see it.
+
+    Releasing a patched lock, such as that of a ``Future``, only schedules a callback that wakes
+    the next owner. Without this call, an event loop could wait for that lock forever.
+    """
+    if not under_gevent():
+        return
+    gevent = sys.modules["gevent"]
+    # Not after every job: a thread that runs its hub can crash an interpreter that is exiting.
+    if getattr(gevent.get_hub().loop, "_callbacks", True):
+        gevent.sleep(0)
 
 
 def in_thread(function: Callable[..., T], *arguments: Any) -> asyncio.Future[T]:

@@ -10,7 +10,7 @@ from concurrent.futures import Future
 from typing import Final
 
 from consensus.runtime import forksafety
-from consensus.runtime.threads import start_thread, unpatched
+from consensus.runtime.threads import jobs_of, start_thread, unpatched
 
 Job = Callable[[], object]
 
@@ -112,7 +112,7 @@ class DiskThread:
         self._stopped = _SUCCEEDED
 
     def _run_jobs(self) -> None:
-        for futures, job, finished in iter(self._jobs.get, None):
+        for futures, job, finished in jobs_of(self._jobs):
             began_s = time.perf_counter()
             futures.append(run_now(job))
             is_slow = time.perf_counter() - began_s > FAST_JOB_S

@@ -64,6 +64,24 @@ replica.backup("backup")
     assert run(GEVENT + START + program, f"engine={engine!r}") == ["210", "1", "1"]
 
 
+def test_a_worker_thread_passes_on_a_lock_that_gevent_has_patched(run):
+    program = """
+import threading
+from _queue import SimpleQueue
+from consensus.storage.jobs import DiskThread
+lock, taken, awaited = threading.Lock(), SimpleQueue(), SimpleQueue()
+def hold():
+    with lock:
+        taken.put(None)
+        awaited.get()
+DiskThread("disk").submit(hold)
+taken.get()
+gevent.spawn(awaited.put, None)  # it runs when this greenlet waits
+print(lock.acquire(timeout=30))
+"""
+    assert run(GEVENT + program) == ["True"]
+
+
 @pytest.mark.parametrize("patch", ["", GEVENT], ids=["threads", "gevent"])
 def test_signal_handlers_call_and_stop_while_they_interrupt_calls(run, patch):
     program = """
