@@ -64,6 +64,7 @@ class StoredHistory:
         snapshots: the oldest first. The log may not continue from each of them.
         members: the address of each member, if the engine stores them.
         damage: why the log ends early; empty if it is intact.
+        offset_ms: the present offset of the group's time, if a running member has told it.
     """
 
     directory: Path
@@ -73,6 +74,7 @@ class StoredHistory:
     snapshots: list[StoredState]
     members: dict[str, str] = attrs.Factory(dict)
     damage: str = ""
+    offset_ms: int | None = None
 
     @property
     def last_index(self) -> int:

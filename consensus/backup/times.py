@@ -27,7 +27,14 @@ class LogTimes:
 
     def __init__(self, history: StoredHistory) -> None:
         changes = list(_offset_changes(history))
-        offset_ms = _first_offset_ms(history, changes[0][0] if changes else history.last_index + 1)
+        first_change, _, replaces = changes[0] if changes else (history.last_index + 1, 0, False)
+        # A snapshot is verified, which reads the whole state. A running member needs none if its
+        # offset has not changed, or if the first entry replaces the offset, as after a restore.
+        is_replaced = replaces and first_change == history.base_index + 1
+        if history.offset_ms is not None and (not changes or is_replaced):
+            offset_ms = history.offset_ms
+        else:
+            offset_ms = _first_offset_ms(history, first_change)
         self._offsets = [(0, offset_ms)]
         """Each offset with the index from which it applies."""
         for index, new_ms, may_go_back in changes:

@@ -143,11 +143,15 @@ class LocalOperations(MemberOperations):
         directory, known = self._runner.node.engine.data_directory, self._runner.status().engine
         if directory is None:
             raise Unsupported("this member's engine keeps no log on disk")
+        machine = self._runner.node.group.machine
+        applied_index, offset_ms = machine.applied_index, machine.time.offset_ms
 
         def read() -> list[LoggedCommand]:
             history = read_history(directory, min(known.commit_index, known.log_index))
             if history.damage and history.last_index < min(known.commit_index, known.log_index):
                 raise ReadFailed(history.damage)
+            if history.base_index <= applied_index <= history.last_index:
+                history.offset_ms = offset_ms
             return (where or LogFilter()).select(history)
 
         timeout_s = timeout_s or self._timeout_s

@@ -20,6 +20,7 @@ from consensus import (
     proxy,
     with_options,
 )
+from consensus.backup.entries import read_log
 from consensus.backup.file import BackupWriter
 from consensus.backup.restore import restore_backup
 from consensus.backup.show import write_backup_json
@@ -201,3 +202,13 @@ def test_a_member_that_has_never_had_the_state_saves_no_backup(hosts, tmp_path):
     with pytest.raises(ReadFailed, match="has not received the state"):
         hosts["a"].backup(tmp_path / "backup", consistency=Consistency.SERIALIZABLE)
     assert not [*tmp_path.glob("backup*")]
+
+
+def test_a_running_member_reads_no_snapshot_to_list_its_log(hosts, tmp_path, monkeypatch):
+    hosts.start("a", addresses("a")).add("first")
+    hosts["a"].backup(tmp_path / "saved")
+    hosts.stop()
+    hosts.start("b", addresses("b"), restore=tmp_path / "saved").add("second")
+    stored = read_log(tmp_path / "b")
+    monkeypatch.delattr("consensus.backup.times._stored_offset_ms")
+    assert [each.time for each in hosts["b"].read_log()] == [each.time for each in stored] != []
