@@ -114,7 +114,8 @@ def test_the_admin_site_works_while_leaders_are_killed(reader, group, tmp_path):
         return found[0]
 
     def restart(name):
-        reader.type(re.search(f"^serve {name} .*", members, re.MULTILINE)[0])
+        loop = members[members.index("while read") : members.index("until raftyard")]
+        reader.type(re.sub(rf"^(?!{name})m\d .*\n", "", loop, flags=re.MULTILINE))
         wait_until_sync(lambda: all(each.ready for each in group.health().values()), 60, name)
 
     # The first leader is killed after the second of the migrations.
