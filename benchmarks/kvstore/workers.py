@@ -15,7 +15,7 @@ import attrs
 import click
 from rich.console import Console
 
-from benchmarks.common.figures import cpu_seconds, median
+from benchmarks.common.figures import cpu_seconds, median, with_children
 from benchmarks.common.interrupts import end_on_signals
 from benchmarks.common.peers import etcd_programs
 from benchmarks.common.tables import Sheet, number
@@ -53,9 +53,11 @@ def measure(program: Program, client: Client, seconds: float) -> Iterator[tuple[
         for operation in ("put", "get"):
             cell = Cell(client, operation, CALLERS)
             run_load(cell, cluster, attrs.evolve(settings, seconds=seconds / 4))
-            before_s = cpu_seconds(pids)
-            load, all_s = run_load(cell, cluster, settings)
+            all_pids = with_children(pids)
+            all_before_s, before_s = cpu_seconds(all_pids), cpu_seconds(pids)
+            load, _ = run_load(cell, cluster, settings)
             main_s = cpu_seconds(pids) - before_s
+            all_s = cpu_seconds(all_pids) - all_before_s
             if load.errors:
                 raise BenchmarkFailed(f"{program.name}: {load.first_error}")
             scale = 1e6 / load.operations
