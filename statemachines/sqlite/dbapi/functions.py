@@ -26,7 +26,8 @@ def require_definition(kind: str, name: str, options: Options) -> Steps[None]:
     """
     if not isinstance(name, str):
         raise TypeError(f"the name of a {kind} must be str, not {type(name).__name__}")
-    rows = (yield from read_once(Statement(_IS_BUILT_IN[kind], [name]))).rows
+    statement = Statement(_IS_BUILT_IN[kind], [name])
+    rows = (yield from read_once(statement, is_local=options.reads_locally)).rows
     if name and not rows and options.transactions == "sqlite3":
         return
     if all(is_built_in for (is_built_in,) in rows):

@@ -32,7 +32,8 @@ def _result(**row: int) -> Answer:
 class Pragmas:
     """The settings of one connection. None of its pragmas begins a transaction."""
 
-    def __init__(self) -> None:
+    def __init__(self, reads_locally: bool) -> None:
+        self._reads_locally = reads_locally
         self._changed: dict[str, bool] = {}
         self._is_query_only = False
 
@@ -52,7 +53,7 @@ class Pragmas:
         if name == "wal_checkpoint":
             return _result(busy=0, log=0, checkpointed=0)
         if name in pragmas.ECHOED_TUNING or (name in pragmas.TUNING and value is None):
-            return (yield from read_once(Statement(f"PRAGMA {name}")))
+            return (yield from read_once(Statement(f"PRAGMA {name}"), is_local=self._reads_locally))
         return _result() if pragmas.has_no_effect(name, value) else None
 
     def applied(self, statement: Statement) -> Statement:

@@ -44,7 +44,7 @@ class ConnectionState:
         self.is_closed = False
         self.trace_callback: Callable[[str], object] | None = None
         self._lease = WriterLease(options)
-        self._pragmas = Pragmas()
+        self._pragmas = Pragmas(options.reads_locally)
         self._large_results = LargeResults(options.reads_locally)
         self._follows_sqlite3 = options.transactions == "sqlite3"
 
@@ -220,7 +220,7 @@ class ConnectionState:
                 answer = yield from self._begin_with(statement, kind)
             elif kind == "read":
                 statement, is_local = self._pragmas.applied(statement), self.options.reads_locally
-                answer = yield from read_once(statement, self._wants_types, is_local)
+                answer = yield from read_once(statement, self._wants_types, is_local=is_local)
             else:
                 answer = yield from self._autocommit(self._pragmas.applied(statement))
         elif kind == "foreign_keys":

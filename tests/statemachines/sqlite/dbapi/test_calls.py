@@ -69,7 +69,7 @@ def test_a_read_after_a_write_can_ask_for_the_version_of_sqlite(replica):
     assert replica.database.query("SELECT * FROM t") == [(1,)]
 
 
-@pytest.mark.parametrize(("reads", "confirmations"), [("linearizable", 2), ("local", 0)])
+@pytest.mark.parametrize(("reads", "confirmations"), [("linearizable", 4), ("local", 0)])
 def test_local_reads_ask_the_group_only_before_a_write(replica, monkeypatch, reads, confirmations):
     def record(node, *arguments):
         asked.append(node)
@@ -77,7 +77,9 @@ def test_local_reads_ask_the_group_only_before_a_write(replica, monkeypatch, rea
 
     asked, read_index = [], Node.read_index
     monkeypatch.setattr(Node, "read_index", record)
-    connection = dbapi.connect(replica, reads=reads, isolation_level=None)
+    connection = dbapi.connect(replica, reads=reads, isolation_level=None, transactions="sqlite3")
+    connection.execute("PRAGMA journal_mode = WAL")
+    connection.create_function("unused", 0, int)
     connection.executescript("SELECT * FROM t; BEGIN; SELECT * FROM t")
     assert len(asked) == confirmations
     replica.database.execute("INSERT INTO t VALUES (1)")
