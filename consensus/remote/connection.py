@@ -7,7 +7,7 @@ import math
 import socket
 import ssl
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Any, Final, NamedTuple
 
 from consensus.calls.links import Link, Outcome, Poll, PollResult
@@ -36,6 +36,7 @@ DEAD_CHECKS: Final = 40
 """Checks without an answer after which the connection is replaced."""
 FRAME_BYTES: Final = 1 << 20
 _CHECK_NUMBER: Final = 0
+_NO_LEADER: Final = "has no leader"
 
 
 class PendingRequest(NamedTuple):
@@ -47,6 +48,8 @@ class PendingRequest(NamedTuple):
     repeatable: bool
     operation: str
     data: bytes
+    is_local: bool
+    """Whether the member can answer without a leader."""
 
 
 class ClientConnection(FrameProtocol, Link):
@@ -60,6 +63,8 @@ class ClientConnection(FrameProtocol, Link):
     def __init__(self, endpoint: str, has_alternatives: bool) -> None:
         super().__init__()
         self.endpoint = endpoint
+        self.leave: Callable[[Link], None] = lambda _: None
+        """Directs the later calls of the client to another member."""
         self._has_alternatives = has_alternatives
         self._greeted = asyncio.Event()
         self._pending: dict[int, PendingRequest] = {}
@@ -233,7 +238,8 @@ class ClientConnection(FrameProtocol, Link):
         self._number = number = self._number + 1
         response = self.loop.create_future()
         ends_s = time.monotonic() + timeout_s + wire.RESPONSE_MARGIN_S
-        pending = PendingRequest(response, ends_s, is_write, repeatable, fields[0], data)
+        is_local = fields[0] == "query" and "serializable" in fields
+        pending = PendingRequest(response, ends_s, is_write, repeatable, fields[0], data, is_local)
         return await self._exchange(number, encode_frame([number, *fields], data), pending)
 
     async def _exchange(self, number: int, frame: bytes, pending: PendingRequest) -> Any:
@@ -278,9 +284,12 @@ class ClientConnection(FrameProtocol, Link):
         if not self._checking:
             self._send_check()
         problem = self._problem() if self._has_alternatives else ""
+        answers_alone = problem == _NO_LEADER and self._member.get("answers_alone")
         now_s = time.monotonic()
         for pending in self._pending.values():
-            if now_s >= pending.ends_s or (problem and pending.repeatable):
+            if answers_alone and pending.is_local and now_s < pending.ends_s:
+                self.leave(self)  # the query continues: the others may have no leader either
+            elif now_s >= pending.ends_s or (problem and pending.repeatable):
                 self._fail(pending, problem or "did not answer in time")
         waiting = (each for each in self._pending.values() if not each.response.done())
         if self._silent_checks >= DEAD_CHECKS and all(each.repeatable for each in waiting):
@@ -293,7 +302,7 @@ class ClientConnection(FrameProtocol, Link):
         if self._silent_checks >= self._silent_checks_max:
             self._silent_checks_max = 2 * self._silent_checks  # a long command may be the cause
             return "does not answer"
-        return "has no leader" if self._leaderless_checks >= FAILOVER_CHECKS else ""
+        return _NO_LEADER if self._leaderless_checks >= FAILOVER_CHECKS else ""
 
     def _fail(self, pending: PendingRequest, reason: str) -> None:
         if not pending.response.done():

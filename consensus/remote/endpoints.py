@@ -135,6 +135,7 @@ class Endpoints(Route):
     async def _connect(self, endpoint: str, timeout_s: float) -> ClientConnection | HttpLink:
         url, began_s = urlsplit(endpoint), time.monotonic()
         connection = self.connection_class(endpoint, len(self._config.endpoints) > 1)
+        connection.leave = self.failed
         tls = self._config.tls if url.scheme == "https" else None
         host = url.hostname or ""
         # TCP's handshake is one of four round trips, and a new one notices a repaired link sooner.

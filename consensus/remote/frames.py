@@ -19,6 +19,7 @@ errors are those of ``wire``.
 Since 0.4, a query may have ``group_timeout_s`` (see ``Node.query``), which earlier members ignore,
 and a description has ``election_timeout_s`` and ``busy_with``. That is null, or the length and the
 checksum of a long query, without the name of its machine, for which the member's other calls wait.
+With ``answers_alone``, a member that reports no leader still finishes serializable queries.
 """
 
 from __future__ import annotations

@@ -123,10 +123,12 @@ class CallServer:
         except ConsensusError:  # it is starting
             has_leader = False
         query = node.queries.long_query()
+        is_stuck = query is not None and query.is_abandoned
         return {
             "machines": list(self.link.machines()),
             # Clients of every release leave a member without a leader.
-            "has_leader": has_leader and not (query and query.is_abandoned),
+            "has_leader": has_leader and not is_stuck,
+            "answers_alone": not is_stuck,
             "known": True,
             "election_timeout_s": node.engine.election_timeout_s,
             "busy_with": query_digest(query.request) if query and query.seconds > BUSY_S else None,

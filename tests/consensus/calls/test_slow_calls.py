@@ -273,3 +273,21 @@ async def test_a_query_is_sent_with_its_whole_timeout(monkeypatch):
         connection._member = {"election_timeout_s": election_timeout_s}
         await connection.query(b"", Consistency.LINEARIZABLE, 15)
     assert sent == [["query", 15, "linearizable", 7.5], ["query", 15, "linearizable", 12]]
+
+
+@pytest.mark.slow
+def test_a_serializable_query_continues_on_a_member_without_a_leader(start, pool, blocker):
+    alone, stopped = start("ab")
+    (other,) = start("c")
+    other.sales.sell()  # another state shows which member answers
+    with SyncClient([alone.address, other.address]) as client:
+        sales = proxy(client, Sales, timeout_s=WAIT_S, consistency="serializable")
+        current = client._get_dispatcher().route._current
+        report = pool.submit(sales.report)
+        assert blocker.began.wait(WAIT_S)
+        stopped.replica.stop()
+        wait_until_sync(lambda: current.place == 1, WAIT_S)
+        assert sales.total() == 1
+        blocker.may_end.set()
+        assert report.result() == (0, 0)
+    assert blocker.runs == 1
