@@ -230,6 +230,20 @@ class _Http1Connection(H11Protocol):
         self.loop.call_later(LINGER_S, self.transport.close)
 
 
+def _cancellable(app: App) -> App:
+    """Let the task of a request end quietly if it is cancelled; uvicorn would log a traceback."""
+
+    async def run(scope: Any, receive: Any, send: Any) -> None:
+        try:
+            await app(scope, receive, send)
+        except asyncio.CancelledError:
+            task = asyncio.current_task()
+            if task is None or not task.cancelling():
+                raise
+
+    return run
+
+
 class Http1:
     """Creates and closes the connections of one application.
 
@@ -241,7 +255,7 @@ class Http1:
     def __init__(self, app: App, *, websockets: bool = False) -> None:
         self._state = ServerState()
         self._config = Config(
-            app,
+            _cancellable(app),
             http="h11",
             ws=cast(Any, _websocket_protocol) if websockets else "none",
             ws_per_message_deflate=False,
@@ -264,11 +278,11 @@ class Http1:
             connection.shutdown()
         if tasks := set(self._state.tasks):
             _, late = await asyncio.wait(tasks, timeout=timeout_s)
-            for task in late:
-                task.cancel()
-            if late:
+            if late:  # first, so that uvicorn expects no response from a cancelled task
                 for connection in tuple(self._state.connections):
                     connection.transport.abort()
+            for task in late:
+                task.cancel()
 
 
 class Http1Server(Http1):

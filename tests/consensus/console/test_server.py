@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import httpx
 import pytest
 
@@ -62,3 +64,20 @@ async def test_a_port_in_use_is_named(http):
     with pytest.raises(ConfigError, match="Choose another --port"):
         async with serving({}, http.base_url.port):
             pass
+
+
+async def test_a_stop_during_a_request_logs_no_error(caplog):
+    handler = asyncio.get_running_loop().create_future()
+
+    async def never_answer(_):
+        handler.set_result(asyncio.current_task())
+        await asyncio.Event().wait()
+
+    async with httpx.AsyncClient(trust_env=False, timeout=60) as client:
+        async with serving({"report": never_answer}, 0) as address:
+            request = asyncio.create_task(client.post(f"{address}api/report", json={}))
+            task = await handler
+        await asyncio.wait([task])
+        with pytest.raises(httpx.TransportError):
+            await request
+    assert [each for each in caplog.records if each.name.startswith("uvicorn")] == []
