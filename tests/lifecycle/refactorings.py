@@ -65,6 +65,8 @@ def explore(seed: int, steps: list[str]) -> None:
                 faults[step]()
             elif not trial.refusal:
                 trial.switch(member, later if step == "upgrade" else former)
+                if place == "log":  # the manual excepts the arguments of calls before that
+                    trial.exchange_programs()
         steps.append("upgrade all")
         if trial.refusal or not all(trial.switch(each, later) for each in group.names):
             steps.append("roll back all")

@@ -78,6 +78,11 @@ class Trial:
             self.group.start(member, machines=self.releases[member].MACHINES)
         return not self.refusal
 
+    def exchange_programs(self):
+        """End the seconds after a restart in which a follower does not know the new program."""
+        for member in [*self.group.names] * 2:  # first to the leader, then from it
+            self.group.replicas[member]._run(lambda node: node.group.monitor.exchange.refresh())
+
     def restore(self, release):
         with tempfile.TemporaryDirectory() as directory:
             backup = Path(directory, "backup")

@@ -19,6 +19,7 @@ from consensus.group.checks.shapes import (
     changed_initial_values,
     changed_meaning,
     initial_values,
+    instances_in,
     missing_shape,
     shapes_of,
 )
@@ -153,6 +154,16 @@ def missing_part(program: Program, name: str, call: Call | None) -> str:
         if {*call.arguments, *(call.defaults or ())}.isdisjoint(names):
             return f"requires the argument {names[0]!r} of {name}.{call.method}"
     return call.tagged_text and missing_shape(call.tagged_text, program[name]["classes"])
+
+
+def misread_part(program: Program, own: Program, name: str, call: Call | None) -> str:
+    """Return which argument of a call means something else to a program than to ``own``, or ""."""
+    if call is None or not call.tagged_text or name not in own:
+        return ""
+    for changed, _ in changed_classes({name: own[name]}, program):
+        if any(used == changed for used, _ in instances_in(call.tagged_text)):
+            return f"gives the values of {changed} another meaning"
+    return ""
 
 
 def missing_capabilities(programs: Mapping[str, Program], name: str) -> Iterator[tuple[str, str]]:

@@ -252,18 +252,24 @@ def changed_initial_values(
 
 def missing_shape(text: str, shapes: Mapping[str, Shape]) -> str:
     """Return what a release with these shapes lacks to decode a text with tagged values, or ""."""
-    lacks = []
+    lacks = (_lack(name, shapes.get(name), content) for name, content in instances_in(text))
+    return next(filter(None, lacks), "")
+
+
+def instances_in(text: str) -> list[tuple[str, Any]]:
+    """Return the class name and the content of each tagged value of a program's own class."""
+    found = []
 
     def visit(pairs: list[tuple[str, Any]]) -> Any:
         if len(pairs) == 2 and pairs[0][0] == pairs[1][0] == "$":
             kind, _, name = pairs[0][1].partition(" ")
             is_own_error = kind == "error" and not hasattr(builtins, name)
             if is_own_error or kind in ("class", "record", "type", "object", "copy"):
-                lacks.append(_lack(name, shapes.get(name), pairs[1][1]))
+                found.append((name, pairs[1][1]))
         return dict(pairs)
 
     json.loads(text, object_pairs_hook=visit)
-    return next(filter(None, lacks), "")
+    return found
 
 
 def _lack(name: str, shape: Shape | None, content: Any) -> str:

@@ -18,7 +18,12 @@ from consensus.engine import Engine
 from consensus.errors import ConsensusError, InvalidCommand, ProposalDropped, ReadFailed
 from consensus.group.calls import headers
 from consensus.group.checks.exchange import Exchange
-from consensus.group.checks.programs import Program, missing_capabilities, missing_part
+from consensus.group.checks.programs import (
+    Program,
+    misread_part,
+    missing_capabilities,
+    missing_part,
+)
 from consensus.group.checks.reports import MemberReport
 from consensus.group.events.consumers import CONSUMERS
 from consensus.group.versions.activation import Activation
@@ -154,8 +159,9 @@ class Admission:
         self, programs: dict[str, Program], name: str, call: Call | None
     ) -> Iterator[tuple[str, str]]:
         """Yield the members that could not apply a call, with the reason."""
+        own = self._exchange.table.own["program"]
         for member, program in programs.items():
-            if lack := missing_part(program, name, call):
+            if lack := missing_part(program, name, call) or misread_part(program, own, name, call):
                 yield member, lack
         table, adapter = self._exchange.table, durable_adapters(self._router.adapters).get(name)
         if call and adapter:
