@@ -17,12 +17,12 @@ def test_the_results_of_commands_keep_their_keys_and_their_order(drive):
         return "transaction_commit", arguments
 
     locks = [("transaction_lock", {"ticket": it, "lease_ms": 9, "shared": False}) for it in "ab"]
-    calls = [single("CREATE TABLE t (a)"), single("INSERT INTO t VALUES (1) RETURNING a"), *locks]
-    calls += [single("DELETE FROM t"), commit("a"), commit("a"), commit("b")]
+    calls = [single("CREATE TABLE t (a INT)"), single("INSERT INTO t VALUES (1) RETURNING a")]
+    calls += [*locks, single("DELETE FROM t"), commit("a"), commit("a"), commit("b")]
     assert list(map(repr, drive().apply(calls))) == [
         "{'status': 'done', 'rows': [], 'rowcount': -1, 'lastrowid': 0}",
         "{'status': 'done', 'rows': [(1,)], 'rowcount': 1, 'lastrowid': 1, 'columns': ['a'], "
-        "'types': ['']}",
+        "'types': ['INT']}",
         "{'status': 'granted'}",
         "{'status': 'waiting', 'wait_ms': 9, 'behind': ['a']}",
         "{'status': 'busy'}",

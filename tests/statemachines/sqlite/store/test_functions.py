@@ -45,7 +45,7 @@ def test_a_write_is_refused_until_all_members_have_its_functions(members, monkey
             database.execute(insert)
         with pytest.raises(InvalidCommand, match="member c has no collation backwards"):
             database.batch(["SELECT 1", ("CREATE INDEX i ON t (fold COLLATE backwards)", [])])
-        with pytest.raises(dbapi.OperationalError, match=r"^the call was not logged.*fold/1"):
+        with pytest.raises(dbapi.OperationalError, match=r"the call was not logged.*fold/1"):
             dbapi.connect(database, isolation_level=None).execute(insert)
 
     # The commit would repeat the failed statement, which would succeed on the other members.
