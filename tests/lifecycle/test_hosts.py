@@ -12,6 +12,7 @@ from consensus.machines import commands
 from consensus.machines.exceptions import Origin
 from consensus.testing.lifecycle import History, Lifecycle, Result, Setup, Step
 from consensus.testing.lifecycle.run import Run
+from tests.lifecycle.hosts import Hosts
 from tests.lifecycle.machines import subjects
 
 pytestmark = pytest.mark.slow
@@ -22,19 +23,42 @@ TRANSFER = Step(
     "command", machine="Vault", method="transfer", arguments={"amount": 1}, timeout_s=30
 )
 ADD = Step("command", machine="Articles", method="add", arguments={}, timeout_s=30)
+ORDER = Step(
+    "command", machine="Vault", method="order", arguments={"key": 0, "after": 1}, timeout_s=30
+)
+ARCHIVE = Step("command", machine="Archive", method="add", arguments={}, timeout_s=30)
+PLACES = {
+    "command": ("Vault", [], [TRANSFER, TRANSFER]),
+    "timer": ("Vault", [ORDER], [Step("advance_clock", seconds=2), TRANSFER]),
+    "migration": ("Archive", [ARCHIVE], [Step("upgrade_group"), ARCHIVE]),
+    "SQL function": ("Articles", [], [ADD, ADD]),
+}
+"""For each place of an error: a machine, and the steps before and after its hosts break."""
 
 
-def run(machine: str, *steps: Step) -> Result:
-    history = History(Setup(), [each for step in steps for each in (step, SETTLE)])
+def run(machine: str, *steps: Step, earlier: bool = False) -> Result:
+    history = History(Setup(earlier=earlier), [each for step in steps for each in (step, SETTLE)])
     return Lifecycle(SUBJECTS[machine]).replay(history)
 
 
-@pytest.mark.parametrize("members", [(1,), "all"])
-@pytest.mark.parametrize(("machine", "call"), [("Vault", TRANSFER), ("Articles", ADD)])
-def test_the_model_follows_the_vote(machine: str, call: Step, members: object) -> None:
-    result = run(machine, Step("break_hosts", members=members, error="file"), call, call)
+@pytest.mark.parametrize("members", [(1,), (0, 2), "all"])
+@pytest.mark.parametrize("place", PLACES)
+def test_the_model_follows_the_vote(
+    place: str, members: tuple[int, ...] | str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def end_after_the_error(hosts: Hosts) -> None:
+        hosts.has_raised.wait(30)  # no step waits for a timer or a migration
+        monkeypatch.setattr(Hosts, "end", end)
+        hosts.run.settle()
+        end(hosts)
+
+    end = Hosts.end
+    monkeypatch.setattr(Hosts, "end", end_after_the_error)
+    machine, before, after = PLACES[place]
+    fault = Step("break_hosts", members=members, place=place, error="file")
+    result = run(machine, *before, fault, *after, earlier=place == "migration")
     assert result.violation is None, f"{result.violation}\n{result.history}"
-    assert any(key.startswith("error file") for key in result.counts)
+    assert result.counts[f"error file in a {place}"]
 
 
 def test_an_error_without_a_vote_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
