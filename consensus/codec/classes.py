@@ -13,7 +13,7 @@ import inspect
 import sys
 import typing
 from collections import Counter, OrderedDict, UserDict, UserList, deque
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from typing import Any, Final
 
 from consensus.codec.forms import Form, object_form
@@ -76,6 +76,30 @@ class ClassTable:
             if counts[kind.__name__] > 1 and name == _full_name(kind)
         }
         return classes
+
+    def in_arguments_of(self, functions: Iterable[Callable[..., Any]]) -> set[str]:
+        """Return the names of the classes that the annotations of parameters lead to.
+
+        These are the annotated classes, their subclasses, and the classes of their fields.
+        """
+        classes = self.by_name()
+        known = set(classes.values())
+        pending = [
+            annotation
+            for function in functions
+            for parameter, annotation in _type_hints(function).items()
+            if parameter != "return"
+        ]
+        found: set[type] = set()
+        while pending:
+            for base in _classes_in([pending.pop()], inspect.isclass):
+                if base in _HARMLESS_BASES:  # such as ``int``, which stands for no ``IntEnum``
+                    continue
+                for kind in known - found:
+                    if base in kind.__mro__:
+                        found.add(kind)
+                        pending += _annotations(kind)
+        return {name for name, kind in classes.items() if kind in found}
 
     def find(self, name: str) -> type:
         """Return a class by its name.
@@ -185,10 +209,14 @@ def _annotations(annotated: Any) -> list[Any]:
     if is_value_class(annotated) and is_model(annotated):
         fields = annotated.model_fields.values()
         return [generic_origin(annotated), *(field.annotation for field in fields)]
+    return list(_type_hints(annotated).values())
+
+
+def _type_hints(annotated: Any) -> dict[str, Any]:
     try:
-        return list(typing.get_type_hints(annotated).values())
+        return typing.get_type_hints(annotated)
     except Exception:  # such as names that are imported for type checkers only
-        return []
+        return {}
 
 
 def _classes_in(annotations: list[Any], is_wanted: Callable[[Any], bool]) -> Iterator[type]:

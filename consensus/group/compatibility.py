@@ -8,6 +8,10 @@ A fatal change is always refused. A harmful change is refused if the data have a
 program is new to the member. Otherwise it is a warning: without a description an earlier release of
 Raftyard has accepted such a program, and a member that has run with a program must be able to start
 with it again, whatever other members have sent it meanwhile.
+
+The log of a group also has calls that the member has not received yet. The other members log them
+while it is down, so before they can know its new program. A class in the arguments of a command
+therefore counts as stored, unless the member is alone.
 """
 
 from __future__ import annotations
@@ -60,6 +64,8 @@ class StoredData:
         entries: the commands after the snapshot that the member would run.
         last_program: the program of the member's last run, as far as it is known.
         last_skipped: the ``skip_calls`` of that run.
+        peer_programs: the programs of the other members, as far as that run knew them.
+        has_peers: the snapshot stands for a group of several members, which all run its program.
         is_paused: the member stops before some command, so it runs no timer.
     """
 
@@ -67,6 +73,8 @@ class StoredData:
     entries: Sequence[Entry] = ()
     last_program: Program = attrs.Factory(dict)
     last_skipped: Collection[str] = ()
+    peer_programs: Sequence[Program] = ()
+    has_peers: bool = False
     is_paused: bool = False
 
 
@@ -94,6 +102,7 @@ class CompatibilityCheck:
         self._check_log()
         for name in self._adapters:
             self._check_timers(name)
+            self._check_calls_of_peers(name)
         if self._is_new or self._described != self._program:
             self._check_events()
             self._check_results()
@@ -198,6 +207,30 @@ class CompatibilityCheck:
             except InvalidCommand:  # an entry of the framework
                 continue
             yield entry, *self._router.route_logged(command)
+
+    def _check_calls_of_peers(self, name: str) -> None:
+        """Refuse to be the first member that gives the arguments of a command another meaning.
+
+        If the members differ already, both the upgrade and its rollback must be able to finish.
+        """
+        peers = [self._by_current_names(each) for each in self._stored.peer_programs]
+        former = self._last if peers else self._described
+        if not (peers or self._stored.has_peers) or "release" not in former.get(name, ()):
+            return
+        present = {name: self._program[name]}
+        changes = dict(changed_classes(former, present))
+        misread = set(changes)
+        for program in peers:
+            misread &= {changed for changed, _ in changed_classes(program, present)}
+        if not misread:
+            return
+        table = self._adapters[name].table
+        commands = [method.function for method in table if method.mark.kind == "command"]
+        for changed in sorted(misread & table.codec.classes.in_arguments_of(commands)):
+            text, remedy = changes[changed]
+            reason = f"other members can log calls with {changed} during the upgrade"
+            if not self.findings.is_refused(changes[changed]):
+                self._add("", True, Change(f"{text} ({reason})", remedy))
 
     def _check_timers(self, name: str) -> None:
         former, present = self._former(name), self._program[name]

@@ -50,24 +50,32 @@ def check_against(
     if path.is_dir():
         findings = _check_directory(machine, path, skip_calls, 0)
     elif isinstance(against, Path) or path.exists() or not _ADDRESS.search(against):
-        findings = check_backup(machine, path, skip_calls)
+        findings = check_backup(machine, path, skip_calls, is_restore=False)
     else:
         with tempfile.TemporaryDirectory(prefix="raftyard-") as temporary:
             with SyncClient(against, **options) as client:
                 client.backup(path := Path(temporary, "group.backup"))
-            findings = check_backup(machine, path, skip_calls, f"the group at {against}")
+            source = f"the group at {against}"
+            findings = check_backup(machine, path, skip_calls, source, is_restore=False)
     return list(findings.warnings().values())
 
 
 def check_backup(
-    machine: StateMachine, path: Path, skip_calls: Collection[str], source: str = ""
+    machine: StateMachine,
+    path: Path,
+    skip_calls: Collection[str],
+    source: str = "",
+    *,
+    is_restore: bool,
 ) -> Findings:
-    """Check a program against a backup, which errors call ``source``; see ``check_against``."""
+    """Check a program against a backup, which errors call ``source``; see ``check_against``.
+
+    Without ``is_restore``, the backup stands for its group, which is to be upgraded.
+    """
     with open_backup(path) as backup:
-        record, stored = (
-            MachineRecord(None, backup.info.machine),
-            StoredData(snapshot=backup.chunks()),
-        )
+        record = MachineRecord(None, backup.info.machine)
+        has_peers = len(backup.info.members) > 1 and not is_restore
+        stored = StoredData(snapshot=backup.chunks(), has_peers=has_peers)
         return _check(machine, source or path, record, stored, skip_calls)
 
 
@@ -125,7 +133,12 @@ def _with_last_run(stored: StoredData, directory: Path) -> StoredData:
         table = json.loads((directory / reports.FILE.name).read_bytes())
         own = table["reports"][identity and identity.member]
         return attrs.evolve(
-            stored, last_program=own["program"], last_skipped=own.get("skipped", ())
+            stored,
+            last_program=own["program"],
+            last_skipped=own.get("skipped", ()),
+            peer_programs=[
+                each["program"] for each in table["reports"].values() if each is not own
+            ],
         )
     return stored
 

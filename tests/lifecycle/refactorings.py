@@ -14,7 +14,7 @@ from consensus import ConsensusError
 from consensus.testing import ReplicaGroup, disks
 from statemachines import subscribe
 from tests.refactorings.matrix import CONSUMER, TIMEOUT_S, Trial
-from tests.refactorings.programs import REFACTORINGS, load, source_of
+from tests.refactorings.programs import MISREAD, REFACTORINGS, Refactoring, load, source_of
 
 STEPS = 10
 
@@ -34,6 +34,11 @@ def _faults(group: ReplicaGroup, member: str) -> dict[str, Callable[[], object]]
         "snapshot": snapshot,
         **({"lose_power": lose_power} if disks.IS_SUPPORTED else {}),
     }
+
+
+def _lacks_calls(refactoring: Refactoring) -> bool:
+    """Return whether a call may halt a member whose new program the others do not know yet."""
+    return "log" not in refactoring.allowed and refactoring.name not in MISREAD
 
 
 def explore(seed: int, steps: list[str]) -> None:
@@ -65,7 +70,7 @@ def explore(seed: int, steps: list[str]) -> None:
                 faults[step]()
             elif not trial.refusal:
                 trial.switch(member, later if step == "upgrade" else former)
-                if place == "log":  # the manual excepts the arguments of calls before that
+                if place == "log" and _lacks_calls(refactoring):
                     trial.exchange_programs()
         steps.append("upgrade all")
         if trial.refusal or not all(trial.switch(each, later) for each in group.names):

@@ -13,6 +13,7 @@ from consensus import ConsensusError, InvalidCommand, StorageError, with_options
 from consensus.testing import ReplicaGroup
 from statemachines import subscribe, subscriptions
 from tests.refactorings.programs import REFACTORINGS, Refactoring, load, meaning, source_of
+from tests.waiting import wait_until_sync
 
 DEPLOYMENTS = ("restart", "restore", "rolling")
 TIMEOUT_S = 30
@@ -80,8 +81,16 @@ class Trial:
 
     def exchange_programs(self):
         """End the seconds after a restart in which a follower does not know the new program."""
-        for member in [*self.group.names] * 2:  # first to the leader, then from it
-            self.group.replicas[member]._run(lambda node: node.group.monitor.exchange.refresh())
+
+        async def refresh(node):
+            await node.group.monitor.exchange.refresh()
+            return node.group.monitor.exchange.table.programs()
+
+        def all_agree():
+            tables = [self.group.replicas[member]._run(refresh) for member in self.group.names]
+            return all(table == tables[0] for table in tables)
+
+        wait_until_sync(all_agree, timeout_s=TIMEOUT_S)
 
     def restore(self, release):
         with tempfile.TemporaryDirectory() as directory:

@@ -284,6 +284,13 @@ REFACTORINGS = (
     ),
 )
 
+MISREAD = (
+    "reorder members",
+    "rename a field",
+    "rename a class and its field, only the class declared",
+)
+"""The refactorings after which a former call can be decoded, but has another meaning."""
+
 _numbers = itertools.count()
 
 

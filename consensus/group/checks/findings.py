@@ -47,6 +47,9 @@ class Findings:
         if refuses:
             self._refused.add(change)
 
+    def is_refused(self, change: Change) -> bool:
+        return change in self._refused
+
     def refusals(self) -> list[str]:
         return [self._text(each) for each in self._places if each in self._refused]
 
