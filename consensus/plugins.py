@@ -9,6 +9,7 @@ from consensus.runtime.exports import export_lazily
 
 if TYPE_CHECKING:
     from consensus.backup.file import BackupInfo, BackupWriter, encode_backup, open_backup
+    from consensus.calls.changes import ResultChange
     from consensus.calls.proxies import channel_of
     from consensus.group.snapshots import machine_states
     from consensus.machines.call_sizes import command_bytes_max, in_utf8
@@ -38,6 +39,7 @@ __all__ = [
     "Hashes",
     "NeedsThread",
     "PeerTraffic",
+    "ResultChange",
     "RolledBack",
     "Step",
     "Steps",
@@ -66,6 +68,7 @@ export_lazily(
     __name__,
     {
         "consensus.backup.file": ("BackupInfo", "BackupWriter", "encode_backup", "open_backup"),
+        "consensus.calls.changes": ("ResultChange",),
         "consensus.calls.proxies": ("channel_of",),
         "consensus.group.snapshots": ("machine_states",),
         "consensus.machines.call_sizes": ("command_bytes_max", "in_utf8"),

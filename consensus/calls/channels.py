@@ -162,10 +162,15 @@ class MachineChannel(Channel):
             raise InvalidCommand(f"{self.machine.__name__}.{method.name}: {error}") from None
 
     def watch(self, method: Method, arguments: Arguments, options: CallOptions) -> Stream[Any]:
-        call, table = method.oldest_names(arguments), self.machine._raftyard_methods
-        call.encode_result = True
-        poll = Poll("query", request=call.encode(table.codec))
+        table = self.machine._raftyard_methods
+        poll = Poll("query", request=self.watched_request(method, arguments))
         return self.subscribe(poll, options, lambda result: decode_result(result, table))
+
+    def watched_request(self, method: Method, arguments: Arguments) -> bytes:
+        """Return a query for a ``Poll``. Its result is text, so that members can compare it."""
+        call = method.oldest_names(arguments)
+        call.encode_result = True
+        return call.encode(self.machine._raftyard_methods.codec)
 
     def subscribe(
         self, poll: Poll, options: CallOptions, decode: Callable[[Any], Any]

@@ -15,7 +15,7 @@ from functools import partial
 from operator import attrgetter
 from typing import Any, Final, NamedTuple, cast
 
-from consensus.calls.links import Link, Outcome, Poll, Route
+from consensus.calls.links import Link, Outcome, Poll, Route, TimedPoll
 from consensus.calls.options import CallOptions
 from consensus.calls.retries import Retry
 from consensus.errors import (
@@ -149,7 +149,7 @@ class Dispatcher:
     async def read(
         self, target: Target, request: Any, options: CallOptions, retry: Retry | None = None
     ) -> Any:
-        """Return the answer to a query, or to a ``Poll``; only a first poll has a timeout."""
+        """Return the answer to a query, or to a ``Poll``; a waiting ``Poll`` has no timeout."""
         is_poll = type(request) is Poll
         retry = retry or Retry(math.inf if is_poll and request.waits else options.timeout_s)
         while True:
@@ -161,6 +161,8 @@ class Dispatcher:
                     name, prefix = "", b""
                 if is_poll:
                     return await link.poll(request._replace(machine=name), retry.left_s)
+                if type(request) is TimedPoll:
+                    return await link.timed_poll(request._replace(machine=name), retry.left_s)
                 addressed = prefix + request if prefix else request
                 return await link.query(addressed, options.consistency, retry.left_s)
             except (ProposalDropped, ReadFailed) as error:

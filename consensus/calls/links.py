@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import abc
 import asyncio
+import hashlib
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
@@ -42,8 +43,17 @@ class Poll(NamedTuple):
         return prefix_of(self.machine) + self.request if self.machine else self.request
 
 
+class TimedPoll(Poll):
+    """A waiting poll that ends without items at the timeout of its call."""
+
+
 PollResult = tuple[list[Any], Any]
 """Items and the next cursor, as JSON values."""
+
+
+def result_digest(result: Any) -> str:
+    """Return what identifies an encoded result in a cursor. It is the same in all releases."""
+    return hashlib.sha256(ascii(result).encode()).hexdigest()
 
 
 class Route(abc.ABC):
@@ -101,6 +111,14 @@ class Link(Route):
     async def poll(self, poll: Poll, timeout_s: float) -> PollResult:
         """See ``Polls.answer``."""
         raise Unsupported("watches and events need a replica, node or client, not a session")
+
+    async def timed_poll(self, poll: Poll, timeout_s: float) -> PollResult:
+        """Make one attempt of a ``TimedPoll``."""
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await self.poll(poll, timeout_s)
+        except TimeoutError:
+            return [], None
 
 
 class CallerLink(Link):

@@ -14,6 +14,7 @@ A call takes a dispatcher from a pool, and runs that dispatcher's coroutines wit
 from __future__ import annotations
 
 import asyncio
+import math
 import socket
 import ssl
 import time
@@ -22,7 +23,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from consensus.calls.dispatcher import CommandBatch, Dispatcher, PendingCommand, Target
-from consensus.calls.links import Link, Outcome
+from consensus.calls.links import Link, Outcome, Poll, PollResult
 from consensus.calls.options import CallOptions
 from consensus.remote.connection import CHECK_S, ClientConnection, PendingRequest
 from consensus.remote.endpoints import ClientConfig, Endpoints
@@ -96,6 +97,12 @@ class BlockingConnection(ClientConnection):
 
     transport: SocketTransport
     _check_due_s: float | None = None
+    _poll_ends_s = math.inf
+    """The end of the last ``TimedPoll``. No other poll uses this connection."""
+
+    async def timed_poll(self, poll: Poll, timeout_s: float) -> PollResult:
+        self._poll_ends_s = time.monotonic() + timeout_s
+        return await self.poll(poll, timeout_s)
 
     def send(self, frame: bytes) -> None:
         if not self.transport.is_closing():
@@ -129,17 +136,20 @@ class BlockingConnection(ClientConnection):
 
     def _wait_for_response(self, number: int, frame: bytes, pending: PendingRequest) -> None:
         transport = self.transport
+        ends_s = self._poll_ends_s if pending.operation == "poll" else math.inf
         try:
             self._begin(number, frame, pending)
             while not pending.response.done():
                 assert self._check_due_s is not None
-                left_s = max(self._check_due_s - time.monotonic(), 0)
-                transport.transfer(left_s)
+                now_s = time.monotonic()
+                transport.transfer(max(min(self._check_due_s, ends_s) - now_s, 0))
                 if transport.is_closing():
                     self._fail_all()
-                elif not left_s:
+                elif now_s >= self._check_due_s:
                     self._check_due_s = None
                     self._check()
+                elif now_s >= ends_s and not pending.response.done():
+                    pending.response.set_result(([], None))
             if self._cancel(number):
                 transport.transfer(0)
                 if transport.get_write_buffer_size():  # nobody would send the rest of the request
@@ -198,6 +208,9 @@ class _LoopLink(Link):
     async def query(self, request: Any, consistency: Consistency, timeout_s: float) -> Any:
         reading = self.link.query(request, consistency, timeout_s)
         return await _in_loop(self._portal, reading, writes=False)
+
+    async def timed_poll(self, poll: Poll, timeout_s: float) -> PollResult:
+        return await _in_loop(self._portal, self.link.timed_poll(poll, timeout_s), writes=False)
 
 
 async def _in_loop(portal: Portal, call: Coroutine[Any, Any, T], *, writes: bool) -> T:

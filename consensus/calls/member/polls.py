@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import hashlib
 import json
 import math
 import time
@@ -19,7 +18,7 @@ from typing import Any, Final
 
 import attrs
 
-from consensus.calls.links import Poll, PollResult
+from consensus.calls.links import Poll, PollResult, result_digest
 from consensus.calls.member.wakeups import Line, Signals, rule_of
 from consensus.calls.retries import ATTEMPT_S_MAX
 from consensus.calls.wakeups import SIGNALLED
@@ -152,8 +151,7 @@ def _cpu_s(node: Node) -> float:
 async def _run_query(node: Node, request: bytes) -> PollResult:
     before = node.group.machine.applied_index
     result = await node.query(request, Consistency.SERIALIZABLE, ATTEMPT_S_MAX)
-    digest = hashlib.sha256(ascii(result).encode()).hexdigest()
-    return [result], [before, node.visible_index(), digest]
+    return [result], [before, node.visible_index(), result_digest(result)]
 
 
 async def _answer_consumer(node: Node, poll: Poll) -> list[Any]:

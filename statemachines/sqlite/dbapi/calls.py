@@ -17,7 +17,8 @@ from concurrent import futures
 from typing import Any, Final, NamedTuple, Protocol, TypeVar, cast
 
 from consensus import with_options
-from consensus.errors import ConsensusError, Refused
+from consensus.errors import ConsensusError, ReadFailed, Refused
+from consensus.plugins import ResultChange
 from statemachines.sqlite.database import Database
 from statemachines.sqlite.dbapi.cleanup import Cleanup, cleanup_of
 from statemachines.sqlite.dbapi.errors import CommitUnknown, Unavailable, translated
@@ -180,10 +181,10 @@ class Calls:
                 return status
             if wait.after.result() == wait.ticket:
                 return Status.GRANTED
-        with contextlib.closing(self._watch(wait)) as stream, contextlib.suppress(TimeoutError):
-            while status is Status.WAITING:
-                left_s = max(0.0, ends_s - time.monotonic())
-                status = Status(stream.get(left_s) if blocks else await stream.get_async(left_s))
+        if (left_s := ends_s - time.monotonic()) > 0:
+            change = self._watch(wait)
+            with contextlib.suppress(ReadFailed):  # the renewal that follows reports an outage
+                status = Status(change.wait(left_s) if blocks else await change.wait_async(left_s))
         return status
 
     async def _send(self, calls: list[Call]) -> None:
@@ -204,8 +205,9 @@ class Calls:
     def _method(self, call: Call) -> Any:
         return getattr(self._local if call.is_local else self._database, call.method.__name__)
 
-    def _watch(self, wait: Wait) -> Any:
-        return self._method(Call(Database.transaction_turn, (), is_local=True)).watch(wait.ticket)
+    def _watch(self, wait: Wait) -> ResultChange:
+        query, arguments = Database.transaction_turn.__name__, {"ticket": wait.ticket}
+        return ResultChange(self._database, query, arguments, Status.WAITING.value)
 
     def _translated(self, error: ConsensusError | Refused, request: Call | Wait) -> Exception:
         traceback.clear_frames(error.__traceback__)  # their cycles would keep a dropped connection
