@@ -140,10 +140,12 @@ class MemoryQueries:
         if in_time and self._handed:
             self._schedule()
 
-    def answer_here(self, adapter: MethodAdapter, request: bytes, ends_s: float) -> Answer:
+    def answer_here(
+        self, adapter: MethodAdapter, request: bytes, began_s: float, timeout_s: float
+    ) -> Answer:
         """Run a query in a thread with the guard's lock; return nothing if it needs the loop."""
         try:
-            self._running = (adapter, request, ends_s, None, None), monotonic()
+            self._running = (adapter, request, began_s + timeout_s, None, None), began_s
             answer = self._answer(adapter, request)
         except _NeedsLoop:
             return ()

@@ -32,7 +32,7 @@ REBUILDING: Final = "this member is being rebuilt"
 BATCH_QUERIES_MAX: Final = 1000
 PATIENCE_S: Final = 2 * CHECK_S
 """The queries of a batch get their own tasks if none of them is answered for this time."""
-LENT_S_MAX: Final = 0.0008
+LENT_S_MAX: Final = 0.0012
 """The time for which callers run queries between two iterations of the member's event loop. While
 commands are on their way, they run only one."""
 SHORTCUT_LENT_S: Final = 0.000005
@@ -103,7 +103,7 @@ class MemberQueries:
             return ()
         node = self._link.node
         lent_s_max = 0 if node.has_proposals or self._portal.has_jobs else LENT_S_MAX
-        queries = node.queries
+        queries = node.group.queries
         lock = queries.guard.lock
         if lock._is_owned():  # a query calls a proxy
             return ()
@@ -116,7 +116,7 @@ class MemberQueries:
             if (begun := turns.borrow(lent_s_max, self._begin_here, node, request)) is None:
                 return ()
             if isinstance(begun, tuple):
-                answer = queries.answer_here(begun[0], begun[1], began_s + timeout_s)
+                answer = queries.answer_here(begun[0], begun[1], began_s, timeout_s)
             else:
                 may_have_lock = False
                 if (result := begun()) is not None:
@@ -160,7 +160,7 @@ class MemberQueries:
         # After an interrupt, nobody would remove the keys that a query has added to a defaultdict.
         if adapter.table.codec.classes.has_defaults:
             return None
-        guard = node.queries.guard
+        guard = node.group.queries.guard
         return (adapter, request) if guard.is_open and guard.lock.acquire(False) else None
 
     def add(self, query: PendingQuery) -> None:
