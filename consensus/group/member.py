@@ -110,6 +110,7 @@ class GroupMember(Layer):
         )
         self.admit = self.admission.admit  # type: ignore[method-assign]
         parts.proposals.header = self.activation.header
+        parts.proposals.can_wait = self._can_wait
         self._failure: ConsensusError | None = None
         self._running: list[Adapter] | None = None
         """The machines from ``start`` until the member stops or halts."""
@@ -122,6 +123,15 @@ class GroupMember(Layer):
         self.deduplicates = self.call_service in self.services
         """False for a plain machine, whose log has no headers and no commands of services."""
         self.machine = attachment.machine_class(self, self.services)
+
+    def _can_wait(self, command: bytes) -> bool:
+        """Ask the machines first: they rarely agree, and removing headers copies the command."""
+        for name, adapter in self.router.adapters.items():
+            if adapter.can_wait(command):
+                _, call = self.attachment.split_headers(command)
+                if call.startswith(self.router.logged(name, b"")):
+                    return True
+        return False
 
     def deduplication_clock_ms(self) -> int | None:
         """Return the time for the headers of calls; None if commands can have no headers."""

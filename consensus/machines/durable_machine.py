@@ -126,5 +126,9 @@ class DurableMethodMachine(MethodMachine, adapter=_new_adapter):
         """Return the rules for ``ShortCalls``."""
         return {}
 
+    def _raftyard_can_wait(self, command: bytes) -> bool:
+        """See ``Adapter.can_wait``. It runs in the event loop, also during a batch."""
+        return False
+
     def _raftyard_is_durable(self) -> bool:
         return True

@@ -28,6 +28,8 @@ from consensus.types import Applied, Committed, Proposal, ProposalId
 VOTE_TIMEOUT_S: Final = 2.0
 TERM_TIMEOUT_S: Final = 86_400.0
 """For a proposal of the leader that must not be repeated in its term."""
+DELAY_S_MAX: Final = 0.02
+"""The longest time for which a command that ``can_wait`` waits for another proposal."""
 
 _new: Final = tuple.__new__
 """Creates a named tuple in a quarter of the time that its constructor takes."""
@@ -81,7 +83,8 @@ class ProposalQueue:
     """Sends proposals to the engine in batches and returns the results to the callers.
 
     All proposals of one event-loop iteration form one batch, so that the engine can write and sync
-    them together.
+    them together. A batch in which every command ``can_wait`` stays open until another command
+    joins it, or the member applies commands. Proposals keep their order.
 
     Args:
         engine: replicates the proposals.
@@ -100,6 +103,12 @@ class ProposalQueue:
         """The result of each pending proposal, by its sequence number."""
         self._unsent: dict[int, bytes] = {}
         self._timeouts: dict[float, TimeoutGroup] = {}
+        self._is_scheduled = False
+        """Whether ``_send_batch`` runs in the next iteration of the event loop."""
+        self._delay: asyncio.TimerHandle | None = None
+        """Set while the unsent commands wait for another."""
+        self.can_wait: Callable[[bytes], bool] = lambda _: False
+        """Returns whether a command's caller cannot continue before a later command anyway."""
         self._closed = False
         self.refusal: Callable[[], str] | None = None
         """While it is set, only votes are sent. It returns the reason for the other callers."""
@@ -123,9 +132,8 @@ class ProposalQueue:
         Returns:
             the arguments for ``remove``, which the caller calls when it no longer waits.
         """
-        if not self._unsent:
-            loop = applied.get_loop()
-            loop.call_soon(self._send_batch, loop)
+        if not self._is_scheduled:
+            self._send_soon(applied.get_loop())
         self._sequence = sequence = self._sequence + 1
         self._unsent[sequence] = command
         self.pending[sequence] = applied
@@ -143,8 +151,10 @@ class ProposalQueue:
             return []
         sequences = range(self._sequence + 1, self._sequence + 1 + len(commands))
         batch = BatchOutcomes(sequences, loop.create_future())
-        if not self._unsent:
-            loop.call_soon(self._send_batch, loop)
+        if self._is_scheduled or not all(map(self.can_wait, commands)):
+            self._send_soon(loop)
+        elif self._delay is None:
+            self._delay = loop.call_later(DELAY_S_MAX, self._send_soon, loop)
         self._sequence = sequences[-1]
         self._unsent.update(zip(sequences, commands, strict=True))
         self.pending.update(zip(sequences, repeat(batch)))
@@ -196,9 +206,7 @@ class ProposalQueue:
         """Stamp commands with the clock until that time of the event loop."""
         self._clock_valid_until_s = valid_until_s
         if self._held:
-            loop = asyncio.get_running_loop()
-            if not self._unsent:
-                loop.call_soon(self._send_batch, loop)
+            self._send_soon(asyncio.get_running_loop())
             held, self._held = self._held, {}
             self._unsent = {k: each for k, each in held.items() if k in self.pending} | self._unsent
 
@@ -235,8 +243,17 @@ class ProposalQueue:
         if timeout.deadline is not None and timeout.finished == len(timeout.sequences):
             timeout.deadline.cancel()
 
+    def _send_soon(self, loop: asyncio.AbstractEventLoop) -> None:
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            loop.call_soon(self._send_batch, loop)
+        if self._delay is not None:
+            self._delay.cancel()
+            self._delay = None
+
     def _send_batch(self, loop: asyncio.AbstractEventLoop) -> None:
         """Pass the proposals of this event-loop iteration to the engine."""
+        self._is_scheduled = False
         unsent, self._unsent = self._unsent, {}
         timeouts, self._timeouts = self._timeouts, {}
         if self._closed:
@@ -279,6 +296,8 @@ class ProposalQueue:
         pending = self.pending
         if not pending:
             return
+        if self._delay is not None:
+            self._send_soon(asyncio.get_running_loop())
         first_index = batch[0].index
         for term, index, member, incarnation, sequences, _, _ in batch:
             if incarnation != self._incarnation or member != self._member:
@@ -303,6 +322,8 @@ class ProposalQueue:
     def close(self) -> None:
         """Send no further batches. Proposals that were not sent fail with ``ProposalDropped``."""
         self._closed = True
+        if self._delay is not None:
+            self._send_soon(asyncio.get_running_loop())
         self._drop_held(ProposalDropped("the node stopped; the proposal was not sent"))
 
     async def wait_idle(self, timeout_s: float) -> None:

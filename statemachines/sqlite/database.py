@@ -14,7 +14,12 @@ from consensus.plugins import command_bytes_max
 from statemachines.sqlite import protocol, transactions
 from statemachines.sqlite.definitions import uses
 from statemachines.sqlite.json_values import JsonResult, decode_parameters, encode_result
-from statemachines.sqlite.machine import SqliteMachine, scope_of, store_without_functions
+from statemachines.sqlite.machine import (
+    SqliteMachine,
+    opened_store,
+    scope_of,
+    store_without_functions,
+)
 from statemachines.sqlite.parameters import Parameters, bound, in_order
 
 if TYPE_CHECKING:
@@ -73,6 +78,12 @@ class Database(SqliteMachine):
 
     def _raftyard_short_calls(self) -> Mapping[Callable[..., Any], Any]:
         return transactions.short.rules(Database, type(self))
+
+    def _raftyard_can_wait(self, command: bytes) -> bool:
+        if not command.endswith(b'"transaction_lock"}'):
+            return False
+        store = opened_store(self)
+        return store is not None and transactions.queries.has_waiting_writers(store)
 
     def quick_query(
         self, function: Callable[..., Any], arguments: Mapping[str, Any]

@@ -113,6 +113,15 @@ def turn(store: Store, ticket: str) -> Status:
     return leases.status_of(store.batches.leases, ticket)
 
 
+def has_waiting_writers(store: Store) -> bool:
+    """Return whether the end of the current lease would not grant the lease to a new ticket.
+
+    A new ``lock`` then shares the log entry of that end, which saves half of the rounds of Raft.
+    """
+    queue = store.batches.leases
+    return leases.holder(queue) is not None and len(queue) > 1
+
+
 def execute(
     store: Store,
     ticket: str,

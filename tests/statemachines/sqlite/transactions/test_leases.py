@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from consensus import Replica
+from consensus.group.member import GroupMember
 from consensus.plugins import run_steps
 from statemachines.sqlite import Database
 from statemachines.sqlite.store import leases
@@ -184,3 +185,22 @@ def test_the_end_of_a_lease_repeats_only_the_watches_that_it_concerns(tmp_path, 
             database.transaction_unlock(ticket)
             assert stream.get(TIMEOUT_S) == "granted"
     assert asked == tickets[1:]
+
+
+def test_only_a_lock_behind_a_waiting_writer_waits_for_another_command(tmp_path, monkeypatch):
+    def can_wait(group, command):
+        decision = original(group, command)
+        if b"transaction_" in command:
+            decisions.append(decision)
+        return decision
+
+    decisions, original = [], GroupMember._can_wait
+    monkeypatch.setattr(GroupMember, "_can_wait", can_wait)
+    replica = Replica("127.0.0.1:1", directory=tmp_path / "member", engine="local")
+    busy, idle = replica.replicate(Database(), "busy"), replica.replicate(Database(), "idle")
+    with replica:
+        for ticket in "abc":
+            busy.transaction_lock(ticket, 600_000, False)
+        idle.transaction_lock("d", 600_000, False)
+        busy.transaction_unlock("a")
+    assert decisions == [False, False, True, False, False]
