@@ -14,6 +14,13 @@ from tests.waiting import wait_until_sync
 
 SCOPE = "([...document.querySelectorAll('dialog[open]')].at(-1) ?? document)"
 KEY_CODES = {"Enter": 13, "Tab": 9, "Escape": 27, "Backspace": 8}
+COUNT_NAVIGATIONS = """
+    window.pendingNavigations = 0;
+    navigation.addEventListener('navigate', (event) => {
+        if (event.hashChange) window.pendingNavigations += 1;
+    });
+    addEventListener('hashchange', () => (window.pendingNavigations -= 1));
+"""
 
 
 def named(selector: str, name: str) -> str:
@@ -24,7 +31,7 @@ def named(selector: str, name: str) -> str:
 
 
 class Tab:
-    """Every method waits for the element that it needs."""
+    """Every method waits for the element that it needs, and for the navigation that it causes."""
 
     def __init__(self, page: Page, directory: Path) -> None:
         self.page = page
@@ -32,6 +39,7 @@ class Tab:
         # The browser does not know the authority that a test has created.
         page.call("Security.setIgnoreCertificateErrors", ignore=True)
         page.call("Emulation.setFocusEmulationEnabled", enabled=True)
+        page.call("Page.addScriptToEvaluateOnNewDocument", source=COUNT_NAVIGATIONS)
 
     def leave(self) -> None:
         # Unsaved edits would make the browser ask before it leaves the page.
@@ -45,6 +53,14 @@ class Tab:
 
     def go(self, fragment: str) -> None:
         self.page.evaluate(f"location.hash = {json.dumps(fragment)}")
+        self._settle()
+
+    def _settle(self) -> None:
+        """Wait until the page has handled a new address, and has removed a closed dialog.
+
+        The browser queues ``hashchange`` and ``close``, and a test's next step can overtake them.
+        """
+        self.wait("!window.pendingNavigations && !document.querySelector('dialog:not([open])')")
 
     def resize(self, width: int, height: int) -> None:
         metrics = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
@@ -82,11 +98,13 @@ class Tab:
             top.click();
             return true;
         }})()""")
+        self._settle()
 
     def confirm(self, name: str) -> None:
         """Click a dialog's button, and wait until the dialog is closed."""
         self.click(name, "dialog button")
         self.wait("!document.querySelector('dialog')")
+        self._settle()
 
     def type(self, name: str, text: str) -> None:
         self.click(name, "input, textarea")
@@ -105,6 +123,7 @@ class Tab:
             text = "\r" if key == "Enter" else ""
             self.page.call("Input.dispatchKeyEvent", type="keyDown", text=text, **event)
             self.page.call("Input.dispatchKeyEvent", type="keyUp", **event)
+            self._settle()
 
     def focused(self) -> str:
         return self.page.evaluate("document.activeElement.textContent")
