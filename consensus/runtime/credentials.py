@@ -55,7 +55,7 @@ def context_of_client(secret: str | bytes) -> ssl.SSLContext:
     """Return the context of a client that has a secret or a credential."""
     credential = shared.match_credential(secret)
     if credential is None:
-        return shared.secret_contexts(secret).client
+        return shared.secret_client_context(secret)
     shared.require_cryptography()
     token, members_key = (bytes.fromhex(part.decode()) for part in credential.groups())
     seed, own, of_members = _certificates(token, members_key)

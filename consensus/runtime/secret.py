@@ -12,7 +12,6 @@ import codecs
 import contextlib
 import datetime
 import functools
-import hashlib
 import hmac
 import importlib.util
 import os
@@ -123,6 +122,12 @@ def secret_contexts(
     return derive_contexts(data, SALT, "raftyard", [*also_accepted, *forms])
 
 
+def secret_client_context(secret: str | bytes) -> ssl.SSLContext:
+    """Return ``secret_contexts(secret).client`` without creating the server's context."""
+    require_cryptography()
+    return _derive_client_context(secret_bytes(secret), SALT, "raftyard")
+
+
 def _accept_form(form: bytes) -> NamedContext:
     server, _, server_name = derive_contexts(form, SALT, "raftyard")
     return server_name, server
@@ -143,10 +148,7 @@ def derive_contexts(
     seed, server_name = derive_key(secret, salt)
     own = certificate(common_name, public_key(seed), common_name, seed)
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    client = VerifyingContext(ssl.PROTOCOL_TLS_CLIENT)
-    client.server_name, client.authorities = server_name, "the shared secret"
-    for context in (server, client):
-        load_identity(context, seed, own, trusted=own)
+    load_identity(server, seed, own, trusted=own)
     others = [functools.cache(each) for each in also_accepted]
 
     def select_context(connection: Any, name: str | None, _: Any) -> int | None:
@@ -164,13 +166,24 @@ def derive_contexts(
 
     server.sni_callback = select_context
     server.num_tickets = 0  # a resumed session could ask for another name without that name's key
-    return SecretContexts(server, client, server_name)
+    return SecretContexts(server, _derive_client_context(secret, salt, common_name), server_name)
+
+
+def _derive_client_context(secret: bytes, salt: bytes, common_name: str) -> ssl.SSLContext:
+    seed, server_name = derive_key(secret, salt)
+    own = certificate(common_name, public_key(seed), common_name, seed)
+    client = VerifyingContext(ssl.PROTOCOL_TLS_CLIENT)
+    client.server_name, client.authorities = server_name, "the shared secret"
+    load_identity(client, seed, own, trusted=own)
+    return client
 
 
 @functools.lru_cache(maxsize=32)
 def derive_key(secret: bytes, salt: bytes) -> tuple[bytes, str]:
     """Return the private key and the server name of a secret."""
-    derived = hashlib.scrypt(secret, salt=salt, n=2**14, r=8, p=1, dklen=_KEY_BYTES + _NAME_BYTES)
+    from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
+
+    derived = Scrypt(salt, length=_KEY_BYTES + _NAME_BYTES, n=2**14, r=8, p=1).derive(secret)
     return derived[:_KEY_BYTES], f"{derived[_KEY_BYTES:].hex()}.invalid"
 
 
