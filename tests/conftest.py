@@ -1,4 +1,4 @@
-"""Hooks for all tests: print recorded figures, reset logging, and stop leftover processes.
+"""Hooks for all tests: select them, print figures, reset logging, and stop leftover processes.
 
 Text from ``record_property("counted", "one or more lines")`` is printed at the end of every run.
 """
@@ -6,9 +6,11 @@ Text from ``record_property("counted", "one or more lines")`` is printed at the 
 from __future__ import annotations
 
 import gc
+import re
 import signal
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from functools import partialmethod
+from pathlib import Path
 
 import pytest
 import structlog
@@ -21,6 +23,7 @@ SLOW_CONTRACT_TESTS = {
     "test_another_process_changes_nothing",
     "test_a_killed_restore_leaves_old_or_new",
 }
+SLOW_MODULE = re.compile(rb"^pytestmark = \[?pytest\.mark\.(slow|interop)\b", re.MULTILINE)
 
 
 def pytest_configure() -> None:
@@ -33,18 +36,54 @@ def pytest_configure() -> None:
         Result.output = property(lambda result: result.stdout + result.stderr)
 
 
+def selects_essential_tests(config: pytest.Config) -> bool:
+    return config.getoption("markexpr") == "not slow"
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Exempt modules and tests from garbage collections, which pause members in this process."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.collect()
+        gc.freeze()
+        gc.enable()
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Do not compile and import a module if all of its tests would be deselected."""
+    if not selects_essential_tests(config) or not collection_path.match("test_*.py"):
+        return None
+    return True if SLOW_MODULE.search(collection_path.read_bytes()) else None
+
+
 @pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Leave the tests that need etcd or Go, and the slow contract tests, out of ``make test``."""
+def pytest_collection_modifyitems(items: list[pytest.Item], config: pytest.Config) -> None:
+    mark_slow_tests(items)
+    if selects_essential_tests(config):
+        group_by_module(items)
+
+
+def mark_slow_tests(items: list[pytest.Item]) -> None:
+    """Mark the tests that need etcd or Go, the slow contract tests, and ``slow_variants``."""
+    represented: set[str] = set()
     for item in items:
         if item.get_closest_marker("interop") or item.name in SLOW_CONTRACT_TESTS:
             item.add_marker(pytest.mark.slow)
+        if item.get_closest_marker("slow_variants") and not item.get_closest_marker("slow"):
+            function = item.nodeid.partition("[")[0]
+            if function in represented:
+                item.add_marker(pytest.mark.slow)
+            represented.add(function)
 
 
-def pytest_collection_finish() -> None:
-    """Keep full garbage collections short: they pause all members that run in this process."""
-    gc.collect()
-    gc.freeze()
+def group_by_module(items: list[pytest.Item]) -> None:
+    """Run each module in one process, so that the servers of its fixtures start once."""
+    for item in items:
+        if not item.get_closest_marker("xdist_group"):
+            item.add_marker(pytest.mark.xdist_group(item.nodeid.partition("::")[0]))
 
 
 @pytest.fixture(autouse=True)

@@ -93,7 +93,7 @@ def test_valid_calls_are_accepted() -> None:
         b'{"method":"add"}',
         b'{"method":["add"],"args":{}}',
         b'{"method":"add","args":[]}',
-        b"[" * 100_000,
+        pytest.param(b"[" * 100_000, id="deep"),
         b'{"method":"add","args":{"name":"a","said":' + b"[" * 5000 + b"]" * 5000 + b"}}",
         '{"method":"count","args":{}}'.encode("utf-16"),
     ],

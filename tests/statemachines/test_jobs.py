@@ -122,6 +122,7 @@ def test_finishing_a_job_that_its_loop_has_removed_is_reported(jobs, caplog):
     assert "auto_ack=False" in caplog.text
 
 
+@pytest.mark.slow
 def test_a_singleton_remembers_its_last_run(group, monkeypatch):
     locks, runs, waits = group.proxy(Locks), queue.SimpleQueue(), queue.SimpleQueue()
     call = singletons.Request.call_as_holder

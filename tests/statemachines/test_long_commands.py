@@ -55,6 +55,7 @@ class Bell(MethodMachine):
         pass
 
 
+@pytest.mark.slow_variants
 @pytest.mark.parametrize("through", ["leader", "follower"])
 def test_a_grant_does_not_expire_while_its_renewal_waits_to_be_applied(replica_group, through):
     Slow, running, finish = slow_machine()

@@ -57,6 +57,7 @@ async def test_a_semaphore_admits_as_many_as_it_has_permits(group):
     assert group.semaphores.status("a")["available"] == 2
 
 
+@pytest.mark.slow_variants
 async def test_many_tasks_of_one_process_take_one_place_and_keep_their_order(group):
     order = []
 

@@ -175,6 +175,7 @@ def disk(tmp_path: Path) -> Iterator[LossyDisk]:
     assert not is_mounted(found.mountpoint)
 
 
+@pytest.mark.slow
 def test_mount_with_relative_paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """libfuse changes into the root directory; a run's ``--out`` is often relative."""
     if unavailable_reason():

@@ -35,6 +35,7 @@ def plant(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(SimFile, "sync", lambda self: self._disk.begin_sync())
 
 
+@pytest.mark.slow
 def test_recording_changes_nothing() -> None:
     for seed in (3, 15):
         plain = Simulation(seed)
@@ -166,6 +167,7 @@ def test_a_replay_in_an_endless_loop_can_be_stopped(monkeypatch: pytest.MonkeyPa
         bounded.replay()
 
 
+@pytest.mark.slow
 def test_an_endless_loop_is_detected_early_while_shrinking(monkeypatch: pytest.MonkeyPatch) -> None:
     plant_loop(monkeypatch)
     found = shrink_seed(SEED_OF_THE_LOOP, SECONDS, time_limit_s=240.0)

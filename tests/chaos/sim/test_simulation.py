@@ -41,6 +41,7 @@ def test_fixed_seeds_have_no_violation_and_every_fault_has_an_effect() -> None:
     assert summary.without_effect == []
 
 
+@pytest.mark.slow
 def test_run_without_faults_has_one_election() -> None:
     simulation = Simulation(1, Options())
     simulation.run(30)
@@ -131,6 +132,7 @@ def test_read_before_the_first_commit_of_the_term_is_found(monkeypatch: pytest.M
         Simulation(1, options).run(30)
 
 
+@pytest.mark.slow_variants
 @pytest.mark.parametrize(
     ("plant", "first_seed"),
     [

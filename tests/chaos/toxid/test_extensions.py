@@ -25,6 +25,7 @@ def toxid(toxid_address: str) -> Proxies:
     return found
 
 
+@pytest.mark.slow
 def test_stall_closes_nothing_and_loses_no_bytes(toxid: Proxies, echo: EchoServer) -> None:
     address = toxid.create("echo", echo.address)
     with dial(address) as sock:

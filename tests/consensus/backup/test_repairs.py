@@ -114,6 +114,7 @@ def test_the_log_names_the_oldest_name_of_a_renamed_command(stocked):
     assert "warning" not in run("log", "--data-dir", stocked, "--command", "add").output
 
 
+@pytest.mark.slow
 def test_the_event_of_a_replacing_command_has_a_new_id(member, tmp_path):
     def handled(stock):
         return {each.value: each.id for each in subscribe(stock, name="bank", idle_s=0.3)}

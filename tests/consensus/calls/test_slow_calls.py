@@ -150,6 +150,7 @@ def test_a_long_query_in_its_callers_thread_runs_once(start, pool, blocker, fail
     assert 'kind="query",machine="Sales",method="report"} 1.0' in member.replica.metrics()
 
 
+@pytest.mark.slow
 def test_an_endless_query_fails_the_readiness_but_not_the_stop(start, blocker, caplog):
     (member,) = start()
     member.sales.sell()

@@ -53,6 +53,7 @@ def consumer_command(group, method, **arguments):
     group.client().propose(encode_command(method, "Shop", "billing", owner="w1", **arguments), 30)
 
 
+@pytest.mark.slow
 def test_one_endpoint_shows_a_dead_member_a_stuck_consumer_and_a_missing_backup():
     with ReplicaGroup(Shop, ports=True) as group:
         consumer_command(group, "claim", ttl_ms=60_000)

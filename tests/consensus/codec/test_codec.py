@@ -55,6 +55,7 @@ def test_a_history_of_shared_objects_takes_linear_space():
     assert hashes(read(data)) == hashes({"history": history})
 
 
+@pytest.mark.slow_variants
 @pytest.mark.parametrize("wrap", [Sealed, lambda item: [item], lambda item: {1: item}])
 def test_what_is_not_too_deep_to_write_can_be_read(wrap):
     value = "x" * 200_000

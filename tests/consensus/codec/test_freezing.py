@@ -74,6 +74,7 @@ def test_later_changes_reach_neither_snapshot_nor_hash(collect, create, change):
     assert hashes == run_steps(hash_steps(expected, CODEC)) != run_steps(hash_steps(state, CODEC))
 
 
+@pytest.mark.slow_variants
 @pytest.mark.parametrize("collect", COLLECTIONS.values(), ids=COLLECTIONS)
 @pytest.mark.parametrize("places", [(0, 1), (0, 999), (998, 999)], ids=str)
 @pytest.mark.parametrize("what", ["record", "content", "inside a tuple"])

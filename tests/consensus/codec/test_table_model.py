@@ -90,6 +90,7 @@ KEYS = st.sampled_from([1, 1.0, Rank.FIRST, Color.RED, Size.SMALL, "ann", Name.A
 STEPS = st.sampled_from(["share", "share", "cycle", "count", "count", "pop", "merge", "copy"])
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.tuples(STEPS, KEYS | st.tuples(KEYS, KEYS), st.booleans()), max_size=12))
 def test_generated_programs_give_the_results_of_a_dict(program: list[Any]) -> None:

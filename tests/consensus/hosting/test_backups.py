@@ -99,6 +99,7 @@ def test_members_share_a_directory_and_need_a_majority(hosts, saved, monkeypatch
     assert stat.S_IMODE(saved.stat().st_mode) == 0o700
 
 
+@pytest.mark.slow_variants
 @pytest.mark.parametrize("how", ["restore", "founding", "force", "copied list"])
 def test_a_new_group_deletes_no_backup_of_the_former_one(hosts, saved, tmp_path, how):
     members, options = addresses("a"), {"backup_directory": saved, **OFTEN}

@@ -24,6 +24,7 @@ def advised_renames(member, module):
     return ast.literal_eval(re.search(r"__renamed_fields__ = (\{.*?\})", str(refusal.value))[1])
 
 
+@pytest.mark.slow_variants
 @pytest.mark.parametrize(
     "declared", [{"visits": "calls"}, {"calls": "hits"}, {"visits": "calls", "calls": "hits"}]
 )
@@ -39,6 +40,7 @@ def test_an_attribute_is_renamed_twice(member, release, declared):
     assert member(first).read()[0] == 3
 
 
+@pytest.mark.slow_variants
 @pytest.mark.parametrize(
     "declared", [{"mail": "email"}, {"email": "to"}, {"mail": "email", "email": "to"}]
 )

@@ -58,6 +58,7 @@ def wait_for(read, condition):
     return seen[0]
 
 
+@pytest.mark.slow
 def test_each_member_reports_the_group_and_its_failures(group):
     group.proxy(Shop).sell(1)
 

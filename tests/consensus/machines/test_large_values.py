@@ -136,6 +136,7 @@ VALUES = st.recursive(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=50, deadline=None)
 @given(VALUES, st.booleans(), st.integers(2, 12))
 def test_json_in_pieces_is_the_same_text(value: Any, is_sorted: bool, count: int) -> None:

@@ -40,6 +40,7 @@ async def assert_replicates(kind, write="write", read="read"):
                 assert await getattr(proxy(node, kind), read).aio() == 7
 
 
+@pytest.mark.slow_variants
 @pytest.mark.parametrize("name", NAMES)
 async def test_any_name_works_as_command_query_and_attribute(name):
     await assert_replicates(tickets(write=name), write=name)

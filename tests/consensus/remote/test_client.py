@@ -179,7 +179,7 @@ async def test_a_serializable_query_needs_no_quorum(tmp_path: Path) -> None:
     ("path", "body", "said"),
     [
         ("/propose", b"{", "not JSON"),
-        ("/propose", b"[" * 1_000_000, "not JSON"),
+        pytest.param("/propose", b"[" * 1_000_000, "not JSON", id="deep"),
         ("/propose", b"[]", "must be a JSON object"),
         ("/propose", b'{"command": "%"}', "not base64"),
         ("/propose", b'{"method": 5}', "must have 'command'"),

@@ -126,6 +126,7 @@ def stall_after(monkeypatch, name, seconds):
     monkeypatch.setattr(request_limits, name, seconds)
 
 
+@pytest.mark.slow_variants
 @both_protocols
 def test_queries_are_refused_until_earlier_answers_are_read(port, monkeypatch, kind):
     monkeypatch.setattr(unread, "UNREAD_BYTES_MAX", SIZE // 8)
@@ -142,6 +143,7 @@ def test_queries_are_refused_until_earlier_answers_are_read(port, monkeypatch, k
     wait_until_sync(lambda: port.memory.unread_bytes == 0, 60)
 
 
+@pytest.mark.slow_variants
 @both_protocols
 def test_results_of_commands_displace_the_oldest_answer(port, monkeypatch, kind):
     monkeypatch.setattr(unread, "CLOSING_BYTES", SIZE // 8)

@@ -147,6 +147,7 @@ async def running() -> AsyncIterator[Group]:
             await node.stop()
 
 
+@pytest.mark.slow_variants
 @pytest.mark.parametrize("jump_s", JUMPS_S)
 @pytest.mark.parametrize("victims", [(0,), (2,), (1, 2), (0, 1, 2)], ids=str)
 async def test_locks_expire_in_time_while_clocks_jump(
@@ -168,6 +169,7 @@ async def test_locks_expire_in_time_while_clocks_jump(
             assert await group.held("long")
 
 
+@pytest.mark.slow_variants
 @pytest.mark.parametrize("jump_s", JUMPS_S)
 async def test_time_goes_on_after_restarts(jump_s: float) -> None:
     """A member starts with a wrong clock, which is then corrected; later all restart."""

@@ -162,6 +162,7 @@ def _go_on(log: WriteAheadLog, files: MemoryFiles, found: Model) -> None:
     assert Model.of(again) == found.then(more[0]).then(more[1])
 
 
+@pytest.mark.slow_variants
 @pytest.mark.parametrize("mode", list(CrashMode))
 def test_crashes_one_after_the_other_on_the_simulated_disk(mode: CrashMode) -> None:
     for seed in range(15):

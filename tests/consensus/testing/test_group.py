@@ -126,6 +126,7 @@ def test_leaving_the_group_compares_the_states(machine):
         group.proxy(machine).draw()
 
 
+@pytest.mark.slow_variants
 @pytest.mark.parametrize("fault", [ReplicaGroup.stop, ReplicaGroup.partition])
 def test_a_difference_is_reported_once_and_without_an_absent_member(replica_group, fault):
     group = replica_group(Draws)
@@ -146,6 +147,7 @@ class Text(MethodMachine):
         self.text += text
 
 
+@pytest.mark.slow
 def test_surrogates_that_a_snapshot_has_joined_are_a_difference(replica_group):
     group = replica_group(Text)
     for text in "\U0001f600", "\ud83d":

@@ -104,6 +104,7 @@ def test_puts_of_a_transaction():
             compare(putbatch.plain_writes, other)
 
 
+@pytest.mark.slow_variants
 @pytest.mark.parametrize("seed", range(int(os.environ.get("FUZZ_SEEDS", 2))))
 def test_single_puts_from_the_network(seed):
     prng, accepted = random.Random(seed), 0

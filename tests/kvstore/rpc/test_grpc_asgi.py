@@ -426,6 +426,7 @@ async def test_unread_stream_waits_and_blocks_no_other() -> None:
         await wait_until(lambda: served.app.open_calls == 0)
 
 
+@pytest.mark.slow
 async def test_thousand_streams_end_at_shutdown() -> None:
     async with (
         serve(echo_method("Pong", Kind.BIDI_STREAM, pong)) as served,

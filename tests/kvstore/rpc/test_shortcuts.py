@@ -50,6 +50,7 @@ def random_requests(prng):
             yield name, mutated(prng, data) if prng.random() < 0.2 else data
 
 
+@pytest.mark.slow_variants
 @pytest.mark.parametrize("flag", ["--max-request-bytes=300", "--max-txn-ops=1"])
 async def test_responses_equal_those_of_the_handlers(tmp_path, batched, flag):
     async def run(name, *flags):

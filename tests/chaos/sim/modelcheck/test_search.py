@@ -21,6 +21,7 @@ STATES = 1_500
 STATES_WITH_BUG = 40_000
 
 
+@pytest.mark.slow_variants
 @pytest.mark.parametrize("scope", SCOPES, ids=lambda scope: scope.name)
 def test_no_violation_in_a_sample_of_each_scope(scope: Scope) -> None:
     found = Search(scope).run(STATES)

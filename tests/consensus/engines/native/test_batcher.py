@@ -187,7 +187,7 @@ def test_tick_releases_delayed_proposals() -> None:
     assert in_log(member) == 2
 
 
-@pytest.mark.parametrize("text", ["", "x" * (DELAYED_BYTES_MAX // 8)])
+@pytest.mark.parametrize("text", ["", "x" * (DELAYED_BYTES_MAX // 8)], ids=["empty", "long"])
 def test_limits_on_delayed_proposals(text: str) -> None:
     member = leader()
     propose(member, 1)

@@ -308,6 +308,7 @@ async def test_damaged_follower_is_repaired_by_a_running_group(tmp_path: Path) -
         await running.caught_up()
 
 
+@pytest.mark.slow
 async def test_damaged_leader_is_repaired_by_a_running_group(tmp_path: Path) -> None:
     async with group(tmp_path) as running:
         await running.propose(20)

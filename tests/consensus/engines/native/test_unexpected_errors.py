@@ -35,6 +35,7 @@ async def test_unexpected_error_stops_the_member(
     assert any(isinstance(entry.get("exc_info"), RuntimeError) for entry in logged)
 
 
+@pytest.mark.slow
 async def test_unexpected_error_does_not_separate_members(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -318,6 +318,7 @@ class Heavy(RecordingMachine):
         return Slow(b"")
 
 
+@pytest.mark.slow
 async def test_a_slow_snapshot_does_not_block_the_event_loop(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     engine = PySyncObjEngine("one", {"one": f"127.0.0.1:{port}"}, tmp_path)
@@ -424,6 +425,7 @@ async def test_a_damaged_file_prevents_the_start(tmp_path: Path, file: str) -> N
         pass  # the failed start left nothing behind
 
 
+@pytest.mark.slow
 async def test_a_missing_snapshot_prevents_the_start(tmp_path: Path) -> None:
     """PySyncObj itself would start without most of the state."""
     (port,) = free_ports(1)

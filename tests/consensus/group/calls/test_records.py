@@ -90,6 +90,7 @@ async def test_a_dropped_result_is_unknown_and_the_call_is_not_applied_again(sta
     assert len(a.machine.items) == 1
 
 
+@pytest.mark.slow_variants
 @pytest.mark.parametrize("seed", range(5))
 async def test_no_call_applies_twice_while_records_are_evicted(start, monkeypatch, seed):
     for name, limit in {"CALLERS_MAX": 3, "NUMBERED_MAX": 8, "KEYS_MAX": 4}.items():
@@ -113,6 +114,7 @@ async def test_no_call_applies_twice_while_records_are_evicted(start, monkeypatc
     assert len(stored) < 2000
 
 
+@pytest.mark.slow_variants
 @pytest.mark.parametrize("seed", range(10))
 async def test_batches_of_calls_have_the_same_effect_as_single_calls(monkeypatch, seed):
     monkeypatch.setattr(records, "CALLERS_MAX", 2)

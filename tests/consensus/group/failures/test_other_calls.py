@@ -48,6 +48,7 @@ class Delivery(Shelf):
             raise MemoryError
 
 
+@pytest.mark.slow_variants
 @pytest.mark.parametrize("weak", ["a", "b", "abc"])
 def test_a_timer_that_fails_on_some_members_runs_once(members, weak):
     group = members(Delivery)
@@ -65,6 +66,7 @@ def test_a_timer_that_fails_on_some_members_runs_once(members, weak):
     assert group.states() == [[*items, "next"]] * 3
 
 
+@pytest.mark.slow
 def test_no_large_result_has_a_part_of_a_command_in_checking_mode(members):
     group = members(Delivery, checking=True)
     group.proxies["a"].fill(LARGE_OBJECTS)

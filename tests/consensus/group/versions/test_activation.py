@@ -68,6 +68,7 @@ def test_the_last_upgrade_activates_and_a_replay_has_the_same_results(replica_gr
         assert replay.machine.read() == expected
 
 
+@pytest.mark.slow
 def test_a_founder_that_has_not_started_delays_only_the_activation(monkeypatch, tmp_path):
     monkeypatch.setattr(activation, "REPORT_AFTER_S", 0)
     start = ReplicaGroup.start
@@ -86,6 +87,7 @@ def test_a_founder_that_has_not_started_delays_only_the_activation(monkeypatch, 
         group.__exit__(AssertionError)
 
 
+@pytest.mark.slow
 def test_a_member_that_has_not_started_disables_nothing(replica_group, tmp_path):
     group = replica_group(Journal)
     journal, replica = group.proxy(Journal), group.replicas["a"]

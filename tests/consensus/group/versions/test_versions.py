@@ -135,6 +135,7 @@ def test_an_operator_activates_a_version(replica_group):
     assert group.proxy(manual).read()["counts"] == {"a": 1}
 
 
+@pytest.mark.slow_variants
 @pytest.mark.parametrize("releases", [(first, second), (releases.first_sql, releases.second_sql)])
 @pytest.mark.parametrize("from_log", [False, True])
 def test_the_former_release_is_refused_after_the_activation(

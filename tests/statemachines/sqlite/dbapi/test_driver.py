@@ -79,6 +79,7 @@ def outcome(connection, sql):
     return found, cursor.description, cursor.rowcount, inserted, connection.in_transaction
 
 
+@pytest.mark.slow_variants
 @pytest.mark.parametrize("seed", range(3))
 def test_random_statements_have_the_results_of_sqlite3(connect, seed):
     rng, ours = random.Random(seed), connect(isolation_level=None)
@@ -295,6 +296,7 @@ def test_functions_and_collations_work_in_indexes_queries_and_hashes(connect):
     assert "4 functions" in machine.environment() and "functions" not in Database().environment()
 
 
+@pytest.mark.slow
 def test_a_dump_creates_the_database_again(connect, table):
     table.executescript(
         """CREATE TABLE "a b" (id INTEGER PRIMARY KEY AUTOINCREMENT, v, g AS (typeof(v)));

@@ -215,6 +215,7 @@ def run_program(directory, seed, count, steps, *, is_async=False, transactions="
 KINDS = pytest.mark.parametrize(("count", "is_async"), [(1, False), (2, False), (2, True)])
 
 
+@pytest.mark.slow_variants
 @KINDS
 def test_a_random_program_has_the_results_of_sqlite3(tmp_path, count, is_async):
     run_program(tmp_path, f"short {is_async}", count, 200, is_async=is_async)

@@ -82,6 +82,7 @@ def test_tuning_is_accepted_everywhere_and_changes_nothing(replica):
     assert not connection.in_transaction
 
 
+@pytest.mark.slow_variants
 @pytest.mark.parametrize("level", [None, "DEFERRED", "IMMEDIATE"])
 @pytest.mark.parametrize("name", pragmas.SETTINGS)
 def test_a_setting_applies_to_its_connection_as_in_sqlite(replica, tmp_path, name, level):

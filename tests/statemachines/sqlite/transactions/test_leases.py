@@ -72,6 +72,7 @@ def crash(driver, directory):
     return Driver(directory)
 
 
+@pytest.mark.slow_variants
 @pytest.mark.parametrize("seed", range(3))
 def test_members_decide_alike_whatever_their_batches_and_restarts(drive, tmp_path, seed):
     rng, steady, other = random.Random(seed), drive(), drive()
