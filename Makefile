@@ -40,8 +40,9 @@ demo: $(VENV)/.product ## Start an example with some load, and its console; Ctrl
 run: $(VENV)/.product ## Start a three-node kvstore cluster on loopback; Ctrl-C stops it
 	@$(BIN)/python -m kvstore.cli.cluster
 
+# The tests wait for a third of their time, so one process for each core would leave cores idle.
 test: $(VENV)/.dev ## Run the essential tests (3 minutes on 2 cores)
-	$(BIN)/python -m pytest -n $(JOBS) --dist loadgroup -m "not slow" $(PYTEST_ARGS)
+	$(BIN)/python -m pytest -n $$(($(JOBS) * 3 / 2)) --dist loadgroup -m "not slow" $(PYTEST_ARGS)
 
 test-all: setup ## Install etcd, Chromium and others, and run all tests (30 minutes)
 	$(BIN)/python -m pytest -n $(JOBS) --dist loadgroup $(PYTEST_ARGS)
