@@ -141,11 +141,22 @@ class GroupMachine(StateMachine):
             if self._activates(part):
                 part = self._activation.begin(part)
             results += yield from self._apply_part(part)
-            if self.applied_index == self._replay.index:
-                self._replay.compare(self._applied_ms, (yield from self._hasher.memory_steps()))
-            elif self.applied_index > self._replay.index:
-                self._replay.cancel()
+            yield from self._check_replay()
         return results
+
+    def pass_vote(self, vote: Entry) -> Steps[None]:
+        """Advance to a vote, as a member does that restores a snapshot of the vote's index.
+
+        Members compare hashes, and the positions of events, by ``applied_index``.
+        """
+        self._applied_runs([], vote)
+        return self._check_replay()
+
+    def _check_replay(self) -> Steps[None]:
+        if self.applied_index == self._replay.index:
+            self._replay.compare(self._applied_ms, (yield from self._hasher.memory_steps()))
+        elif self.applied_index > self._replay.index:
+            self._replay.cancel()
 
     def begin_hashing(self) -> Steps[None]:
         """Begin to hash the current state; skip this hash if the state cannot have changed."""

@@ -29,6 +29,7 @@ from consensus.group.versions.activation import Activation
 from consensus.group.versions.admission import Admission
 from consensus.group.versions.service import VersionService
 from consensus.machines.adapter import Adapter, adapter_of
+from consensus.machines.durable import durable_adapters
 from consensus.machines.large import LARGE_BYTES, LargeChecks, idle_timeout
 from consensus.machines.machine_record import MachineRecord
 from consensus.machines.machine_set import MachineSet
@@ -110,6 +111,7 @@ class GroupMember(Layer):
         )
         self.admit = self.admission.admit  # type: ignore[method-assign]
         parts.proposals.header = self.activation.header
+        self._stores = durable_adapters(self.router.adapters)
         parts.proposals.can_wait = self._can_wait
         self._failure: ConsensusError | None = None
         self._running: list[Adapter] | None = None
@@ -123,11 +125,12 @@ class GroupMember(Layer):
         self.deduplicates = self.call_service in self.services
         """False for a plain machine, whose log has no headers and no commands of services."""
         self.machine = attachment.machine_class(self, self.services)
+        self.failures.after_vote = self.machine.pass_vote
 
     def _can_wait(self, command: bytes) -> bool:
         """Ask the machines first: they rarely agree, and removing headers copies the command."""
-        for name, adapter in self.router.adapters.items():
-            if adapter.can_wait(command):
+        for name, adapter in self._stores.items():
+            if adapter.machine._raftyard_can_wait(command):
                 _, call = self.attachment.split_headers(command)
                 if call.startswith(self.router.logged(name, b"")):
                     return True

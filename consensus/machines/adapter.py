@@ -72,10 +72,6 @@ class Adapter(StateMachine):
         """Whether the machine keeps its state on disk."""
         return bool(self.own.position or self.machine._raftyard_is_durable())
 
-    def can_wait(self, command: bytes) -> bool:
-        """See ``ProposalQueue.can_wait``. The command has its headers, and may be another's."""
-        return False
-
     @functools.cached_property
     def storage(self) -> StateStorage:
         """Chosen at its first use, because a set receives its machines after its creation."""

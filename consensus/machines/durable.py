@@ -257,9 +257,6 @@ class DurableAdapter(MethodAdapter):
         rules = {} if runs_other_code else self.machine._raftyard_short_calls()
         self.short_calls = ShortCalls(self.machine, rules)
 
-    def can_wait(self, command: bytes) -> bool:
-        return bool(self.machine._raftyard_can_wait(command))
-
     def query(self, request: Any) -> Any:
         if self.context is None:
             return super().query(request)

@@ -127,7 +127,10 @@ class DurableMethodMachine(MethodMachine, adapter=_new_adapter):
         return {}
 
     def _raftyard_can_wait(self, command: bytes) -> bool:
-        """See ``Adapter.can_wait``. It runs in the event loop, also during a batch."""
+        """See ``ProposalQueue.can_wait``. It runs in the event loop, also during a batch.
+
+        The command has its headers, and may belong to another machine.
+        """
         return False
 
     def _raftyard_is_durable(self) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import cached_property, partial
 from typing import Any
 
@@ -46,6 +46,8 @@ class FailureService(Service):
         self.problem, self.check_state = pauses.problem, pauses.check_state
         self.read_ahead = self.resolver.read_ahead
         self.restored_steps = self.resolver.restored_steps
+        self.after_vote: Callable[[Entry], Steps[None]] | None = None
+        """Receives each vote that the member has passed. The machine applies no votes."""
         self._progress: ReplayProgress | None = None
         """None until the first batch, and after ``crash``."""
         self.stopped_at = range(0)
@@ -107,6 +109,8 @@ class FailureService(Service):
         try:
             if entries[0].command.startswith(PREFIX):
                 yield from self.resolver.vote_steps(entries[0])
+                if self.after_vote is not None:
+                    yield from self.after_vote(entries[0])
             else:
                 results = yield from self._parts.applier.layer.machine.apply_steps(entries)
         except (Exception, SystemExit):

@@ -87,3 +87,16 @@ def test_no_large_result_has_a_part_of_a_command_in_checking_mode(members):
         wait([second], 0.5)  # it may wait behind the command
         MAY_COPY.set()
         assert {first.result(), second.result()} <= {LARGE_OBJECTS + 1, None}
+
+
+def test_members_count_a_vote_alike_with_and_without_a_snapshot(members):
+    def positions():
+        def read(runner):
+            return runner.node.group.machine.applied_index, runner.node.group.event_position()
+
+        return {replica._started().read(read) for replica in group.values()}
+
+    group = members(Shelf)
+    group.proxies["a"].add_except_on("item", "b")
+    assert group.states() == [["item"]] * 3
+    wait_until_sync(lambda: len(positions()) == 1, WAIT_S / 4, "equal positions")
