@@ -8,6 +8,7 @@ all answers during the history must agree with that one sequence of states.
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import importlib
 import itertools
@@ -17,6 +18,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from consensus.codec.current import active_release
+from consensus.errors import ConsensusError
 from consensus.machines.running import RUNNING, RunningCommand
 from consensus.runtime.releases import RELEASE_0_4
 from consensus.testing.lifecycle import calls, faults
@@ -71,6 +73,10 @@ class Hosts(Extension):
         self._earlier_index = run.records.last_index
         """The marks up to this index may have been made before these hosts were watched."""
         self._final: set[Mark] = set()
+        self._failed_on: set[tuple[int, str]] = set()
+        self._restarted_at: set[tuple[int, str]] = set()
+        self._orphaned: set[int] = set()
+        """The failed commands that were skipped, because only removed members had their effect."""
         self._lock = threading.Lock()
         self._working_s = time.monotonic()
 
@@ -92,6 +98,7 @@ class Hosts(Extension):
                 return
             fault.times -= 1
             self._failed.add(mark[0])
+            self._failed_on.add((mark[0], member.name))
         member.may_halt |= bool(fault.halts)
         self.run.counts.update([f"error {fault.halts or self.kind} in a {place}"])
         if (unread := self.run.records.unread) is not None:
@@ -104,6 +111,7 @@ class Hosts(Extension):
         """Restart the members that need a state which no voter has, as their status advises.
 
         The only member that has applied a command may be a learner, or may have been lost since.
+        A restart cannot reproduce what a failure has left on a removed member. That needs a skip.
         """
         run = self.run
         live = [each for each in run.members.values() if run.group.is_live(each.name)]
@@ -115,9 +123,22 @@ class Hosts(Extension):
         elif time.monotonic() > self._working_s + STUCK_S:
             self.end()
             for member in needy:
-                run.group.stop(member.name)
-                run.start(member)
+                self._restart_or_skip(member, statuses[member.name].paused_index)
             self._working_s = time.monotonic()
+
+    def _restart_or_skip(self, member: MemberState, index: int) -> None:
+        run = self.run
+        staying = {name for name, each in run.members.items() if not each.is_leaving}
+        failed_on = {name for at, name in self._failed_on if at == index}
+        if (index, member.name) in self._restarted_at and failed_on - staying:
+            self._orphaned.add(index)
+            run.records.skipped.add(index)
+            with contextlib.suppress(ConsensusError):
+                run.replica(member).skip_entry(index)
+        else:
+            self._restarted_at.add((index, member.name))
+            run.group.stop(member.name)
+            run.start(member)
 
     def before_join(self) -> None:
         with self._lock:
@@ -137,7 +158,8 @@ class Hosts(Extension):
         for index in run.records.skipped & run.records.log.keys():
             machine, last = run.records.log[index][0], (index, 1)
             was_applied = last in self._passed or index <= self._earlier_index
-            if was_applied and machine in machines_of(run) and last not in self._final:
+            is_lost = index in self._orphaned or (was_applied and last not in self._final)
+            if is_lost and machine in machines_of(run):
                 self._forget_answers(machine)
 
     def _repeat_migrations(self) -> str:

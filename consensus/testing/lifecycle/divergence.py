@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
+
 from consensus.machines.adapter import adapter_of
+from consensus.machines.errors import UncertainFailure
 from consensus.testing.lifecycle.invariants import (
     check_invariants,
     member_hashes,
@@ -28,7 +31,8 @@ def diverge(run: Run, member: int = 0) -> None:
             adapter = adapter_of(chosen.machines[name])
             if not adapter.is_durable and run.subjects[name].methods("query"):
                 before = state_hashes(chosen.machines[name])
-                adapter.apply_batch([entry])
+                with contextlib.suppress(UncertainFailure):  # a partial effect differs too
+                    adapter.apply_batch([entry])
                 if state_hashes(chosen.machines[name]) != before:
                     return name
         return ""
