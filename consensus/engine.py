@@ -317,6 +317,13 @@ class Engine(abc.ABC):
         """
         raise SnapshotFailed(f"{type(self).__name__} cannot save a snapshot on request")
 
+    def members_since(self, index: int) -> set[NodeId]:
+        """Return the members that may have applied a command that this member has not applied.
+
+        An engine that knows them includes the members that were removed after that command.
+        """
+        return {member.id for member in self.status().members}
+
     def set_machine_stalled(self, stalled: bool) -> None:
         """Report whether the machine's own disk is stalled, so that another member should lead."""
 

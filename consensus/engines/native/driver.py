@@ -336,6 +336,16 @@ class Driver:
         """Return the index of the last command up to an entry of the log."""
         return self._index_map.command_index_at(log_index)
 
+    def members_since(self, command_index: int) -> set[NodeId]:
+        """Return the members of all committed configurations from that of a command on."""
+        core = self.core
+        log_index = max(self._index_map.log_index_of(command_index), core.log.snapshot.index)
+        members = set(core.log.configuration_at(log_index).members)
+        for at, configuration in core.log.configurations:
+            if log_index < at <= core.commit_index:
+                members.update(configuration.members)
+        return members
+
     @property
     def log_commands(self) -> int:
         core = self.core

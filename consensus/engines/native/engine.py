@@ -208,6 +208,9 @@ class NativeEngine(Engine):
             raise SnapshotFailed("the engine was not started")
         await self._member.background.save_snapshot()
 
+    def members_since(self, index: int) -> set[NodeId]:
+        return super().members_since(index) | self._running().driver.members_since(index)
+
     def set_machine_stalled(self, stalled: bool) -> None:
         if self._member is not None:
             self._member.driver.core.machine_stalled = stalled

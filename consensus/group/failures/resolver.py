@@ -4,8 +4,8 @@ Invariants:
 
 1. A member votes ``FAILED`` or ``ABSTAINED`` only if it has certainly never acknowledged the
    command, and only after a note on disk keeps it from running the command before the verdict.
-   Silence is no vote, also that of a member that has never started. So the verdict ``FAILED``
-   never discards an acknowledged command.
+   Silence is no vote, also that of a member that has never started or was removed after the
+   command. So the verdict ``FAILED`` never discards an acknowledged command.
 2. A member passes a command only with the effect of the verdict. Otherwise it takes the state of
    another member. So all members have the same state after the command.
 3. From a failure until the member has passed the command, it answers no query. So no query sees a

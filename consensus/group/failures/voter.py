@@ -196,6 +196,6 @@ class Voter:
     async def _vote(
         self, index: int, outcome: Outcome, effect: str = NO_EFFECT, skips: int = 0
     ) -> None:
-        members = [member.id for member in self._engine.status().members]
+        members = sorted(self._engine.members_since(index))
         vote = Vote(index, self._engine.node_id, outcome, effect, members, skips)
         await self._parts.proposals.propose_vote(vote.encode())

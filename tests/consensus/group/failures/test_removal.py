@@ -1,0 +1,47 @@
+"""A member is removed before another member reaches a command that fails there."""
+
+import threading
+
+import pytest
+
+from consensus import command, with_options
+from tests.consensus.group.failures.machines import WEAK, Table
+from tests.waiting import wait_until_sync
+
+pytestmark = pytest.mark.slow
+
+WAIT_S = 60
+MAY_CONTINUE = threading.Event()
+
+
+class LateTable(Table):
+    @command
+    def add_late(self, item: str) -> None:
+        if self.member in WEAK:
+            assert MAY_CONTINUE.wait(WAIT_S)
+            raise MemoryError
+        self.db.execute("INSERT INTO items VALUES (?)", [item])
+
+
+def test_the_vote_keeps_what_a_removed_member_has_acknowledged(members):
+    MAY_CONTINUE.clear()
+    group = members(LateTable, names="ab")
+    assert group.states() == [[], []]
+    WEAK["b"] = 0
+    try:
+        with_options(group.proxies["a"], timeout_s=WAIT_S).add_late("acknowledged")
+        group["b"].remove_member("a")
+    finally:
+        MAY_CONTINUE.set()
+    expected = "a may have applied it and was removed"
+    wait_until_sync(lambda: expected in str(group["b"].status().problems), WAIT_S / 4, expected)
+
+
+def test_a_member_that_was_removed_before_the_command_has_no_vote(members):
+    MAY_CONTINUE.set()
+    group = members(LateTable, names="ab")
+    assert group.states() == [[], []]
+    group["b"].remove_member("a")
+    WEAK["b"] = 0
+    with pytest.raises(MemoryError):
+        with_options(group.proxies["b"], timeout_s=WAIT_S).add_late("failed")
