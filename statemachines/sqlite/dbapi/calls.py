@@ -29,6 +29,8 @@ T = TypeVar("T")
 _RELEASES: Final = (Database.transaction_unlock, Database.transaction_end_read)
 """These calls have no answer and can be repeated, so they can be made in the background."""
 _COMMITS: Final = (Database.transaction_commit, Database.transaction_autocommit)
+_LATE_LOCK_S: Final = 60.0
+"""A lock that is applied still later after its interrupt stays in the queue until it expires."""
 
 
 class Call(NamedTuple):
@@ -182,7 +184,7 @@ class Calls:
             if wait.after.result() == wait.ticket:
                 return Status.GRANTED
         if (left_s := ends_s - time.monotonic()) > 0:
-            change = self._watch(wait)
+            change = self._watch(wait.ticket, status)
             with contextlib.suppress(ReadFailed):  # the renewal that follows reports an outage
                 status = Status(change.wait(left_s) if blocks else await change.wait_async(left_s))
         return status
@@ -196,6 +198,19 @@ class Calls:
         if isinstance(request, Call) and request.method in _RELEASES:
             self.send_later([request])
         self.send_later(self._state.release("a statement was interrupted"))
+        if isinstance(request, Call) and request.method is Database.transaction_lock:
+            ticket = request.arguments[0]
+            if self._cleanup is not None:
+                self._cleanup.start(lambda: self._remove_late_lock(ticket), is_watch=True)
+
+    async def _remove_late_lock(self, ticket: str) -> None:
+        """Unlock again if the ticket appears: the unlock may have overtaken the lock.
+
+        They can use different connections, and different members.
+        """
+        with contextlib.suppress(ConsensusError, Refused):
+            if await self._watch(ticket, Status.LOST).wait_async(_LATE_LOCK_S) != Status.LOST:
+                await self._send([Call(Database.transaction_unlock, (ticket,))])
 
     def _check_process(self) -> None:
         if (process := os.getpid()) != self._process:
@@ -205,9 +220,9 @@ class Calls:
     def _method(self, call: Call) -> Any:
         return getattr(self._local if call.is_local else self._database, call.method.__name__)
 
-    def _watch(self, wait: Wait) -> ResultChange:
-        query, arguments = Database.transaction_turn.__name__, {"ticket": wait.ticket}
-        return ResultChange(self._database, query, arguments, Status.WAITING.value)
+    def _watch(self, ticket: str, known: Status) -> ResultChange:
+        query = Database.transaction_turn.__name__
+        return ResultChange(self._database, query, {"ticket": ticket}, known.value)
 
     def _translated(self, error: ConsensusError | Refused, request: Call | Wait) -> Exception:
         traceback.clear_frames(error.__traceback__)  # their cycles would keep a dropped connection

@@ -29,19 +29,26 @@ class Cleanup:
         self._portal = dispatcher.portal
         self._holders: WeakValueDictionary[int, _Holder] = WeakValueDictionary()
         self._tasks: set[asyncio.Task[None]] = set()
+        self._watches: set[asyncio.Task[None]] = set()
         self._portal.call_soon(lambda: dispatcher.on_leave.add(self._finish))
 
     def add(self, holder: _Holder) -> None:
         """Let a connection leave the queue when its client, member or process stops."""
         self._holders[id(holder)] = holder
 
-    def start(self, send: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Run a coroutine in the background. This neither blocks nor takes a lock."""
+    def start(
+        self, send: Callable[[], Coroutine[Any, Any, None]], *, is_watch: bool = False
+    ) -> None:
+        """Run a coroutine in the background. This neither blocks nor takes a lock.
+
+        A stop waits for the coroutine, but cancels one that ``is_watch``.
+        """
+        tasks = self._watches if is_watch else self._tasks
 
         def spawn() -> None:
             task = self._portal.spawn(send())
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
+            tasks.add(task)
+            task.add_done_callback(tasks.discard)
 
         self._portal.call_soon(spawn)
 
@@ -57,6 +64,8 @@ class Cleanup:
         holders = [holder for each in self._holders.valuerefs() if (holder := each())]
         leaving = [holder.leave_queue() for holder in holders]
         await asyncio.gather(*self._tasks, *leaving, return_exceptions=True)
+        for task in self._watches:
+            task.cancel()
 
 
 _CLEANUPS: Final[WeakKeyDictionary[Any, Cleanup]] = WeakKeyDictionary()

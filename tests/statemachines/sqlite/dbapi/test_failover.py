@@ -201,3 +201,27 @@ def test_a_url_can_name_certificates(members, tmp_path, monkeypatch):
     monkeypatch.setattr("statemachines.sqlite.dbapi.options.CALL_TIMEOUT_S_MIN", 0.5)
     with pytest.raises(dbapi.Unavailable):
         dbapi.connect(url, timeout=0).execute("SELECT * FROM t")
+
+
+def test_an_interrupted_lock_that_arrives_after_its_unlock_is_removed(group, monkeypatch):
+    def interrupted(*arguments):
+        delayed.extend(arguments)
+        raise KeyboardInterrupt
+
+    def method(calls, call):
+        return interrupted if call.method is Database.transaction_lock else original(calls, call)
+
+    async def send(calls, requests):
+        await original_send(calls, requests)
+        has_unlocked.set()
+
+    delayed, has_unlocked = [], threading.Event()
+    original, original_send = Calls._method, Calls._send
+    monkeypatch.setattr(Calls, "_method", method)
+    monkeypatch.setattr(Calls, "_send", send)
+    connection, database = dbapi.connect(group.url, lease_s=300), group.databases[0]
+    with pytest.raises(KeyboardInterrupt):
+        connection.execute("UPDATE t SET n = 1")
+    assert has_unlocked.wait(TIMEOUT_S)
+    assert database.transaction_lock(*delayed)["status"] == "granted"
+    wait_until_sync(lambda: database.transaction_turn(delayed[0]) == "lost", TIMEOUT_S)
