@@ -76,7 +76,7 @@ class Hosts(Extension):
         self._failed_on: set[tuple[int, str]] = set()
         self._restarted_at: set[tuple[int, str]] = set()
         self._orphaned: set[int] = set()
-        """The failed commands that were skipped, because only removed members had their effect."""
+        """The failed commands that were skipped, because no member could reach their effect."""
         self._lock = threading.Lock()
         self._working_s = time.monotonic()
 
@@ -111,7 +111,8 @@ class Hosts(Extension):
         """Restart the members that need a state which no voter has, as their status advises.
 
         The only member that has applied a command may be a learner, or may have been lost since.
-        A restart cannot reproduce what a failure has left on a removed member. That needs a skip.
+        A restart cannot reproduce what a failure has left on a removed member, or in a state with a
+        command that was skipped afterwards. That needs a skip.
         """
         run = self.run
         live = [each for each in run.members.values() if run.group.is_live(each.name)]
@@ -130,7 +131,8 @@ class Hosts(Extension):
         run = self.run
         staying = {name for name, each in run.members.items() if not each.is_leaving}
         failed_on = {name for at, name in self._failed_on if at == index}
-        if (index, member.name) in self._restarted_at and failed_on - staying:
+        follows_skip = bool(failed_on) and max(run.records.skipped, default=index) < index
+        if (index, member.name) in self._restarted_at and (failed_on - staying or follows_skip):
             self._orphaned.add(index)
             run.records.skipped.add(index)
             with contextlib.suppress(ConsensusError):
