@@ -128,7 +128,7 @@ class GroupMember(Layer):
         self.failures.after_vote = self.machine.pass_vote
 
     def _can_wait(self, command: bytes) -> bool:
-        """Ask the machines first: they rarely agree, and removing headers copies the command."""
+        """See ``ProposalQueue.can_wait``. Headers are removed last, because that makes a copy."""
         for name, adapter in self._stores.items():
             if adapter.machine._raftyard_can_wait(command):
                 _, call = self.attachment.split_headers(command)

@@ -17,7 +17,7 @@ from concurrent import futures
 from typing import Any, Final, NamedTuple, Protocol, TypeVar, cast
 
 from consensus import with_options
-from consensus.errors import ConsensusError, ReadFailed, Refused
+from consensus.errors import ConsensusError, OutcomeUnknown, ReadFailed, Refused
 from consensus.plugins import ResultChange
 from statemachines.sqlite.database import Database
 from statemachines.sqlite.dbapi.cleanup import Cleanup, cleanup_of
@@ -30,7 +30,7 @@ _RELEASES: Final = (Database.transaction_unlock, Database.transaction_end_read)
 """These calls have no answer and can be repeated, so they can be made in the background."""
 _COMMITS: Final = (Database.transaction_commit, Database.transaction_autocommit)
 _LATE_LOCK_S: Final = 60.0
-"""A lock that is applied still later after its interrupt stays in the queue until it expires."""
+"""An abandoned lock that is applied after more than this time stays until it expires."""
 
 
 class Call(NamedTuple):
@@ -155,6 +155,8 @@ class Calls:
                 except (ConsensusError, Refused) as error:
                     resume, value = steps.throw, self._translated(error, request)
                     is_reachable = not isinstance(value, Unavailable | CommitUnknown)
+                    if isinstance(error, OutcomeUnknown):
+                        self._note_unknown_outcome(request)
                 except BaseException:
                     self._note_interrupt(request)
                     raise
@@ -198,6 +200,9 @@ class Calls:
         if isinstance(request, Call) and request.method in _RELEASES:
             self.send_later([request])
         self.send_later(self._state.release("a statement was interrupted"))
+        self._note_unknown_outcome(request)
+
+    def _note_unknown_outcome(self, request: Call | Wait) -> None:
         if isinstance(request, Call) and request.method is Database.transaction_lock:
             ticket = request.arguments[0]
             if self._cleanup is not None:

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from consensus import SyncClient, proxy
+from consensus import OutcomeUnknown, SyncClient, proxy
 from statemachines.sqlite import Database, dbapi
 from statemachines.sqlite.dbapi.calls import Calls
 from statemachines.sqlite.store.writer import Writer
@@ -203,10 +203,11 @@ def test_a_url_can_name_certificates(members, tmp_path, monkeypatch):
         dbapi.connect(url, timeout=0).execute("SELECT * FROM t")
 
 
-def test_an_interrupted_lock_that_arrives_after_its_unlock_is_removed(group, monkeypatch):
+@pytest.mark.parametrize("cause", [KeyboardInterrupt, OutcomeUnknown])
+def test_an_abandoned_lock_that_arrives_after_its_unlock_is_removed(group, monkeypatch, cause):
     def interrupted(*arguments):
         delayed.extend(arguments)
-        raise KeyboardInterrupt
+        raise cause("no answer")
 
     def method(calls, call):
         return interrupted if call.method is Database.transaction_lock else original(calls, call)
@@ -220,7 +221,7 @@ def test_an_interrupted_lock_that_arrives_after_its_unlock_is_removed(group, mon
     monkeypatch.setattr(Calls, "_method", method)
     monkeypatch.setattr(Calls, "_send", send)
     connection, database = dbapi.connect(group.url, lease_s=300), group.databases[0]
-    with pytest.raises(KeyboardInterrupt):
+    with pytest.raises((KeyboardInterrupt, dbapi.OperationalError)):
         connection.execute("UPDATE t SET n = 1")
     assert has_unlocked.wait(TIMEOUT_S)
     assert database.transaction_lock(*delayed)["status"] == "granted"
