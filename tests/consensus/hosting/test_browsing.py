@@ -83,8 +83,9 @@ def browse(tmp_path_factory):
 
 def all_rows(browse, *path: str, **fields: Any) -> list[dict[str, Any]]:
     pages = [browse(*path, **fields)]
-    while pages[-1]["next"] is not None:
+    while pages[-1].get("next") is not None:
         pages.append(browse(*path, **fields, start=pages[-1]["next"]))
+    assert "next" in pages[-1], f"{path}: {pages[-1].get('message')}"
     assert max(len(page["rows"]) for page in pages) <= 50
     return [row for page in pages for row in page["rows"]]
 
