@@ -8,7 +8,7 @@ import hashlib
 import os
 from collections.abc import AsyncGenerator, Callable
 from pathlib import Path
-from typing import Any, BinaryIO, Final, TypeVar
+from typing import Any, BinaryIO, TypeVar
 
 from consensus.backup.file import (
     CHECKSUM_BYTES,
@@ -18,10 +18,7 @@ from consensus.backup.file import (
     storage_errors,
 )
 from consensus.errors import ConsensusError, DataDamaged, StorageError
-from consensus.runtime.threads import in_thread
-
-CLEAN_UP_S: Final = 5.0
-"""How long a cancelled backup waits for an operation on its disk, which may not answer at all."""
+from consensus.runtime.threads import CLEAN_UP_S, in_thread, open_in_thread
 
 T = TypeVar("T")
 
@@ -29,11 +26,20 @@ T = TypeVar("T")
 async def on_disk(function: Callable[..., T], *arguments: Any) -> T:
     """Run a file operation in a thread. A cancellation lets it end, so that a stop is complete."""
     future = in_thread(function, *arguments)
+    await _wait_for_end(future, None)
+    return future.result()
+
+
+async def _wait_for_end(operation: asyncio.Future[Any], timeout_s: float | None) -> None:
     try:
-        return await asyncio.shield(future)
+        await asyncio.wait([operation], timeout=timeout_s)
     except asyncio.CancelledError:
-        await asyncio.wait([future], timeout=CLEAN_UP_S)
+        # The caller gets the cancellation, so asyncio must not log the operation's error.
+        operation.add_done_callback(lambda done: done.exception())
+        await asyncio.wait([operation], timeout=CLEAN_UP_S)
         raise
+    if operation.done():
+        operation.result()
 
 
 async def save_backup(
@@ -43,15 +49,13 @@ async def save_backup(
     async with contextlib.aclosing(blocks):
         if not isinstance(path, str | os.PathLike):
             return await _send(path, blocks)
-        writer = await on_disk(BackupWriter, path)
+        writer = await open_in_thread(lambda: BackupWriter(path), BackupWriter.__exit__)
         try:
             async for block in blocks:
                 await on_disk(writer.write, block)
             return await on_disk(writer.finish)
         finally:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(CLEAN_UP_S):
-                    await in_thread(writer.__exit__)
+            await _wait_for_end(in_thread(writer.__exit__), CLEAN_UP_S)
 
 
 async def _send(stream: BinaryIO, blocks: AsyncGenerator[bytes, None]) -> BackupInfo:

@@ -18,7 +18,7 @@ from consensus.runtime.extras import needs_extra
 from consensus.runtime.forksafety import call_in_children
 from consensus.runtime.loopthread import LoopThread
 from consensus.runtime.starvation import watch_starvation
-from consensus.runtime.threads import in_thread
+from consensus.runtime.threads import in_thread, open_in_thread
 
 if TYPE_CHECKING:
     from prometheus_client import Metric
@@ -134,7 +134,7 @@ class ThreadedMember(BlockingOperations, abc.ABC):
         self.stop()
 
     async def __aenter__(self) -> Self:
-        await in_thread(self.start)
+        await open_in_thread(self.start, lambda _: self.stop())
         return self
 
     async def __aexit__(self, *exc_info: object) -> None:

@@ -151,7 +151,11 @@ class NodeLifecycle:
         self._reads.fail(for_others)
 
     async def __aenter__(self) -> Self:
-        await self.start()
+        try:
+            await self.start()
+        except asyncio.CancelledError:  # the engine may run already, and no ``__aexit__`` follows
+            await self.stop()
+            raise
         return self
 
     async def __aexit__(self, *exc_info: object) -> None:

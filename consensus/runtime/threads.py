@@ -21,6 +21,9 @@ from consensus.runtime.forksafety import call_in_children
 
 T = TypeVar("T")
 
+CLEAN_UP_S: Final = 5.0
+"""How long a cancelled call waits for its thread, whose disk may not answer at all."""
+
 _GREENLET_WAIT_S: Final = 3600.0
 """gevent takes a wait without a timer for a deadlock: it does not know of other threads."""
 
@@ -119,6 +122,36 @@ def in_thread(function: Callable[..., T], *arguments: Any) -> asyncio.Future[T]:
 
     start_thread(run, "raftyard worker")
     return future
+
+
+async def open_in_thread(
+    create: Callable[[], T], close: Callable[[T], object], wait_s: float = CLEAN_UP_S
+) -> T:
+    """Run ``create`` in a thread. Its result is either returned or passed to ``close``.
+
+    A cancellation cannot stop the thread, so with ``in_thread`` nobody would own the result. Here
+    another thread closes it, even after the loop has ended. The caller waits ``wait_s`` for that.
+    """
+    created: list[T] = []
+    ended = Flag()
+
+    def run() -> None:
+        try:
+            created.append(create())
+        finally:
+            ended.set()
+
+    def undo() -> None:
+        ended.wait()
+        if created:
+            close(created[0])
+
+    try:
+        await in_thread(run)
+    except asyncio.CancelledError:
+        await asyncio.wait([in_thread(undo)], timeout=wait_s)
+        raise
+    return created[0]
 
 
 class Waiter(Protocol):

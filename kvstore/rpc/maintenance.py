@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import IO, Final
 
 from consensus.errors import NotLeader, ProposalDropped, StorageError
+from consensus.runtime.threads import open_in_thread
 from consensus.types import Consistency
 from kvstore.apply.quota import DEFAULT_QUOTA_BYTES
 from kvstore.cluster.identity import to_member_id, to_node_id
@@ -163,7 +164,10 @@ class MaintenanceService(Service):
         # Every response contains the number of remaining bytes, so the size must be known first.
         file: IO[bytes] = io.BytesIO()
         if self._context.machine.db_size_in_use > IN_MEMORY_BYTES:
-            file = await asyncio.to_thread(lambda: tempfile.TemporaryFile(dir=self._directory))  # noqa: SIM115
+            file = await open_in_thread(
+                lambda: tempfile.TemporaryFile(dir=self._directory),  # noqa: SIM115
+                lambda unused: unused.close(),
+            )
         try:
             is_old = stream.metadata.get(b"user-agent", b"").startswith(OLD_CLIENT_USER_AGENT)
             write = write_stream_snapshot if is_old else write_etcd_snapshot
