@@ -5,6 +5,7 @@ Text from ``record_property("counted", "one or more lines")`` is printed at the 
 
 from __future__ import annotations
 
+import ast
 import gc
 import re
 import signal
@@ -17,6 +18,7 @@ import structlog
 from click.testing import CliRunner, Result
 
 from chaos import guardian
+from consensus.machines.fingerprints import repeating
 
 # Many classes inherit these from `consensus.testing`, which cannot use this project's markers.
 SLOW_CONTRACT_TESTS = {
@@ -31,6 +33,8 @@ def pytest_configure() -> None:
     guardian.start()
     # A background job ignores SIGINT, and so would the programs that tests interrupt.
     signal.signal(signal.SIGINT, signal.default_int_handler)
+    # pytest parses each module of this project at its first import, which may be during a test.
+    ast.parse = repeating(ast.parse)
     if hasattr(CliRunner(), "mix_stderr"):  # click 8.1: capture output as later releases do
         CliRunner.__init__ = partialmethod(CliRunner.__init__, mix_stderr=False)
         Result.output = property(lambda result: result.stdout + result.stderr)

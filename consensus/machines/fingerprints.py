@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import ast
+import contextlib
 import functools
 import hashlib
 import inspect
 import sys
+from collections.abc import Callable
 from types import CodeType
-from typing import Any
+from typing import Any, Final
 
 from consensus.machines.code import has_stable_commands, own_functions
+
+_PARSE_ATTEMPTS: Final = 10
 
 
 def fingerprint(machine: type, method: str) -> str:
@@ -33,11 +37,28 @@ def has_changed(one: str, other: str) -> bool:
     return one != other and one.partition(":")[0] == other.partition(":")[0]
 
 
+def repeating(parse: Callable[..., ast.Module]) -> Callable[..., ast.Module]:
+    """Return an ``ast.parse`` that begins again if another call has interrupted it.
+
+    Early releases of Python 3.11 raise ``SystemError`` if a finalizer or another thread parses
+    code during a garbage collection inside the call. Formatting a traceback parses code.
+    """
+
+    @functools.wraps(parse)
+    def repeat(*args: Any, **named: Any) -> ast.Module:
+        for _ in range(_PARSE_ATTEMPTS - 1):
+            with contextlib.suppress(SystemError):
+                return parse(*args, **named)
+        return parse(*args, **named)
+
+    return repeat
+
+
 @functools.lru_cache(maxsize=4096)
 def _source_text(code: CodeType) -> str:
     """Return a function's syntax tree. ``ast.dump`` differs between versions of Python."""
     source = inspect.getsource(code)
-    tree = ast.parse(f"if 1:\n{source}" if source[0].isspace() else source)
+    tree = repeating(ast.parse)(f"if 1:\n{source}" if source[0].isspace() else source)
     definition = next((each for each in ast.walk(tree) if isinstance(each, ast.FunctionDef)), tree)
     body = definition.body[ast.get_docstring(definition) is not None :]
     parameters = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import signal
 from pathlib import Path
 from typing import Any
 
@@ -192,7 +193,8 @@ def test_interrupted_matrix_can_be_resumed(tmp_path: Path, monkeypatch: pytest.M
 
     async def interrupted(*arguments: Any) -> CellRecord:
         if not first.standings:
-            raise KeyboardInterrupt
+            signal.raise_signal(signal.SIGINT)
+            await asyncio.Future()
         return await first.run(*arguments)
 
     monkeypatch.setattr(runner, "_run", interrupted)
