@@ -377,7 +377,7 @@ class SimulatedMember:
         if driver.core.writes:
             self._env.count("messages during a sync")
         if self.guard.accepts(message):
-            driver.receive(message)
+            self._run(lambda _: driver.receive(message), driver)
         self.process_events()
 
     def _defer(self, action: Callable[[Any], None], argument: Any) -> None:

@@ -12,7 +12,7 @@ from chaos.sim.runner import Summary, run_seed
 from chaos.sim.simulation import Simulation
 from chaos.sim.trace import Trace
 from consensus.engines.native.proposals import batches
-from consensus.raft.messages import AnyMessage, AppendEntriesResponse
+from consensus.raft.messages import AnyMessage, AppendEntriesResponse, RequestState
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 DIVERGENT = 10_000
@@ -97,3 +97,14 @@ def test_profile_option_is_refused_for_pysyncobj() -> None:
 
 def test_regression_seed_with_a_rebuild_before_a_snapshot_has_replaced_the_log() -> None:
     assert run_seed(756).error == ""
+
+
+def test_a_leader_crashes_while_it_answers_a_request_for_its_state() -> None:
+    simulation = Simulation(7, Options())
+    simulation.clients.schedule()
+    simulation.advance(3_000_000)
+    while not (leader := simulation.leader()).available:
+        simulation.advance(100)
+    leader.operations_until_crash = 1
+    leader.receive(RequestState(leader.core.peers[0], leader.name, leader.core.term, 0))
+    assert leader.driver is None
