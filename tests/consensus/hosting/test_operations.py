@@ -329,3 +329,13 @@ async def test_a_stopped_host_says_so():
     for call in (replica.status, counter.read):
         with pytest.raises(Stopped, match=r"the replica 127\.0\.0\.1:1 was stopped"):
             call()
+
+
+@pytest.mark.slow
+def test_a_member_can_be_added_directly_after_a_rebuild(hosts):
+    hosts.start_all(addresses("abc")).add("first")
+    hosts["b"].transfer_leadership("b")
+    for name, address in addresses("defg").items():
+        hosts["a"].rebuild(60)
+        assert name in hosts["b"].add_member(name, address, learner=True)
+        hosts["b"].remove_member(name)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
+import time
 from collections.abc import Callable, Sequence
 from typing import Final
 
@@ -27,6 +28,7 @@ from consensus.engines.native.membership.messages import (
 from consensus.errors import (
     ChangeUnderWay,
     ConsensusError,
+    GroupUnhealthy,
     NotLeader,
     OutcomeUnknown,
     ProposalDropped,
@@ -45,6 +47,10 @@ from consensus.types import (
 
 RETRY_TICKS: Final = 0.25
 """Ticks until a change that was certainly not made is tried again."""
+
+UNHEALTHY_TICKS: Final = 3
+"""Ticks after which ``GroupUnhealthy`` is final. The leader learns that a member has recovered only
+from the response to its next heartbeat, while the caller may know it already."""
 
 ANY_TERM: Final = 0
 """The term of a request whose sender does not know the leader."""
@@ -67,8 +73,9 @@ class MemberChanges:
     async def change(self, changes: Sequence[MemberChange], timeout_s: float) -> None:
         """See ``Engine.change_membership``."""
         check_changes(changes)
-        refused: ProposalDropped = NotLeader(None, "no leader is known")
+        refused: ConsensusError = NotLeader(None, "no leader is known")
         in_doubt = False
+        final_s = time.monotonic() + min(UNHEALTHY_TICKS * self._config.tick_s, timeout_s / 2)
         try:
             async with asyncio.timeout(timeout_s):
                 while True:
@@ -78,6 +85,10 @@ class MemberChanges:
                         if await self._was_made(log_index, term, changes):
                             return
                     except ProposalDropped as error:
+                        refused = error
+                    except GroupUnhealthy as error:
+                        if time.monotonic() >= final_s:
+                            raise
                         refused = error
                     in_doubt = False
                     await asyncio.sleep(RETRY_TICKS * self._config.tick_s)
