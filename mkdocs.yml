@@ -147,8 +147,6 @@ nav:
       - Guide: chaos/CHAOS.md
       - Reference:
           - reference/chaos.md
-      - Results:
-          - chaos/results/REPLAYED_BUGS.md
   - Project:
       - project/PERFORMANCE.md
       - project/UPGRADING.md

@@ -183,6 +183,10 @@ command -v kube-apiserver >/dev/null ||
     install_from_conda kubernetes kube-apiserver kubernetes-{server,client}="$KUBERNETES_VERSION"
 install_package openssl openssl openssl
 
+# --- Valkey: the example of another system under chaos, and a peer in benchmarks -----------------
+
+install_from_conda valkey valkey-server valkey-server=9
+
 # --- Toxiproxy: the real proxy server that chaos's own is compared with -------------------------
 TOXIPROXY_VERSION=v2.12.0
 if ! command -v toxiproxy-server >/dev/null && [ ! -x .setup/bin/toxiproxy-server ]; then
@@ -206,7 +210,6 @@ fi
 if [ "${1:-}" = benchmarks ]; then
     build_go dragonboat benchmarks/library/go ./dragonboat
     install_from_conda postgresql postgres postgresql=18
-    install_from_conda valkey valkey-server valkey-server=9
 fi
 
 exit 0

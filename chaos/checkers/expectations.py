@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from chaos.checkers.verdict import Kind
+from chaos.engines import sample_engine
 from consensus.engine import Capabilities, Fault
 from consensus.engines.native.capabilities import CAPABILITIES as NATIVE
 from consensus.engines.pysyncobj.engine import CAPABILITIES as PYSYNCOBJ
@@ -40,7 +41,7 @@ DECLARATIONS: Final[Mapping[str, Capabilities]] = {
     "pysyncobj": PYSYNCOBJ,
     "etcd": ETCD,
 }
-"""Capabilities by ``Target.engine``."""
+"""The capabilities of the engines that have a name."""
 
 LOSS: Final = frozenset(
     {
@@ -70,8 +71,14 @@ def flag_names(flags: Fault) -> list[str]:
     return [(flag.name or "").lower().replace("_", " ") for flag in Fault if flag and flag in flags]
 
 
+def declaration_of(engine: str) -> Capabilities | None:
+    """Return what ``Target.engine`` declares, or None for a system that declares nothing."""
+    return sample_engine(engine).capabilities if ":" in engine else DECLARATIONS.get(engine)
+
+
 def not_survived(engine: str) -> Fault:
-    return ~Fault.NONE & ~DECLARATIONS[engine].survives
+    declared = declaration_of(engine)
+    return Fault.NONE if declared is None else ~Fault.NONE & ~declared.survives
 
 
 def split_expected(

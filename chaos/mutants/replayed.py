@@ -27,7 +27,7 @@ this project's classes and asserts the guarantee that was broken. It passes on t
 fails with a mutant that has the same fault; basic operations (elect, write, read, restart, watch)
 still work with the mutant. The last column is the script's message. The reports have the details.
 
-Made by `chaos mutants --replayed --out docs/chaos/results/REPLAYED_BUGS.md`.
+Made by `chaos mutants --replayed --out tests/replayed/REPLAYED_BUGS.md`.
 
 """
 COLUMNS: Final = """

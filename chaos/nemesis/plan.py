@@ -179,6 +179,8 @@ def plan_of(document: Mapping[str, Any]) -> Plan:
         raise PlanError(f"{names}: unknown field; a plan has version, seed and [[fault]]")
     version = document.get("version")
     if version != PLAN_VERSION:
+        if isinstance(version, str):
+            raise PlanError(f"version = {version!r}: should be a number, without quotes")
         raise PlanError(f"version = {version}: this program reads version {PLAN_VERSION}")
     seed = document.get("seed", 0)
     if not isinstance(seed, int) or isinstance(seed, bool):

@@ -112,6 +112,7 @@ class Replica(ThreadedMember):
         **engine_options: Unpack[MemberOptions],
     ) -> None:
         from consensus.hosting.backups import create_schedule
+        from consensus.hosting.fault_test import current_fault_test
         from consensus.hosting.provider import create_provider
         from consensus.hosting.runner import Runner
         from consensus.machines.machine_set import MachineSet
@@ -140,6 +141,11 @@ class Replica(ThreadedMember):
             secret=secret,
             options=engine_options,
         )
+        fault_test = None if engine == "local" else current_fault_test()
+        if fault_test is not None:
+            settings = fault_test.apply(settings)
+            self.directory = settings.directory
+            checking = checking or fault_test.checking
         provider = create_provider(settings)
         backups = create_schedule(
             backup_directory, backup_interval_s, backup_keep, self.directory, clock
@@ -157,13 +163,15 @@ class Replica(ThreadedMember):
                 pause_at=pause_at,
                 backups=backups,
             )
-            if client_address or metrics_address:
+            if client_address or metrics_address or fault_test:
                 from consensus.hosting.port import ClientPort, MetricsPort
 
                 if client_address:
                     runner.ports.append(ClientPort(runner, [client_address], client_tls))
                 if metrics_address:
                     runner.ports.append(MetricsPort(runner, [metrics_address]))
+                if fault_test:
+                    runner.ports.append(ClientPort(runner, [fault_test.control_address]))
             return RunnerThread(runner, f"replica {self.name}", switch_interval_s)
 
         self._create_host = create_host

@@ -18,7 +18,7 @@ from tests.replayed.bug import NO_REASON, ReplayedBug, Verdict, issue, judge
 from tests.replayed.machines import Stage
 from tests.replayed.table import BUGS
 
-DOCUMENT = Path(__file__).parents[2] / "docs/chaos/results" / "REPLAYED_BUGS.md"
+DOCUMENT = Path(__file__).with_name("REPLAYED_BUGS.md")
 
 
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
@@ -27,7 +27,7 @@ def test_script_fails_only_with_its_mutant(bug: ReplayedBug, tmp_path: Path) -> 
     assert verdict.problems == []
     assert verdict.mutant != NO_REASON
     assert row(bug, verdict) in DOCUMENT.read_text(encoding="utf-8").splitlines(), (
-        "make the table again: chaos mutants --replayed --out docs/chaos/results/REPLAYED_BUGS.md"
+        "make the table again: chaos mutants --replayed --out tests/replayed/REPLAYED_BUGS.md"
     )
 
 

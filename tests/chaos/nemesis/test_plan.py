@@ -103,6 +103,7 @@ def test_cell_names_missing_membership_changes(
     [
         ("version = ", "not TOML"),
         ("", "version = None: this program reads version 1"),
+        ('version = "1"', "should be a number, without quotes"),
         ("version = 2", "version = 2: this program reads version 1"),
         ("version = 1\nspeed = 3", "speed: unknown field"),
         ('version = 1\nseed = "x"', "seed = 'x': should be a whole number"),

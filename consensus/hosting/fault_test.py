@@ -1,0 +1,81 @@
+"""The settings that ``chaos`` gives to the ``Replica`` in a user's program.
+
+They come in an environment variable, so that the tested program is the one that is deployed.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+import attrs
+
+from consensus.errors import ConfigError
+from consensus.runtime.logs import get_logger
+from consensus.settings import MemberSettings
+
+log = get_logger(__name__)
+
+FAULT_TEST_VARIABLE: Final = "RAFTYARD_FAULT_TEST"
+
+
+@attrs.frozen(kw_only=True)
+class FaultTest:
+    """The settings of one member.
+
+    Args:
+        address, members: the peer addresses that the program must pass to its ``Replica``.
+        directory: the member's data must be in this directory, which faults of disks affect.
+        control_port: a further client port on the loopback address, without TLS.
+        checking: turns on the checking mode.
+        options: these options of the engine replace those of the program.
+    """
+
+    address: str
+    members: Sequence[str]
+    directory: str
+    control_port: int
+    checking: bool
+    options: Mapping[str, Any]
+
+    @property
+    def control_address(self) -> str:
+        return f"127.0.0.1:{self.control_port}"
+
+    def as_environment(self) -> dict[str, str]:
+        return {FAULT_TEST_VARIABLE: json.dumps(attrs.asdict(self))}
+
+    def apply(self, settings: MemberSettings) -> MemberSettings:
+        """Return the settings for the test. They lead to no real group and to no real data."""
+        if settings.address != self.address or set(settings.members.values()) != set(self.members):
+            raise ConfigError(
+                f"chaos expects a Replica at {self.address} with the members "
+                f"{','.join(self.members)}, but this one is at {settings.address} with "
+                f"{','.join(settings.members.values())}. Pass {{address}} and {{members}} to it"
+            )
+        directory = settings.directory
+        if not directory.is_relative_to(self.directory):
+            directory = Path(self.directory)
+        log.warning(
+            f"{FAULT_TEST_VARIABLE} is set, so this member has the settings of a test",
+            directory=str(directory),
+            unprotected_port=self.control_address,
+        )
+        options = {**settings.options, **self.options}
+        return attrs.evolve(settings, directory=directory, join=False, options=options)
+
+
+def current_fault_test() -> FaultTest | None:
+    """Return the settings in the environment, or None outside a fault test."""
+    text = os.environ.get(FAULT_TEST_VARIABLE)
+    if not text:
+        return None
+    try:
+        return FaultTest(**json.loads(text))
+    except (TypeError, ValueError) as error:
+        raise ConfigError(
+            f"{FAULT_TEST_VARIABLE} was not set by this release of chaos: {error}"
+        ) from None
