@@ -9,13 +9,16 @@ from __future__ import annotations
 import asyncio
 import shutil
 import time
+import traceback
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 import attrs
+import grpc
 
+from chaos.cluster.control import MemberStatus, reports_leader
 from chaos.cluster.hosts import Hosts, host_name
 from chaos.cluster.links import (
     Cuts,
@@ -29,7 +32,8 @@ from chaos.cluster.lossydisk import LossyDisk
 from chaos.cluster.process import ManagedProcess
 from chaos.cluster.proxies import Proxies
 from chaos.cluster.proxyserver import ProxyServer
-from chaos.cluster.rpc import CallFailed, MemberStatus
+from chaos.cluster.rpc import CallFailed
+from chaos.cluster.sockets import accepts_connections
 from chaos.cluster.targets.base import Control, Feature, Layout, MemberAddresses, Target
 from chaos.toxid.registry import LinkState
 from consensus.launcher.ports import ReservedPorts, is_in_use
@@ -37,9 +41,13 @@ from consensus.runtime.clock import CLOCK_FILE, CLOCK_FILE_VARIABLE
 
 START_TIMEOUT_S: Final = 60.0
 CONTROL_TIMEOUT_S: Final = 1.0
+CANCEL_AFTER_S: Final = 1.0
+"""A call of a ``Control`` that exceeds its timeout by so much is cancelled."""
 PEER_PORT: Final = 2380
 """On a member's own host."""
 POLL_S: Final = 0.05
+
+T = TypeVar("T")
 
 
 class ClusterFailed(Exception):
@@ -74,6 +82,7 @@ class Cluster:
     Args:
         wants: features that the faults use: lossy disks, clocks and hosts exist only if wanted.
         newcomers: maximum number of members that may join later.
+        uses_own_api: whether ``client_addresses`` lead to the members' API ports, if they have any.
     """
 
     def __init__(
@@ -83,6 +92,7 @@ class Cluster:
         options: ClusterOptions,
         wants: frozenset[Feature] = frozenset(),
         newcomers: int = 0,
+        uses_own_api: bool = False,
     ) -> None:
         self.target = target
         self.directory = directory
@@ -106,6 +116,8 @@ class Cluster:
 
         self._ports = ReservedPorts()
         self._wants = wants
+        self._uses_api_port = uses_own_api and target.has_api_port
+        self._status_errors: dict[str, str] = {}
         self._server = ProxyServer(
             directory / "logs" / "proxies.log", options.seed, options.proxy_program
         )
@@ -144,8 +156,8 @@ class Cluster:
 
     async def stop(self) -> None:
         """Stop all processes and the proxy server, and unmount the disks."""
-        for client in self._control.values():
-            await client.close()
+        closing = [control.close() for control in self._control.values()]
+        await asyncio.gather(*closing, return_exceptions=True)
         self._control.clear()
         await asyncio.gather(
             *(asyncio.to_thread(process.kill) for process in self.processes.values())
@@ -176,14 +188,19 @@ class Cluster:
     def data_directory(self, member: str) -> Path:
         return self._layout.data_directory(member)
 
+    def _reserve_addresses(self, member: str) -> MemberAddresses:
+        reserve = self._ports.reserve
+        client = reserve()
+        api = reserve() if self.target.has_api_port else ""
+        if self.hosts:
+            peer = f"{host_name(member)}:{PEER_PORT}"
+        else:
+            peer = reserve() if self.target.has_peer_port else client
+        return MemberAddresses(peer, client, on_host=self.hosts is not None, api=api)
+
     def _create_links(self) -> Layout:
         reserve = self._ports.reserve
-        addresses = {
-            member: MemberAddresses(f"{host_name(member)}:{PEER_PORT}", reserve(), on_host=True)
-            if self.hosts
-            else MemberAddresses(reserve(), reserve())
-            for member in self._names
-        }
+        addresses = {member: self._reserve_addresses(member) for member in self._names}
         dial = {}
         for source, target in () if self.hosts else peer_links(self._names):
             peer = addresses[target].peer
@@ -195,16 +212,13 @@ class Cluster:
             self.link_addresses[link] = dial[source, target]
         for member in self._names:
             link = client_link(member)
-            self.link_addresses[link] = self.proxies.create(
-                link, addresses[member].client, reserve()
-            )
+            own = addresses[member]
+            upstream = own.api if self._uses_api_port else own.client
+            self.link_addresses[link] = self.proxies.create(link, upstream, reserve())
         return attrs.evolve(self._layout, members=addresses, dial=dial)
 
     async def _launch(self, member: str, layout: Layout) -> None:
-        launch = self.target.launch(member, layout)
-        command, environment = launch.command, dict(launch.environment)
-        if self.hosts is not None:
-            command = (*await self.hosts.add(member, layout.members[member].client), *command)
+        self.data_directory(member).mkdir(0o700, parents=True, exist_ok=True)
         if Feature.LOSSY_DISK in self._wants:
             self.disks[member] = LossyDisk(
                 member,
@@ -214,17 +228,25 @@ class Cluster:
                 self.options.seed + self._names.index(member),
             )
             await asyncio.to_thread(self.disks[member].mount)
+        own = layout.members[member]
+        try:
+            launch = self.target.launch(member, layout)
+            command = launch.command
+            self._control[member] = self.target.control(own.client, CONTROL_TIMEOUT_S)
+        except Exception as error:
+            raise ClusterFailed(f"cannot start {member}: {_with_line(error)}") from error
+        environment = dict(launch.environment)
+        if self.hosts is not None:
+            prefix = await self.hosts.add(member, *filter(None, (own.client, own.api)))
+            command = (*prefix, *command)
         if Feature.CLOCK in self._wants:
             clock = self.directory / "clocks" / member
             clock.parent.mkdir(exist_ok=True)
             clock.write_bytes(CLOCK_FILE.pack(0, 0))
             self.clocks[member] = clock
-            environment[CLOCK_FILE_VARIABLE] = str(clock)
+            environment[CLOCK_FILE_VARIABLE] = str(clock.absolute())
         log_path = self.directory / "logs" / f"{member}.log"
         self.processes[member] = ManagedProcess(member, command, log_path, environment)
-        self._control[member] = self.target.control(
-            layout.members[member].client, CONTROL_TIMEOUT_S
-        )
         self.processes[member].start()
 
     # Membership; ``chaos.cluster.membership`` makes the changes.
@@ -275,14 +297,31 @@ class Cluster:
         """Return a client of a member that uses no proxied link."""
         return self._control[member]
 
+    @property
+    def reports_leader(self) -> bool:
+        """Whether the target can say which member leads."""
+        return all(map(reports_leader, self._control.values()))
+
+    @property
+    def probe_name(self) -> str:
+        return "a linearizable read" if self.target.engine else "the probe"
+
     async def status(self, member: str) -> MemberStatus | None:
+        self._status_errors.pop(member, None)
         try:
-            return await self._control[member].status()
-        except CallFailed:
+            return await _ask(self._control[member].status, CONTROL_TIMEOUT_S)
+        except CallFailed as error:
+            self._status_errors[member] = f"{member}: {error.details}"
             return None
+
+    async def probe(self, member: str, timeout_s: float = CONTROL_TIMEOUT_S) -> None:
+        """Raise ``CallFailed`` unless a member serves."""
+        await _ask(lambda: self._control[member].probe(timeout_s), timeout_s)
 
     async def leader(self, timeout_s: float = 10.0, among: Sequence[str] | None = None) -> str:
         """Return the leader; if several members claim to lead, the one with the highest term."""
+        if not self.reports_leader:
+            raise ClusterFailed(f"the Control of {self.target.name} does not define leads()")
         members = among or self.members
         deadline = time.monotonic() + timeout_s
         while True:
@@ -296,19 +335,20 @@ class Cluster:
                 return max(leaders)[1]
             if time.monotonic() > deadline:
                 logs = [f"--- {name}\n{one.log_tail()}" for name, one in self.processes.items()]
-                raise ClusterFailed("\n".join((f"no leader in {timeout_s:g} s", *logs)))
+                errors = self._status_errors.values()
+                raise ClusterFailed("\n".join((f"no leader in {timeout_s:g} s", *errors, *logs)))
             await asyncio.sleep(POLL_S)
 
     async def serves(self, member: str, timeout_s: float = CONTROL_TIMEOUT_S) -> bool:
-        """Whether a member answers a linearizable read."""
+        """Whether a member answers the probe."""
         try:
-            await self._control[member].probe(timeout_s)
+            await self.probe(member, timeout_s)
         except CallFailed:
             return False
         return True
 
     async def wait_serving(self, timeout_s: float, members: Sequence[str] | None = None) -> None:
-        """Wait until all members, or the given ones, answer a linearizable read."""
+        """Wait until all members, or the given ones, answer the probe and listen for clients."""
         deadline = time.monotonic() + timeout_s
         for member in members or self.members:
             process = self.processes[member]
@@ -317,14 +357,24 @@ class Cluster:
                     raise ClusterFailed(
                         f"{member} ended with exit code {process.exit_code}:\n{process.log_tail()}"
                     )
-                if await self.serves(member):
+                obstacle = await self._why_not_ready(member)
+                if not obstacle:
                     break
                 if time.monotonic() > deadline:
                     raise ClusterFailed(
-                        f"{member} did not answer a linearizable read in {timeout_s:g} s:\n"
-                        f"{process.log_tail()}"
+                        f"after {timeout_s:g} s, {member} {obstacle}:\n{process.log_tail()}"
                     )
                 await asyncio.sleep(POLL_S)
+
+    async def _why_not_ready(self, member: str) -> str:
+        try:
+            await self.probe(member)
+        except CallFailed as error:
+            return f"did not answer {self.probe_name} ({error.details})"
+        api = self._layout.members[member].api
+        if api and not await accepts_connections(api):
+            return f"did not listen on {api}"
+        return ""
 
     # Faults. Several faults may affect one member or link; each fault is an ``owner``, and the
     # effect ends when no owner requests it any more.
@@ -405,3 +455,21 @@ class Cluster:
     async def _set_links(self, states: Mapping[str, LinkState]) -> None:
         if states:
             await asyncio.to_thread(self.proxies.set_links, states)
+
+
+async def _ask(call: Callable[[], Awaitable[T]], timeout_s: float) -> T:
+    """Call a ``Control``, which may be a user's code; each failure becomes ``CallFailed``."""
+    try:
+        async with asyncio.timeout(timeout_s + CANCEL_AFTER_S):
+            return await call()
+    except CallFailed:
+        raise
+    except Exception as error:
+        raise CallFailed(grpc.StatusCode.UNAVAILABLE, f"{type(error).__name__}: {error}") from error
+
+
+def _with_line(error: Exception) -> str:
+    """Describe an error, with the line of the function that this module has called."""
+    frames = traceback.extract_tb(error.__traceback__)[1:]
+    place = f" ({frames[0].filename}, line {frames[0].lineno})" if frames else ""
+    return f"{type(error).__name__}: {error}{place}"

@@ -80,16 +80,16 @@ class Hosts:
             task.cancel()
         await asyncio.gather(*self._relays, return_exceptions=True)
 
-    async def add(self, member: str, client_address: str) -> tuple[str, ...]:
+    async def add(self, member: str, *client_addresses: str) -> tuple[str, ...]:
         """Create a member's host; return the prefix that runs a command on it.
 
         Args:
-            client_address: a loopback address, which is relayed to the same one on the host.
+            client_addresses: loopback addresses, which are relayed to the same ones on the host.
         """
         await self._create(member, next(self._addresses))
-        address = split_address(client_address)
-        server = await asyncio.start_server(partial(self._accepted, member, address), *address)
-        self._cleanup.callback(server.close)
+        for address in map(split_address, client_addresses):
+            server = await asyncio.start_server(partial(self._accepted, member, address), *address)
+            self._cleanup.callback(server.close)
         mounts = "".join(
             f'[ ! -e /etc/{name} ] || mount --bind "$0/{name}" /etc/{name}; ' for name in ETC_FILES
         )

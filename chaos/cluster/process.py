@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import os
 import signal
 import subprocess
 import time
@@ -26,6 +28,8 @@ class ProcessFailed(Exception):
 class ManagedProcess:
     """A child process whose output goes to a file; it ends when this process ends.
 
+    Faults affect its whole process group, because it may be a script or a server with workers.
+
     Args:
         log_path: standard output and error are appended here.
         environment: added to this process's own environment.
@@ -38,6 +42,8 @@ class ManagedProcess:
     starts: int = 0
     paused: bool = False
     _process: subprocess.Popen[bytes] | None = None
+    _group: int = 0
+    """The id of the process group; 0 once it was killed, because ids are used again."""
 
     @property
     def pid(self) -> int:
@@ -46,12 +52,15 @@ class ManagedProcess:
 
     @property
     def running(self) -> bool:
-        return self._process is not None and self._process.poll() is None
+        return self._process is not None and self.exit_code is None
 
     @property
     def exit_code(self) -> int | None:
         """The exit code (negative: number of the signal that ended it), None while it runs."""
-        return None if self._process is None else self._process.poll()
+        code = None if self._process is None else self._process.poll()
+        if code is not None:
+            self._kill_group()
+        return code
 
     def start(self, environment: Mapping[str, str] | None = None) -> None:
         """Start the process in its own session, so that Ctrl-C does not reach it.
@@ -73,13 +82,14 @@ class ManagedProcess:
             self._process = spawn(self.command, self.log_path, variables)
         except OSError as error:
             raise ProcessFailed(f"cannot start {self.name}: {error}") from error
+        self._group = self._process.pid
         self.starts += 1
         self.paused = False
 
     def kill(self) -> None:
         """Send SIGKILL and wait until the process has ended."""
         if self._process is not None:
-            self._signal(signal.SIGKILL)
+            self._kill_group()
             self._process.wait(timeout=STOP_TIMEOUT_S)
             self.paused = False
 
@@ -102,6 +112,7 @@ class ManagedProcess:
         """Send SIGTERM, and SIGKILL if the process still runs after ``STOP_TIMEOUT_S``."""
         if self._process is not None:
             stop_all([self._process], timeout_s=STOP_TIMEOUT_S)
+            self._kill_group()
             self.paused = False
 
     def state(self) -> str:
@@ -115,6 +126,11 @@ class ManagedProcess:
     def log_tail(self) -> str:
         return log_tail(self.log_path, LOG_TAIL_BYTES)
 
+    def _kill_group(self) -> None:
+        self._signal(signal.SIGKILL)
+        self._group = 0
+
     def _signal(self, number: signal.Signals) -> None:
-        if self._process is not None and self.running:
-            self._process.send_signal(number)
+        if group := self._group:  # It is read once: 0 would mean the group of this process.
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(group, number)

@@ -13,14 +13,17 @@ from pathlib import Path
 
 from consensus import Replica
 from consensus.calls.subscriptions import observe
-from consensus.hosting.loading import load_machine
+from consensus.hosting.loading import load_engine_factory, load_machine
 from consensus.machines.machine_set import MachineSet
 
 
 def main(name: str, arguments: str) -> None:
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-    replica = Replica(**json.loads(arguments))
+    options = json.loads(arguments)
+    if ":" in options.get("engine", ""):
+        options["engine"] = load_engine_factory(options["engine"])
+    replica = Replica(**options)
     machine = load_machine(name, Path(replica.directory, "machine"))
     if isinstance(machine, MachineSet):
         for part_name, part in machine.machines.items():

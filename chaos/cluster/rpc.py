@@ -6,11 +6,12 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Final, TypeVar
 
-import attrs
 import grpc
 import grpc.aio
 from google.protobuf.message import Message
 
+from chaos.cluster.control import Control
+from chaos.cluster.control import MemberStatus as MemberStatus
 from chaos.history.format import WatchEvent
 from kvstore.client import rpcs
 from kvstore.client.rpcs import Rpc
@@ -47,22 +48,7 @@ def _as_text(value: bytes) -> str:
     return value.decode(errors="replace")
 
 
-@attrs.frozen(slots=True)
-class MemberStatus:
-    """A member's status; ids are etcd's 64-bit member ids, 0 for no leader."""
-
-    member_id: int
-    leader_id: int
-    term: int
-    revision: int
-
-    @property
-    def leads(self) -> bool:
-        """Whether the member considers itself the leader."""
-        return self.leader_id != 0 and self.leader_id == self.member_id
-
-
-class MemberClient:
+class MemberClient(Control):
     """Calls one member. All methods raise ``CallFailed``.
 
     Args:
@@ -74,8 +60,7 @@ class MemberClient:
     def __init__(
         self, address: str, timeout_s: float, options: Sequence[tuple[str, int]] = ()
     ) -> None:
-        self.address = address
-        self.timeout_s = timeout_s
+        super().__init__(address, timeout_s)
         self._channel = grpc.aio.insecure_channel(
             address, options=[*dict((*_OPTIONS, *options)).items()]
         )

@@ -12,6 +12,7 @@ import asyncio
 import os
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -189,7 +190,7 @@ class AvailabilityMonitor:
 
     def _test_of(self, member: str, service: Service) -> Callable[[float], Awaitable[None]]:
         if self._cluster.target.api is not Api.KV:
-            return self._cluster.control(member).probe
+            return partial(self._cluster.probe, member)
         if member not in self._probes:
             self._probes[member] = KvProbe(self._cluster.control(member).address)
         probe = self._probes[member]

@@ -139,6 +139,8 @@ class Nemesis:
                 return [member]
 
     async def _find_leader(self, fault: PlannedFault, rng: Random) -> str:
+        if not self._cluster.reports_leader:
+            return rng.choice(self._cluster.members)
         if fault.when_serving or len(self.active) == 1:
             return await self._cluster.leader(LEADER_TIMEOUT_S)
         try:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
 from random import Random
@@ -14,7 +14,7 @@ import attrs
 
 from chaos.checkers.achieved import MIN_SHARE
 from chaos.checkers.assumptions import LoadFloor
-from chaos.checkers.expectations import split_expected
+from chaos.checkers.expectations import declaration_of, split_expected
 from chaos.checkers.verdict import Kind, Verdict
 from chaos.cluster import lossydisk, namespaces
 from chaos.cluster.cluster import Cluster, ClusterFailed, ClusterOptions
@@ -22,16 +22,17 @@ from chaos.cluster.membership import check_removed_members
 from chaos.cluster.observer import observe_members
 from chaos.cluster.process import ProcessFailed
 from chaos.cluster.proxies import ProxyServerError
-from chaos.cluster.targets.base import Feature, Target, TargetUnavailable
+from chaos.cluster.targets.base import Api, Feature, Target, TargetUnavailable
 from chaos.history.format import HEAL, Outcome
 from chaos.history.reader import read_history
 from chaos.history.recorder import Recorder
 from chaos.nemesis.availability import AVAILABLE_WITHIN_S, AvailabilityMonitor
 from chaos.nemesis.packages import PACKAGES, draw_plan
-from chaos.nemesis.plan import Plan
+from chaos.nemesis.plan import Plan, PlannedFault
 from chaos.nemesis.runner import Nemesis
 from chaos.report.checks import Report, check_history
 from chaos.report.page import write_report
+from chaos.runner.origin import Origin, origin_of
 from chaos.workloads.base import Setting, Workload, WorkloadFailed, WorkloadOptions
 from chaos.workloads.register import RegisterWorkload
 from chaos.workloads.registry import find_workload
@@ -67,6 +68,7 @@ class CellOptions:
         given_plan: plan to carry out completely, instead of one drawn from ``faults`` and ``seed``.
         min_share: share of the requested load and faults below which the cell is inconclusive.
         available_within_s: time in which members must serve during and after a fault; 0: unchecked.
+        script: injects the faults instead of a plan. ``check_cell`` runs a scenario with it.
     """
 
     target: Target
@@ -82,18 +84,28 @@ class CellOptions:
     given_plan: Plan | None = None
     min_share: float = 0.0
     available_within_s: float = AVAILABLE_WITHIN_S
+    script: Callable[[Cluster, Recorder], Awaitable[None]] | None = None
+    origin: Origin = attrs.field(init=False, eq=False)
+    """What another process needs to test the same program."""
+
+    @origin.default
+    def _origin(self) -> Origin:
+        is_scripted = self.script is not None
+        return origin_of(self.target, self.workload, self.model, is_scripted=is_scripted)
 
     @property
     def name(self) -> str:
-        """The names in ``faults`` joined by "+"; "plan" with ``given_plan``; else "control"."""
+        """The names in ``faults`` joined by "+", or else "scenario", "plan" or "control"."""
+        if self.script is not None:
+            return "scenario"
         if self.given_plan is not None:
             return "plan"
         return "+".join(self.faults) or "control"
 
     @property
     def is_control(self) -> bool:
-        """Whether the cell runs without faults: it has neither ``faults`` nor ``given_plan``."""
-        return not self.faults and self.given_plan is None
+        """Whether the cell runs without faults."""
+        return not self.faults and self.given_plan is None and self.script is None
 
     def plan(self) -> Plan:
         """Return the plan of faults.
@@ -118,14 +130,39 @@ class CellOptions:
             names = ", and ".join(sorted(feature.value for feature in missing))
             reason = f" ({no_disks})" if Feature.LOSSY_DISK in missing else ""
             raise TargetUnavailable(f"{self.name} on {self.target.name} needs {names}{reason}")
+        declared = declaration_of(self.target.engine)
+        if declared and not declared.replicated and any(map(_affects_peer_links, plan.faults)):
+            raise TargetUnavailable(
+                f"{self.name} needs connections between the members, but "
+                f"{self.target.engine} declares replicated=False"
+            )
         if Feature.HOSTS in needed:
             _check_hosts(self.name, plan)
         return plan
 
 
+def _affects_peer_links(fault: PlannedFault) -> bool:
+    return fault.kind.startswith("net.") and "clients" not in fault.options.values()
+
+
+def _check_api(options: CellOptions) -> None:
+    target = options.target
+    needed = find_workload(options.workload).api
+    if needed is Api.OWN and target.api is not Api.OWN and not target.has_api_port:
+        raise WorkloadFailed(
+            f"the workload {options.workload} calls a program's own API, so it needs "
+            "a --command with {port}, or a --target module:Target"
+        )
+    if needed not in (Api.OWN, target.api):
+        raise WorkloadFailed(
+            f"the workload {options.workload} needs a {needed.value} server, but "
+            f"{target.name} has the API {target.api.value!r}; choose another --workload"
+        )
+
+
 def _check_hosts(name: str, plan: Plan) -> None:
     for fault in plan.faults:
-        if fault.kind.startswith("net.") and "clients" not in fault.options.values():
+        if _affects_peer_links(fault):
             raise TargetUnavailable(
                 f"{name}: {fault.kind} needs proxies between the members, but with faults of "
                 "hosts and DNS they connect directly; use separate cells, or host.partition"
@@ -135,11 +172,15 @@ def _check_hosts(name: str, plan: Plan) -> None:
 
 
 def run_command(options: CellOptions, faults: str) -> str:
-    """Return the command that repeats a cell.
+    """Return the command that repeats a cell, or "" if no command can.
 
     Args:
         faults: options that select the faults: ``--faults NAMES`` or ``--plan FILE``.
     """
+    origin = options.origin
+    if origin.obstacle:
+        return ""
+    target = f"--target {origin.target}" if origin.target else options.target.run_options
     load = options.load or find_workload(options.workload).defaults
     model = f"--model {options.model} " if options.model else ""
     share = "" if options.min_share == MIN_SHARE else f" --min-share {options.min_share:g}"
@@ -147,7 +188,7 @@ def run_command(options: CellOptions, faults: str) -> str:
     limit = "" if limit_s == AVAILABLE_WITHIN_S else f" --available-within {limit_s:g}"
     proxy = "toxid" if options.cluster.proxy_program is None else "toxiproxy"
     return (
-        f"chaos run {options.target.run_options} --workload {options.workload} {model}{faults} "
+        f"{origin.shell_prefix}chaos run {target} --workload {options.workload} {model}{faults} "
         f"--seconds {options.seconds:g} --seed {options.seed} --nodes {options.cluster.nodes} "
         f"--clients {load.clients} --rate {load.rate:g} --proxy {proxy}{share}{limit}"
     )
@@ -212,12 +253,7 @@ async def run_cell(options: CellOptions, directory: Path, progress: Progress) ->
     path = directory / "history.jsonl"
     if path.exists() or (directory / "data").exists():
         raise ClusterFailed(f"{directory} already holds a run; choose another directory")
-    kind = find_workload(options.workload)
-    if kind.api is not options.target.api:
-        raise WorkloadFailed(
-            f"the workload {options.workload} needs a {kind.api.value} server, but "
-            f"{options.target.name} is a {options.target.api.value} server"
-        )
+    _check_api(options)
     plan = options.plan()
     cluster, outcomes = await _record_with_retries(options, plan, path, progress)
     progress("checking")
@@ -234,8 +270,11 @@ async def _record_with_retries(
     options: CellOptions, plan: Plan, path: Path, progress: Progress
 ) -> tuple[Cluster, dict[str, int]]:
     """Record a history; start again with other ports if another program took one."""
+    uses_own_api = find_workload(options.workload).api is Api.OWN
     for attempt in range(1, ATTEMPTS_MAX + 1):
-        cluster = Cluster(options.target, path.parent, options.cluster, plan.wants, plan.newcomers)
+        cluster = Cluster(
+            options.target, path.parent, options.cluster, plan.wants, plan.newcomers, uses_own_api
+        )
         try:
             outcomes = await _record(cluster, options, plan, path, progress)
             if not cluster.port_conflicts:
@@ -265,6 +304,8 @@ async def _record(
             "target": options.target.name,
             "target_version": options.target.version(),
             "target_settings": options.target.settings,
+            "target_api": options.target.api.value,
+            "origin": attrs.asdict(options.origin),
             "available_within_s": options.available_within_s,
             "engine": options.target.engine,
             "machine": options.target.machine,
@@ -326,7 +367,8 @@ async def _run_load(
     complete = options.given_plan is not None
     nemesis = Nemesis(cluster, plan, recorder, None if complete else options.seconds, monitor)
     clients = asyncio.create_task(workload.run())
-    faults = asyncio.create_task(nemesis.run())
+    script = options.script
+    faults = asyncio.ensure_future(script(cluster, recorder) if script else nemesis.run())
     observer = asyncio.create_task(observe_members(cluster, recorder))
     ends = time.monotonic() + max(options.seconds, plan.seconds if complete else 0.0)
     try:

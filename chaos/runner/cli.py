@@ -25,18 +25,21 @@ from chaos.cluster.targets import TARGETS, target_of
 from chaos.cluster.targets.base import Api, Target, TargetUnavailable
 from chaos.history.format import HistoryError
 from chaos.history.reader import read_history
+from chaos.imports import extend_import_path
 from chaos.nemesis.availability import AVAILABLE_WITHIN_S
 from chaos.nemesis.packages import PACKAGES
 from chaos.nemesis.plan import PlanError, read_plan
 from chaos.report.checks import check_history
 from chaos.runner.cell import CellOptions, CellResult, NoNamespaces, run_cell, run_command
 from chaos.runner.console import Console
+from chaos.runner.origin import load_target
 from chaos.workloads.base import Workload, WorkloadFailed
 from chaos.workloads.registry import WORKLOADS, find_workload
 
 EXIT_CODES: Final = {Verdict.OK: 0, Verdict.VIOLATED: 1, Verdict.UNKNOWN: 2, Verdict.INVALID: 2}
 CONTROL_SECONDS_MAX: Final = 5.0
 NODES_MAX: Final = 9
+ENGINES: Final = ("native", "pysyncobj")
 
 _PACKAGE_NAMES: Final = ", ".join(PACKAGES)
 
@@ -61,22 +64,43 @@ def _errors_of(option: str) -> Iterator[None]:
     """Report errors as errors of a command-line option."""
     try:
         yield
-    except (WorkloadFailed, PlanError) as error:
+    except (WorkloadFailed, PlanError, TargetUnavailable) as error:
         raise click.BadParameter(str(error), param_hint=option) from error
+
+
+def _refuse_beside(option: str, *others: str) -> None:
+    context = click.get_current_context()
+    for name in others:
+        if context.get_parameter_source(name) is not click.core.ParameterSource.DEFAULT:
+            raise click.UsageError(f"{option} decides what the members are; remove --{name}")
 
 
 def _find_target(
     name: str, engine: str, workload: type[Workload[Any]], machine: str, **settings: Any
 ) -> Target:
-    """Return the target: a served state machine if the workload needs one, else a server."""
-    if workload.api is Api.MACHINE:
+    """Return the user's target, a served state machine if the workload needs one, or a server."""
+    if ":" in name:
+        _refuse_beside("--target", "command", "engine", "machine", "replica", "workers", "program")
+        with _errors_of("--target"):
+            return load_target(name)
+    if name not in TARGETS:
+        raise click.BadParameter(
+            f"{name!r} is not one of {', '.join(TARGETS)}, or module:Target", param_hint="--target"
+        )
+    if engine not in ENGINES and ":" not in engine:
+        raise click.BadParameter(
+            f"{engine!r} is not one of {', '.join(ENGINES)}, or module:Name", param_hint="--engine"
+        )
+    if settings["command"]:
+        _refuse_beside("--command", "target", "machine")
+    elif workload.api is Api.MACHINE:
         machine = machine or workload.machine
         if not machine:
             raise click.BadParameter(
                 f"the workload {workload.name} needs one: --machine module:Machine",
                 param_hint="--machine",
             )
-    elif machine:
+    elif machine and workload.api is Api.KV:
         raise click.BadParameter(
             f"the workload {workload.name} uses etcd's API, not a state machine; give a "
             "--workload for the machine (`pydoc chaos.api` describes how to write one)",
@@ -102,15 +126,20 @@ def _proxy_program(choice: str) -> str | None:
 @click.command()
 @click.option(
     "--target",
-    type=click.Choice(sorted(TARGETS)),
     default="kvstore",
-    help="The server to test; etcd is for comparison.",
+    help="The system to test: kvstore, etcd, or your own, module:Target.",
+)
+@click.option(
+    "--command",
+    default="",
+    show_default=False,
+    help="Command line of your program with a Replica, to test that program. Placeholders: {name}, "
+    "{address}, {members}, {named_members}, {directory}, and {port} for its own API.",
 )
 @click.option(
     "--engine",
-    type=click.Choice(["native", "pysyncobj"]),
     default="native",
-    help="Replication engine of kvstore or of the machine; etcd has its own.",
+    help="Replication engine of kvstore or of the machine: native, pysyncobj or module:Name.",
 )
 @click.option(
     "--workers",
@@ -141,7 +170,7 @@ def _proxy_program(choice: str) -> str | None:
 @click.option(
     "--checking/--no-checking",
     default=True,
-    help="With --replica: report calls that break the rules for commands and queries.",
+    help="With --replica or --command: report calls that break the rules of replication.",
 )
 @click.option(
     "--model",
@@ -202,6 +231,7 @@ def _proxy_program(choice: str) -> str | None:
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 def run(
     target: str,
+    command: str,
     engine: str,
     workers: int,
     program: str,
@@ -244,7 +274,12 @@ def run(
         program=program,
         replica=replica,
         checking=checking,
+        command=command,
     )
+    try:
+        chosen.check()
+    except TargetUnavailable as error:
+        _fail(str(error), as_json)
     load = attrs.evolve(
         kind.defaults,
         clients=kind.defaults.clients if clients is None else clients,
@@ -284,9 +319,9 @@ def run(
     if given_plan is not None:
         cells.append(attrs.evolve(cell, given_plan=given_plan, replay=replay))
     console = Console(quiet=as_json)
-    console.say(f"target {chosen.name} {chosen.version()}, seed {seed}, histories and logs: {out}")
+    label = f"{chosen.name} {chosen.version()}".strip()
+    console.say(f"target {label}, seed {seed}, histories and logs: {out}")
     try:
-        chosen.check()
         cells, skipped = _possible_cells(cells)
         for reason in skipped:
             console.say(f"skipped: {reason}")
@@ -360,7 +395,9 @@ def _fail(message: str, as_json: bool) -> NoReturn:
 def check(history: Path, as_json: bool) -> None:
     """Check a recorded HISTORY again."""
     try:
-        result = check_history(read_history(history))
+        recorded = read_history(history)
+        extend_import_path(recorded.header)
+        result = check_history(recorded)
     except (HistoryError, WorkloadFailed) as error:
         _fail(str(error), as_json)
     if as_json:

@@ -22,12 +22,12 @@ from chaos.checkers.verdict import Kind, Verdict
 from chaos.cluster.cluster import ClusterFailed, ClusterOptions
 from chaos.cluster.process import ProcessFailed
 from chaos.cluster.proxies import ProxyServerError
-from chaos.cluster.targets import target_of
 from chaos.history.format import HistoryError
 from chaos.history.reader import read_history
 from chaos.nemesis.plan import Plan, plan_of
 from chaos.report.checks import check_history
 from chaos.runner.cell import CellOptions, run_cell
+from chaos.runner.origin import recorded_target
 from chaos.shrink.ddmin import ddmin
 from chaos.shrink.seeds import DoesNotFail
 from chaos.workloads.base import WorkloadOptions
@@ -69,15 +69,14 @@ def failed_run(path: Path) -> FailedRun:
 
     Raises:
         HistoryError: there is no history, or it lacks the options of the run.
-        TargetUnavailable, WorkloadFailed: the target or the workload is unknown.
+        TargetUnavailable, WorkloadFailed: the same target or workload cannot be created.
         DoesNotFail: the run has no violation.
     """
     path = path / "history.jsonl" if path.is_dir() else path
     history = read_history(path)
     header = history.header
     try:
-        settings = header.get("target_settings", {})
-        target = target_of(header["target"], header["engine"], header["machine"], **settings)
+        target = recorded_target(header)
         plan = plan_of(header["plan"])
         options = CellOptions(
             target=target,

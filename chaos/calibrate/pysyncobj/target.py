@@ -24,12 +24,11 @@ NOT_APPLIED: Final = frozenset({1, 2, 3, 4, 6})
 """FAIL_REASONs after which a command is certainly not applied; others leave the outcome open."""
 
 
-class PySyncObjClient:
+class PySyncObjClient(Control):
     """A connection to one member, opened by the first call. Calls are made one after another."""
 
     def __init__(self, address: str, timeout_s: float) -> None:
-        self.address = address
-        self._timeout_s = timeout_s
+        super().__init__(address, timeout_s)
         self._lock = asyncio.Lock()
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
 
@@ -68,7 +67,7 @@ class PySyncObjClient:
     async def _call(self, **request: str) -> dict[str, Any]:
         host, port = split_address(self.address)
         try:
-            async with asyncio.timeout(self._timeout_s), self._lock:
+            async with asyncio.timeout(self.timeout_s), self._lock:
                 if self._streams is None:
                     self._streams = await asyncio.open_connection(host, port, limit=LINE_BYTES_MAX)
                 reader, writer = self._streams

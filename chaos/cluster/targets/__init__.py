@@ -8,6 +8,7 @@ from chaos.cluster.targets.base import Target, TargetUnavailable
 from chaos.cluster.targets.etcd import EtcdTarget
 from chaos.cluster.targets.kvstore import KvstoreTarget
 from chaos.cluster.targets.machine import MachineTarget, ReplicaTarget
+from chaos.cluster.targets.program import ProgramTarget
 
 TARGETS: Mapping[str, type[Target]] = {"kvstore": KvstoreTarget, "etcd": EtcdTarget}
 """Targets by their ``chaos run --target`` value."""
@@ -22,6 +23,7 @@ def target_of(
     program: str = "",
     replica: bool = False,
     checking: bool = True,
+    command: str = "",
 ) -> Target:
     """Return the target that the options of ``chaos run`` select.
 
@@ -30,12 +32,15 @@ def target_of(
         machine: "module:Machine" to serve instead of ``name``.
         workers, program: see ``KvstoreTarget``.
         replica, checking: see ``ReplicaTarget``.
+        command: see ``ProgramTarget``.
 
     Raises:
         TargetUnavailable: no target has this name, or an option does not apply to it.
     """
-    if (workers or program) and (machine or name != KvstoreTarget.name):
+    if (workers or program) and (machine or command or name != KvstoreTarget.name):
         raise TargetUnavailable("--workers and --program apply only to kvstore")
+    if command:
+        return ProgramTarget(command, engine, checking)
     if replica:
         if not machine:
             raise TargetUnavailable("--replica needs a workload on a machine: --workload calls")
@@ -43,7 +48,9 @@ def target_of(
     if machine:
         return MachineTarget(machine, engine)
     if name not in TARGETS:
-        raise TargetUnavailable(f"{name!r} is not a target; there are {', '.join(TARGETS)}")
+        raise TargetUnavailable(
+            f"{name!r} is not a target; there are {', '.join(TARGETS)}, and module:Target"
+        )
     return (
         KvstoreTarget(engine, workers, program) if name == KvstoreTarget.name else TARGETS[name]()
     )

@@ -4,14 +4,20 @@ from __future__ import annotations
 
 import abc
 import enum
-from collections.abc import Mapping
+import shlex
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 import attrs
 
-from chaos.cluster.rpc import MemberClient, MemberStatus
+from chaos.checkers.expectations import declaration_of
+from chaos.cluster.control import Control as Control
+from chaos.cluster.rpc import MemberClient
+from chaos.engines import sample_engine
 from consensus import __version__
+from consensus.engines.native import NativeEngine
+from consensus.errors import ConfigError
 from consensus.runtime.addresses import split_address
 from consensus.transport.peerdial import PEER_DIAL_VARIABLE
 
@@ -25,6 +31,9 @@ class Api(enum.Enum):
     MACHINE = "machine"
     """The client API of ``raftyard serve``."""
 
+    OWN = "own"
+    """The API of a user's program, or of another system."""
+
 
 class Feature(enum.Enum):
     """What a target and its cluster can offer, and faults and workloads may want."""
@@ -35,38 +44,31 @@ class Feature(enum.Enum):
     FAILPOINTS = "members with failpoints (the native engine)"
     CLOCK = "members with an adjustable clock (kvstore, raftyard serve)"
     ADMIN = "members with etcd's Maintenance API"
-    TRANSFER = "members with etcd's MoveLeader"
-    MEMBERSHIP = "membership changes (kvstore on the native engine, etcd)"
+    TRANSFER = "etcd's MoveLeader on an engine with leadership_transfer"
+    MEMBERSHIP = "membership changes (etcd's API on an engine with membership_change and learners)"
     HOSTS = "members in network namespaces (the native engine, etcd)"
     WORKERS = "kvstore with worker processes (--workers 2)"
 
 
-class Control(Protocol):
-    """A client of one member that uses no proxied link. Calls raise ``CallFailed``."""
-
-    address: str
-
-    async def status(self) -> MemberStatus:
-        """Return the member's own view of the group."""
-
-    async def probe(self, timeout_s: float | None = None) -> None:
-        """Make a linearizable read, to test whether the member serves."""
-
-    async def close(self) -> None:
-        """Close the connection."""
-
-
 @attrs.frozen(slots=True)
 class MemberAddresses:
-    """The "host:port" on which a member is reached by its peers, and by clients."""
+    """The addresses of a member, each as "host:port".
+
+    Args:
+        peer: where it serves the other members.
+        client: where it serves clients and its ``Control``.
+        on_host: whether the member has its own host, whose name is in ``peer``.
+        api: where it serves its own API, if the target has ``has_api_port``.
+    """
 
     peer: str
     client: str
     on_host: bool = False
-    """Whether the member has its own host, whose name is in ``peer``."""
+    api: str = ""
 
     @property
     def listen(self) -> str:
+        """The address that the member binds for ``peer``."""
         return f"0.0.0.0:{split_address(self.peer)[1]}" if self.on_host else self.peer
 
 
@@ -75,9 +77,14 @@ class Layout:
     """What a target needs to start one member.
 
     Args:
+        directory: the directory of the run.
+        heartbeat_ms: the suggested time between heartbeats.
+        election_ms: the suggested election timeout.
+        snapshot_count: the suggested number of commands between snapshots.
         group: the group's members when this member first starts.
         members: addresses by name, including members that may join later.
-        dial: (source, target) to the "host:port" on which source reaches target.
+        dial: (source, target) to the "host:port" on which source must connect to target.
+            Partitions affect only these connections.
         joins: whether the member joins an existing group.
     """
 
@@ -99,14 +106,24 @@ class Layout:
         }
 
     def data_directory(self, member: str) -> Path:
+        """Return the directory for a member's data. It exists when the member starts."""
         return self.directory / "data" / member
+
+
+def _as_words(command: str | Sequence[object]) -> Sequence[str]:
+    return tuple(shlex.split(command) if isinstance(command, str) else map(str, command))
 
 
 @attrs.frozen(slots=True)
 class Launch:
-    """A command line and additions to the environment."""
+    """How a member is started.
 
-    command: tuple[str, ...]
+    Args:
+        command: the program and its arguments. The program must stay in the foreground.
+        environment: variables that are added to those of this process.
+    """
+
+    command: Sequence[str] = attrs.field(converter=_as_words)
     environment: Mapping[str, str] = attrs.field(factory=dict)
 
 
@@ -115,16 +132,23 @@ class TargetUnavailable(Exception):
 
 
 class Target(abc.ABC):
-    """A kind of server that can be tested."""
+    """A replicated system that can be tested. A subclass defines ``launch`` and ``control``."""
 
-    name: str
-    """Its name in histories. For kvstore and etcd, it is the value of ``chaos run --target``."""
+    name: str = "system"
+    """Its name in histories and reports."""
 
-    engine: str
-    """Replication engine, a key of ``chaos.checkers.expectations.DECLARATIONS``."""
+    engine: str = ""
+    """The replication engine: "native", "pysyncobj", "etcd" or "module:Name". With an engine, the
+    probe must be a linearizable read. Other systems leave it empty."""
 
-    api: Api = Api.KV
-    """The API that its members serve. Only workloads with the same ``api`` can run on it."""
+    api: Api = Api.OWN
+    """The API at the members' client addresses. It decides which workloads can run."""
+
+    has_peer_port: bool = True
+    """False if members connect to each other's client address, as those of Valkey do."""
+
+    has_api_port: bool = False
+    """True if members serve the API of a ``ProgramWorkload`` on a further port."""
 
     machine: str = ""
     """State machine that it serves, "module:Machine", for ``Api.MACHINE``."""
@@ -145,30 +169,36 @@ class Target(abc.ABC):
     @property
     def provides(self) -> frozenset[Feature]:
         """The features that faults and workloads can use."""
-        features = set()
-        if self.engine != "etcd":
-            features.add(Feature.CLOCK)
-        if self.engine == "native":
-            features |= {Feature.FRAMES, Feature.FAILPOINTS}
-        if self.engine in ("native", "etcd"):
-            features.add(Feature.HOSTS)
+        declared = declaration_of(self.engine)
+        if declared is None:
+            return frozenset()
+        features = {Feature.HOSTS if self.engine == "etcd" else Feature.CLOCK}
+        if _is_native(self.engine):  # These faults depend on its messages and its code.
+            features |= {Feature.FRAMES, Feature.FAILPOINTS, Feature.HOSTS}
         if self.api is Api.KV:
             features.add(Feature.ADMIN)
-            if self.engine in ("native", "etcd"):
-                features |= {Feature.TRANSFER, Feature.MEMBERSHIP}
+            if declared.leadership_transfer:
+                features.add(Feature.TRANSFER)
+            if declared.membership_change and declared.learners:
+                features.add(Feature.MEMBERSHIP)
         return frozenset(features)
 
     def control(self, address: str, timeout_s: float) -> Control:
-        """Return a client of the member with this client address."""
+        """Return the ``Control`` of the member with this client address."""
+        if self.api is not Api.KV:
+            raise TargetUnavailable(f"{type(self).__name__} must define control()")
         return MemberClient(address, timeout_s)
 
-    @abc.abstractmethod
     def check(self) -> None:
         """Check that the target can run here.
 
         Raises:
             TargetUnavailable: something is missing.
         """
+        try:
+            declaration_of(self.engine)
+        except ConfigError as error:
+            raise TargetUnavailable(f"--engine: {error}") from error
 
     def link_address(self, source: str, target: str, number: int, peer: str) -> str:
         """Return the "host:port" on which the proxy of a link listens (port 0: any free port).
@@ -189,7 +219,7 @@ class Target(abc.ABC):
 
     def version(self) -> str:
         """Return the server's version, for the header of the history."""
-        return __version__
+        return __version__ if self.engine else ""
 
     def server_options(self, member: str, layout: Layout) -> tuple[str, ...]:
         """Return the options that etcd, kvstore and ``raftyard serve`` have in common."""
@@ -215,6 +245,10 @@ class Target(abc.ABC):
             *("--initial-cluster-token", "chaos"),
             *("--snapshot-count", str(layout.snapshot_count)),
         )
+
+
+def _is_native(engine: str) -> bool:
+    return isinstance(sample_engine(engine), NativeEngine) if ":" in engine else engine == "native"
 
 
 def dial_environment(member: str, layout: Layout) -> dict[str, str]:

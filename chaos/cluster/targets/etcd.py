@@ -15,7 +15,7 @@ import subprocess
 from typing import Final
 
 from chaos.cluster.hosts import host_name
-from chaos.cluster.targets.base import Launch, Layout, Target, TargetUnavailable
+from chaos.cluster.targets.base import Api, Launch, Layout, Target, TargetUnavailable
 from consensus.runtime.addresses import split_address
 
 PROGRAM: Final = "etcd"
@@ -46,6 +46,7 @@ class EtcdTarget(Target):
 
     name = "etcd"
     engine = "etcd"
+    api = Api.KV
 
     def check(self) -> None:
         if shutil.which(PROGRAM) is None:

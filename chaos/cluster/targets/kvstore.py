@@ -1,4 +1,4 @@
-"""kvstore as the target, on either engine."""
+"""kvstore as the target, on any engine."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import sys
 from typing import Any
 
 from chaos.cluster.targets.base import (
+    Api,
     Feature,
     Launch,
     Layout,
@@ -16,6 +17,7 @@ from chaos.cluster.targets.base import (
     TargetUnavailable,
     dial_environment,
 )
+from chaos.imports import import_environment
 
 MODULE = "kvstore.cli.server"
 
@@ -24,12 +26,13 @@ class KvstoreTarget(Target):
     """Members are ``python -m kvstore.cli.server --engine ENGINE``.
 
     Args:
-        engine: the replication engine, "native" or "pysyncobj".
+        engine: the replication engine, "native", "pysyncobj" or "module:Name".
         workers: number of worker processes of each member.
         program: the ``kvstore`` command of another installation, to run instead.
     """
 
     name = "kvstore"
+    api = Api.KV
 
     def __init__(self, engine: str = "native", workers: int = 0, program: str = "") -> None:
         self.engine = engine
@@ -50,6 +53,7 @@ class KvstoreTarget(Target):
         return super().provides.union([Feature.WORKERS] if self.workers else [])
 
     def check(self) -> None:
+        super().check()
         if self.program and shutil.which(self.program) is None:
             raise TargetUnavailable(f"--program: {self.program} is not an executable file")
         if importlib.util.find_spec(MODULE) is None:
@@ -64,4 +68,4 @@ class KvstoreTarget(Target):
             *self.etcd_options(member, layout),
             *("--engine", self.engine, "--workers", str(self.workers)),
         )
-        return Launch(command, dial_environment(member, layout))
+        return Launch(command, dial_environment(member, layout) | import_environment(self.engine))

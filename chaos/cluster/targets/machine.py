@@ -23,6 +23,7 @@ from chaos.cluster.targets.base import (
     TargetUnavailable,
     dial_environment,
 )
+from chaos.imports import import_environment
 from consensus.client import Client
 from consensus.errors import ConfigError, ConsensusError
 from consensus.hosting.application import SERVE_STATE_VARIABLE
@@ -38,12 +39,11 @@ SNAPSHOT_COUNT_MAX: Final = 20
 even in a short run with little load, which tests the machine's ``restore``."""
 
 
-class MachineControl:
+class MachineControl(Control):
     """A ``Control`` of one member of ``raftyard serve``."""
 
     def __init__(self, address: str, timeout_s: float) -> None:
-        self.address = address
-        self.timeout_s = timeout_s
+        super().__init__(address, timeout_s)
         self._client = Client([address])
 
     async def status(self) -> MemberStatus:
@@ -113,7 +113,7 @@ class MachineTarget(Target):
 
     Args:
         machine: "module:Machine", as ``raftyard serve`` takes it.
-        engine: the replication engine, "native" or "pysyncobj".
+        engine: the replication engine, "native", "pysyncobj" or "module:Name".
     """
 
     name = "machine"
@@ -128,6 +128,7 @@ class MachineTarget(Target):
         return f"--machine {self.machine} --engine {self.engine}"
 
     def check(self) -> None:
+        super().check()
         try:
             with tempfile.TemporaryDirectory() as directory:
                 load_machine(self.machine, Path(directory)).close()
@@ -144,7 +145,10 @@ class MachineTarget(Target):
             *("--snapshot-count", str(min(layout.snapshot_count, SNAPSHOT_COUNT_MAX))),
             *("--engine", self.engine),
         )
-        return Launch(command, {**dial_environment(member, layout), SERVE_STATE_VARIABLE: "1"})
+        return Launch(command, dial_environment(member, layout) | self._environment())
+
+    def _environment(self) -> dict[str, str]:
+        return import_environment(self.machine, self.engine) | {SERVE_STATE_VARIABLE: "1"}
 
 
 class ReplicaTarget(MachineTarget):
@@ -178,14 +182,21 @@ class ReplicaTarget(MachineTarget):
             "client_address": own.client,
             "engine": self.engine,
             "checking": self.checking,
-            "listen": own.listen,
-            "dial": layout.proxies_of(member),
-            "election_timeout_ms": layout.election_ms,
-            "heartbeat_interval_ms": layout.heartbeat_ms,
-            "snapshot_entries": min(layout.snapshot_count, SNAPSHOT_COUNT_MAX),
+            **engine_options(member, layout),
         }
         command = (sys.executable, "-m", REPLICA_MODULE, self.machine, json.dumps(arguments))
-        return Launch(command, {SERVE_STATE_VARIABLE: "1"})
+        return Launch(command, self._environment())
+
+
+def engine_options(member: str, layout: Layout) -> dict[str, Any]:
+    """Return the options that give a ``Replica`` the links and the timing of the run."""
+    return {
+        "listen": layout.members[member].listen,
+        "dial": layout.proxies_of(member),
+        "election_timeout_ms": layout.election_ms,
+        "heartbeat_interval_ms": layout.heartbeat_ms,
+        "snapshot_entries": min(layout.snapshot_count, SNAPSHOT_COUNT_MAX),
+    }
 
 
 def _member_id(name: str | None) -> int:

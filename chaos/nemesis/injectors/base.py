@@ -65,7 +65,7 @@ class Injector(abc.ABC):
     async def not_serving(self, members: Sequence[str]) -> str:
         for member in members:
             if not await self.cluster.serves(member, PROBE_TIMEOUT_S):
-                return f"{member} did not serve a linearizable read"
+                return f"{member} did not serve {self.cluster.probe_name}"
         return ""
 
     def start_loop(self, work: Coroutine[None, None, None]) -> None:

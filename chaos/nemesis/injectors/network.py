@@ -10,6 +10,7 @@ from typing import Final, cast
 import attrs
 
 from chaos.cluster.links import client_link, peer_link, peer_links, states_of
+from chaos.cluster.sockets import has_connections
 from chaos.nemesis.injectors.base import Injector
 from chaos.nemesis.shapes import flows_of
 from chaos.toxid.registry import LinkState
@@ -40,6 +41,14 @@ class LinkInjector(Injector):
 
     _links: list[str] = attrs.field(factory=list)
     _before: dict[str, int] = attrs.field(factory=dict)
+    _links_are_used: bool = True
+    """False if the members of another system bypass the proxies, so that a cut has no effect."""
+
+    def __attrs_post_init__(self) -> None:
+        if not self.cluster.target.engine and self.fault.options.get("shape") != "clients":
+            links = [peer_link(*pair) for pair in peer_links(self.cluster.members)]
+            addresses = [self.cluster.link_addresses[link] for link in links]
+            self._links_are_used = has_connections(addresses)
 
     async def stop(self) -> None:
         await self.end_loop()
@@ -59,6 +68,8 @@ class LinkInjector(Injector):
 
     async def refused(self, links: Iterable[str]) -> str:
         """Return evidence that one of these links refuses connections, or ""."""
+        if not self._links_are_used:
+            return ""
         for link in links:
             host, port = split_address(self.cluster.link_addresses[link])
             try:
@@ -107,8 +118,12 @@ class Partition(LinkInjector):
         await self.cluster.cut(self._states, self)
 
     async def evidence(self) -> str:
-        """The smaller side of a complete partition does not serve; others show on their links."""
-        if self.option("shape", str) == "isolate" and self.option("direction", str) == "both":
+        """The smaller side of a complete partition does not serve; others show on their links.
+
+        In a system without an engine, an isolated member may still answer the probe.
+        """
+        isolates = self.option("shape", str) == "isolate"
+        if isolates and self.option("direction", str) == "both" and self.cluster.target.engine:
             return await self.not_serving(min(self.targets, self.others, key=len) or self.targets)
         closed = [link for link, state in self._states.items() if state is LinkState.CLOSED]
         if closed:
@@ -179,7 +194,8 @@ class Toxic(LinkInjector):
             await self.cluster.heal(self)
 
     async def evidence(self) -> str:
-        if self.fault.kind == "net.latency":
+        can_count = self.cluster.is_toxid and not self.cluster.target.engine
+        if self.fault.kind == "net.latency" and not can_count:
             slow_s = (self.option("delay_ms", int) - self.option("jitter_ms", int)) / 1000
             target, began = self.targets[0], time.monotonic()
             served = await self.cluster.serves(target)

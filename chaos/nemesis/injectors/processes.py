@@ -34,7 +34,7 @@ class Kill(RestartAtEnd):
         for target in self.targets:
             code = self.cluster.processes[target].exit_code
             if code is not None and not await self.cluster.serves(target):
-                return f"{target} did not serve a linearizable read, exit code {code}"
+                return f"{target} did not serve {self.cluster.probe_name}, exit code {code}"
         return ""
 
 
