@@ -115,7 +115,7 @@ class Code(enum.StrEnum):
     VERSION_WAITS = "version-waits", _WARNING, "Start each member with this program, or remove it."
 
     # -- stored data
-    PROGRAM_CHANGED = "program-changed", _WARNING, "Add the declaration that the text names."
+    PROGRAM_CHANGED = "program-changed", _WARNING, "Follow the remedy at the end of the text."
     ATTRIBUTES_RENAMED = (
         "attributes-renamed",
         _WARNING,

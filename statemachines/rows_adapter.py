@@ -14,6 +14,7 @@ from typing import Any, Final, Self, cast
 
 from consensus import Entry, Position, StateSnapshot
 from consensus.codec import ValueCodec
+from consensus.codec.corrections import as_release
 from consensus.codec.reader import read_steps
 from consensus.codec.records import UNSET
 from consensus.codec.sampling import check_sample
@@ -24,6 +25,7 @@ from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.state import attributes_of, take_attributes
 from consensus.machines.storage import ReplaceState
 from consensus.runtime.logs import get_logger
+from consensus.runtime.releases import RELEASE_0_4
 from consensus.statemachine import BytesSnapshot, Hashes, NodeContext, Steps, run_steps
 from statemachines.helpers import Helpers
 from statemachines.rows_format import (
@@ -79,7 +81,9 @@ class RowsState(AttributeState):
         rows, state = self._row_attributes, self._attributes()
         values = {}
         for name in state.keys() - (rows or set()):
-            if reason := self._why_unstorable(name, state[name]):
+            with as_release(RELEASE_0_4):  # members of all releases must find the same helpers
+                reason = self._why_unstorable(name, state[name])
+            if reason:
                 values[name] = state[name]
                 log.info(f"{type(self._machine).__name__}.{name} is not stored: {reason}")
         commands = [each.name for each in self._adapter.table if each.mark.kind == "command"]

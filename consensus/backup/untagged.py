@@ -9,26 +9,38 @@ from functools import partial
 from typing import Any
 
 from consensus.codec.columns import contents_of
+from consensus.codec.decoding import CLASS_FAMILIES, class_of_tag
 from consensus.codec.levels import TRAILERS
+from consensus.codec.records import layout_of, with_present_names
+from consensus.codec.values import ValueCodec
 
 
-def loads_untagged(text: str) -> Any:
+def loads_untagged(text: str, codec: ValueCodec | None = None) -> Any:
     """Return the values of a snapshot without their types; raise ``ValueError`` for other text.
 
     Inside itself an object is ``{"$ref": 0}``, and its own place has ``{"$id": 0, "value": ...}``.
+    With the machine's ``codec``, renamed fields have their present names.
     """
     for trailer in TRAILERS:
         text = text.removesuffix(trailer)
-    decode = json.JSONDecoder(object_pairs_hook=partial(_untag, {}), parse_constant=str).decode
+    decode = json.JSONDecoder(
+        object_pairs_hook=partial(_untag, {}, codec=codec), parse_constant=str
+    ).decode
     state, *deferred = map(decode, re.split(r'\n(?=\{"\$":"shared \d+","\$":)', text))
     return {"state": state, "objects": deferred} if deferred else state
 
 
-def _untag(shared: dict[int, Any], pairs: list[tuple[str, Any]]) -> Any:
+def _untag(
+    shared: dict[int, Any], pairs: list[tuple[str, Any]], codec: ValueCodec | None = None
+) -> Any:
     if len(pairs) != 2 or not pairs[0][0] == pairs[1][0] == "$":
         return dict(pairs)
     (_, tag), (_, content) = pairs
     family, _, name = str(tag).partition(" ")
+    if codec and family in CLASS_FAMILIES and type(content) is dict:
+        kind = class_of_tag(codec, tag)
+        if codec.is_record(kind):
+            content = with_present_names(content, layout_of(kind).present_names, {})
     match family, content:
         case "empty", _:
             return shared.setdefault(int(name), {"$ref": int(name)})
@@ -39,7 +51,7 @@ def _untag(shared: dict[int, Any], pairs: list[tuple[str, Any]]) -> Any:
         case "rows", list(pairs):
             return tuple(pairs)
         case "graph", [_, str(text)]:
-            return loads_untagged(text)
+            return loads_untagged(text, codec)
         case "table", list(parts):
             found = [pair for part in parts for pair in (part if type(part) is tuple else [part])]
             content = [[key for key, _ in found], [row for _, row in found]]

@@ -16,8 +16,10 @@ from collections import Counter, OrderedDict, UserDict, UserList, deque
 from collections.abc import Callable, Container, Iterable, Iterator
 from typing import Any, Final
 
+from consensus.codec.defaults import declared_defaults
 from consensus.codec.forms import Form, object_form
 from consensus.codec.models import generic_origin, is_model, is_struct
+from consensus.codec.modules import imported_modules
 from consensus.codec.records import is_value_class
 
 _FRAMEWORK_PACKAGES: Final = ("consensus", "builtins", "typing")
@@ -62,34 +64,52 @@ class ClassTable:
         """The classes that need level 3. Those inside a class have names like ``Order.Status``."""
         self.full_names: dict[type, str] = {}
         """The names of classes inside classes, if their short names are ambiguous."""
+        self.of_modules: dict[type, str] = {}
+        """The classes that the machine knows only through a module, as ``models.Change``."""
         self._forms: dict[type, Form | None] = {}
 
     def by_name(self) -> dict[str, type]:
         """Search the classes again, because one may be defined after its machine."""
         self._classes = self._collect()
-        self._ordinary = self._collect_ordinary()
-        classes = {**self._ordinary, **self._classes}
+        ordinary = self._collect_ordinary()
+        classes = {**ordinary, **self._classes}
         counts = Counter(kind.__name__ for kind in set(classes.values()))
         self.full_names = {
             kind: name
-            for name, kind in self._ordinary.items()
+            for name, kind in ordinary.items()
             if counts[kind.__name__] > 1 and name == _full_name(kind)
         }
-        return classes
+        self.of_modules = self._collect_from_modules(classes)
+        self._ordinary = ordinary | {name: kind for kind, name in self.of_modules.items()}
+        return {**self._ordinary, **self._classes}
+
+    def dropped_names(self) -> set[str]:
+        """Return the machine's ``__dropped__``. A field of a class is dropped in subclasses too."""
+        names = set(getattr(self.machine, "__dropped__", ()))
+        fields = [name.rpartition(".") for name in names if "." in name]
+        classes = self.by_name() if fields else {}
+        for name, kind in classes.items():
+            for owner, _, field in fields:
+                bases = kind.__mro__[1:]
+                is_inherited = classes.get(owner) in bases or owner in map(_full_name, bases)
+                if is_inherited and field not in declared_defaults(kind):
+                    names.add(f"{name}.{field}")
+        return names
 
     def in_arguments_of(self, functions: Iterable[Callable[..., Any]]) -> set[str]:
-        """Return the names of the classes that the annotations of parameters lead to.
-
-        These are the annotated classes, their subclasses, and the classes of their fields.
-        """
-        classes = self.by_name()
-        known = set(classes.values())
-        pending = [
+        """Return the names of the classes that the annotations of parameters lead to."""
+        return self.reached_from(
             annotation
             for function in functions
             for parameter, annotation in _type_hints(function).items()
             if parameter != "return"
-        ]
+        )
+
+    def reached_from(self, annotations: Iterable[Any]) -> set[str]:
+        """Return the names of some annotations' classes, of their subclasses and their fields."""
+        classes = self.by_name()
+        known = set(classes.values())
+        pending = list(annotations)
         found: set[type] = set()
         while pending:
             for base in _classes_in([pending.pop()], inspect.isclass):
@@ -109,11 +129,15 @@ class ClassTable:
         """
         kind = self._classes.get(name) or self._ordinary.get(name) or _BUILT_IN.get(name)
         if (kind := kind or self.by_name().get(name)) is None:
-            raise TypeError(
-                f"{self.machine.__name__} does not know the class {name}: define or import it in "
-                f"the machine's module. If it was renamed, add `{name} = NewName` there"
-            )
+            raise self.unknown_class(name)
         return kind
+
+    def unknown_class(self, name: str) -> TypeError:
+        """Return the error for a class that the machine does not know."""
+        return TypeError(
+            f"{self.machine.__name__} does not know the class {name}: define or import it in "
+            f"the machine's module. If it was renamed, add `{name} = NewName` there"
+        )
 
     def name_of(self, kind: type) -> str:
         """Return the name of a class; raise ``TypeError`` unless ``find`` returns that class."""
@@ -179,13 +203,36 @@ class ClassTable:
         classes, found = self._declared(self._is_declarable, self._classes)
         pending = [*self._classes.values(), *found]
         for outer in pending:  # grows with the classes that are found
-            members = vars(outer).values() if inspect.isclass(outer) else ()
-            inner = [each for each in members if issubclass(type(each), type)]
-            for kind in _classes_in([outer, *inner, *_annotations(outer)], self._is_declarable):
+            for kind in self._named_by(outer):
                 if (name := _full_name(kind)) not in classes and name not in self._classes:
                     classes[name] = kind
                     pending.append(kind)
         return classes
+
+    def _named_by(self, outer: Any) -> Iterator[type]:
+        """Yield a class, the classes inside it and those in its annotations."""
+        members = vars(outer).values() if inspect.isclass(outer) else ()
+        inner = [member for member in members if issubclass(type(member), type)]
+        return _classes_in([outer, *inner, *_annotations(outer)], self._is_declarable)
+
+    def _collect_from_modules(self, known: dict[str, type]) -> dict[type, str]:
+        """Return the records and enumerations of imported modules whose names are unambiguous."""
+        pending = [
+            value
+            for base in own_bases(self.machine)
+            for module in imported_modules(base)
+            for value in list(vars(module).values())
+            if issubclass(type(value), type) and (is_value_class(value) or is_struct(value))
+        ]
+        found: dict[type, str] = {}
+        for outer in pending:  # grows with the classes that are found
+            for kind in self._named_by(outer):
+                if kind not in found and kind not in known.values() and not generic_origin(kind):
+                    found[kind] = _full_name(kind)
+                    pending.append(kind)
+        dropped = getattr(self.machine, "__dropped__", ())
+        counts = Counter([*found.values(), *known, *_BUILT_IN, *dropped])
+        return {kind: name for kind, name in found.items() if counts[name] == 1}
 
     def _collect(self) -> dict[str, type]:
         classes, pending = self._declared(is_value_class, ())

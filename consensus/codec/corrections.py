@@ -17,6 +17,11 @@ from consensus.runtime.releases import RELEASE_0_4, Release
 _RELEASE: Final[ContextVar[Release | None]] = ContextVar("release of values", default=None)
 
 
+def release_of_values() -> Release:
+    """Return the release whose rules for values apply now."""
+    return _RELEASE.get() or active_release()
+
+
 def are_corrected() -> bool:
     """Return whether the corrections apply now."""
     return (_RELEASE.get() or active_release()) >= RELEASE_0_4

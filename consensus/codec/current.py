@@ -29,3 +29,9 @@ def active_release() -> Release:
     """Return the release whose results the running call must give; the newest without a call."""
     running = CURRENT.get()
     return NEWEST_RELEASE if running is None else running.time.release
+
+
+def is_in_query() -> bool:
+    """Return whether a query runs. Its result is not replicated, so it waits for no activation."""
+    running = CURRENT.get()
+    return running is not None and not running.may_change

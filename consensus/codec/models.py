@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterable
 from typing import Any, Final
 
 GIVEN: Final = "__fields_set__"
@@ -55,9 +56,48 @@ def take_bookkeeping(model: Any, content: dict[str, Any]) -> None:
     """Move the items of ``bookkeeping_of`` from ``content`` to a new model."""
     object.__setattr__(model, "__pydantic_fields_set__", set(content.pop(GIVEN, content)))
     if not model.__pydantic_root_model__:
-        object.__setattr__(model, "__pydantic_extra__", content.pop(_EXTRA, None))
-    if _PRIVATE in content or not model.__pydantic_root_model__:
-        object.__setattr__(model, "__pydantic_private__", content.pop(_PRIVATE, None))
+        extra = content.pop(_EXTRA, {} if model.model_config.get("extra") == "allow" else None)
+        object.__setattr__(model, "__pydantic_extra__", extra)
+    private = content.pop(_PRIVATE, {} if model.__private_attributes__ else None)
+    if private is not None or not model.__pydantic_root_model__:
+        object.__setattr__(model, "__pydantic_private__", private)
+
+
+def private_defaults(kind: Any) -> dict[str, tuple[Any, Any]]:
+    """Return each private attribute of a model that has a default or a factory, with both."""
+    if not is_model(kind):
+        return {}
+    undefined = sys.modules["pydantic_core"].PydanticUndefined
+    return {
+        name: (attribute.default, attribute.default_factory)
+        for name, attribute in kind.__private_attributes__.items()
+        if attribute.default_factory or attribute.default is not undefined
+    }
+
+
+def missing_private(model: Any, names: Iterable[str]) -> list[str]:
+    """Return those of some private attributes that have no value in a model."""
+    return [name for name in names if name not in (model.__pydantic_private__ or ())]
+
+
+def add_private(model: Any, added: dict[str, Any]) -> None:
+    """Give a model further private attributes, in the order in which its constructor sets them."""
+    if added:
+        values = model.__pydantic_private__ | added
+        declared = {name: values[name] for name in private_defaults(type(model)) if name in values}
+        object.__setattr__(model, "__pydantic_private__", declared | values)
+
+
+def has_plain_constructor(kind: Any) -> bool:
+    """Return whether creating a model from its defaults runs only the code of pydantic."""
+    hooks = kind.__init__, kind.model_post_init
+    decorators = kind.__pydantic_decorators__
+    return (
+        all(hook.__module__.startswith("pydantic.") for hook in hooks)
+        and not (decorators.model_validators or decorators.root_validators)
+        and not kind.model_config.get("validate_default")
+        and not any(field.validate_default for field in kind.model_fields.values())
+    )
 
 
 def _is_wrapper_name(name: str) -> bool:

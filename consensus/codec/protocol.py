@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import copyreg
 from collections import Counter, OrderedDict, deque
+from collections.abc import Callable
 from typing import Any, Final
 
 from consensus.codec.corrections import are_corrected
@@ -140,6 +141,13 @@ def exception_of(kind: Any, content: list[Any]) -> Any:
         else:
             vars(error)[name] = item
     return error
+
+
+def copy_slots(error: BaseException, new: BaseException, copy: Callable[[Any], Any]) -> None:
+    """Give a result of ``copy.deepcopy`` the slots of its exception, which that function omits."""
+    slots = _own_slots(type(error))
+    for name, item in read_slots(error, slots).items():
+        slots[name].__set__(new, copy(item))
 
 
 def _own_slots(kind: type) -> dict[str, Any]:

@@ -3,31 +3,28 @@
 from __future__ import annotations
 
 import contextlib
-import copy
 import dataclasses
 import enum
 import functools
 import types
-from collections import Counter, OrderedDict, deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from typing import Any, Final
 
 import attrs
 
 from consensus.codec import models
-
-Default = Callable[[], Any] | None
+from consensus.codec.defaults import Default, private_attributes_of
+from consensus.codec.defaults import declared_defaults as declared_defaults
+from consensus.codec.defaults import fields_of as fields_of
 
 UNSET: Final = "__unset__"
 """Key of the fields that have no value, which distinguishes them from fields of a later release."""
 UNCHANGED: Final = "__unchanged__"
 """Key of a machine's unchanged class attributes to which other attributes may refer."""
 
-_REQUIRED: Final = (attrs.NOTHING, None)
 _UNREADABLE: Final = object()
 _HASH_CACHE: Final = "_attrs_cached_hash"
 _NOT_STATE: Final = (_HASH_CACHE, "__orig_class__")
-_CONSTANT_FACTORIES: Final = (list, dict, set, tuple, frozenset, deque, Counter, OrderedDict)
 
 
 @attrs.frozen
@@ -51,6 +48,8 @@ class Layout:
     """The present name for each former one."""
     accepted: frozenset[str] | None
     """The names that a content can have; None if an instance can have any attribute."""
+    private: Mapping[str, Callable[[], Any]]
+    """The private attributes of a model that have constant defaults."""
 
 
 def is_value_class(kind: Any) -> bool:
@@ -107,30 +106,18 @@ def caches_of(kind: type) -> frozenset[str]:
     return frozenset(names)
 
 
-def declared_defaults(kind: Any) -> dict[str, tuple[Any, Any]]:
-    """Return the declared fields of a class, each with its default and its factory."""
-    if dataclasses.is_dataclass(kind):
-        return {
-            each.name: (each.default, each.default_factory) for each in dataclasses.fields(kind)
-        }
-    if attrs.has(kind):
-        return {
-            each.name: (each.default, getattr(each.default, "factory", None))
-            for each in attrs.fields(kind)
-        }
-    if models.is_model(kind):
-        return {
-            name: _REQUIRED if each.is_required() else (each.default, each.default_factory)
-            for name, each in kind.model_fields.items()
-        }
-    if models.is_struct(kind):
-        return {name: each or _REQUIRED for name, each in models.struct_fields(kind).items()}
-    return dict.fromkeys(getattr(kind, "_fields", ()) if issubclass(kind, tuple) else (), _REQUIRED)
+def present_names_of(kind: type, taken: Container[str]) -> dict[str, str]:
+    """Return the present name for each former one, also from the declarations of base classes.
 
-
-def fields_of(kind: Any) -> dict[str, Default]:
-    """Return the declared fields of a class, each with the function that returns its default."""
-    return {name: _default(*each) for name, each in declared_defaults(kind).items()}
+    Values are written under the names of the class's nearest declaration alone, which is what all
+    releases of Raftyard read. A name in ``taken`` is in use again, so no base class renames it.
+    """
+    names = dict(getattr(kind, "__renamed_fields__", {}))
+    for base in kind.__mro__:
+        for former, present in vars(base).get("__renamed_fields__", {}).items():
+            if former not in taken:
+                names.setdefault(former, names.get(present, present))
+    return names
 
 
 def _layout_of(kind: Any) -> Layout:
@@ -161,13 +148,14 @@ def _layout_of(kind: Any) -> Layout:
     hash_file = getattr(getattr(kind.__hash__, "__code__", None), "co_filename", "<generated>")
     has_setters = not managed.isdisjoint(fields) and not issubclass(kind, tuple)
     has_constructor = models.is_struct(kind) and hasattr(kind, "__post_init__")
-    present_names = dict(getattr(kind, "__renamed_fields__", {}))
-    for former, present in present_names.items():
+    renamed = getattr(kind, "__renamed_fields__", {})
+    for former, present in renamed.items():
         if former in fields or (fields and present not in fields):
             raise TypeError(
                 f"{kind.__name__}.__renamed_fields__ maps former names to present ones, and "
                 f"{{{former!r}: {present!r}}} does not"
             )
+    present_names = present_names_of(kind, fields)
     accepted = frozenset({*fields, *slots, *managed, *present_names, UNSET})
     return Layout(
         fields,
@@ -177,9 +165,10 @@ def _layout_of(kind: Any) -> Layout:
         is_model,
         is_frozen,
         runs_own_code=has_setters or has_constructor or not hash_file.startswith("<"),
-        stored_names={present: former for former, present in reversed(present_names.items())},
+        stored_names={present: former for former, present in reversed(renamed.items())},
         present_names=present_names,
         accepted=None if kind.__dictoffset__ else accepted,
+        private={name: default for name, default in private_attributes_of(kind).items() if default},
     )
 
 
@@ -207,6 +196,8 @@ def content_of(record: Any) -> dict[str, Any]:
         content.update(read_slots(record, layout.other_slots))
     if layout.is_model:
         content.update(models.bookkeeping_of(record))
+        if deleted := models.missing_private(record, layout.private):
+            content[UNSET] = [*content.get(UNSET, ()), *deleted]
     return _renamed(content, layout.stored_names) if layout.stored_names else content
 
 
@@ -295,6 +286,9 @@ def fill(record: Any, content: dict[str, Any]) -> Any:
     unset = content.pop(UNSET, ())
     if layout.is_model:
         models.take_bookkeeping(record, content)
+        if missing := models.missing_private(record, layout.private):
+            added = {name: layout.private[name]() for name in missing if name not in unset}
+            models.add_private(record, added)
     elif _caches_hash(kind):
         object.__setattr__(record, _HASH_CACHE, None)
     for name, value in content.items():
@@ -347,12 +341,3 @@ def _read(record: Any, name: str) -> Any:
         return getattr(record, name)
     except Exception:
         return _UNREADABLE
-
-
-def _default(value: Any, factory: Any) -> Default:
-    if callable(factory):
-        # Other factories, such as uuid4, may return another value on each member.
-        return factory if factory in _CONSTANT_FACTORIES else None
-    if value is dataclasses.MISSING or value is attrs.NOTHING:
-        return None
-    return lambda: copy.deepcopy(value) if value.__hash__ is None else value

@@ -16,14 +16,15 @@ from consensus.codec.conversions import (
     FIRST_FACTORIES,
     own_name,
 )
-from consensus.codec.corrections import are_corrected
+from consensus.codec.corrections import are_corrected, release_of_values
+from consensus.codec.current import is_in_query
 from consensus.codec.errors import (
     InvalidValue,
     NeedsUpgrade,
 )
 from consensus.codec.levels import Level
 from consensus.codec.table.mapping import Table
-from consensus.runtime.releases import RELEASE_0_4
+from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_5
 
 if TYPE_CHECKING:
     from consensus.codec.values import ValueCodec
@@ -34,6 +35,8 @@ def split(codec: ValueCodec, value: Any) -> tuple[str, Any]:
     kind = codec.stored_type(type(value))
     tag, content = _split(codec, value, kind)
     if kind not in CONVERSIONS:
+        if codec.classes.of_modules:
+            _check_known_to_all(codec, kind)
         _try_reading(codec, value, tag, content)
     return tag, content
 
@@ -101,6 +104,15 @@ def _may_name_table(codec: ValueCodec) -> bool:
     return are_corrected() and all(release >= RELEASE_0_4 for release in releases)
 
 
+def _check_known_to_all(codec: ValueCodec, kind: type) -> None:
+    """Raise the error of release 0.4 for a class of an imported module, until 0.5 is active."""
+    kind = models.generic_origin(kind) or kind
+    if kind in codec.classes.of_modules and kind not in registry.BY_TYPE and not is_in_query():
+        releases = [machine._raftyard_adapter.time.release for machine in codec.owner.values()]
+        if min([release_of_values(), *releases]) < RELEASE_0_5:
+            raise codec.classes.unknown_class(kind.__name__)
+
+
 def _name_of(codec: ValueCodec, kind: type) -> str:
     name = codec.classes.name_of(kind)
     if codec.level >= Level.TAGGED_3:
@@ -133,7 +145,10 @@ def _factory_name(codec: ValueCodec, factory: Any) -> str:
     if isinstance(factory, type) and (
         records.is_value_class(factory) or codec.classes.form_of(factory)
     ):
-        return f"class {_name_of(codec, factory)}"
+        name = _name_of(codec, factory)
+        _check_known_to_all(codec, factory)
+        if codec.exact or factory not in codec.classes.of_modules:
+            return f"class {name}"
     raise TypeError(
         "the factory of a defaultdict must be a supported class, such as list or a dataclass"
     )

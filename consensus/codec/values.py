@@ -28,6 +28,7 @@ from consensus.codec.conversions import (
     CONVERSIONS,
 )
 from consensus.codec.corrections import are_corrected
+from consensus.codec.current import is_in_query
 from consensus.codec.errors import (
     ENDLESS,
     ITEM,
@@ -194,7 +195,9 @@ class ValueCodec:
 
     def _is_known_enum(self, kind: type) -> bool:
         with contextlib.suppress(TypeError):
-            return issubclass(kind, enum.Enum) and bool(self.classes.name_of(kind))
+            is_known = issubclass(kind, enum.Enum) and bool(self.classes.name_of(kind))
+            # Members of all releases store that of an imported module as its base type.
+            return is_known and kind not in self.classes.of_modules
         return False
 
     def are_names(self, keys: Any) -> bool:
@@ -231,7 +234,9 @@ class ValueCodec:
     def content_of(self, form: Form, value: Any) -> Any:
         """Return the content of an object that is not a record."""
         content = form.content_of(value)
-        if form.family in ("copy", "error") and (self.canonical or not are_corrected()):
+        if form.family not in ("copy", "error"):
+            return content
+        if self.canonical or not (are_corrected() or is_in_query()):
             with_corrections = are_corrected() and self is self.classes.row_codec
             return protocol.sorted_content(value, content, with_corrections)
         return content

@@ -61,7 +61,8 @@ class CallConversion:
         encoded = wire.encode_result(result, allow_nan=allow_nan)
         if self._table and encoded is not result and not isinstance(result, bytes | ErrorResult):
             with suppress(TypeError, ValueError, RecursionError):
-                return wire.encode_result(loads_untagged(self._table.codec.dumps(result)))
+                codec = self._table.codec
+                return wire.encode_result(loads_untagged(codec.dumps(result), codec))
         return encoded
 
 

@@ -9,13 +9,13 @@ import contextlib
 import dis
 import functools
 import inspect
-import sys
 import sysconfig
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, Final, NamedTuple
 
 from consensus.codec.classes import own_bases
+from consensus.codec.modules import package_of
 
 _SYMBOL_OPERATIONS: Final = frozenset(dis.opname[each] for each in dis.hasname)
 """Operations on global variables, attributes and modules, unlike locals and constants."""
@@ -57,15 +57,6 @@ def functions_of(member: Any) -> list[FunctionType]:
     return [member] if type(member) is FunctionType else []
 
 
-def _package(module: str | None) -> str:
-    return (module or "").partition(".")[0]
-
-
-def has_stable_commands(module: str | None) -> bool:
-    """Return whether a module's package promises that its commands never change their meaning."""
-    return getattr(sys.modules.get(_package(module)), "RAFTYARD_STABLE_COMMANDS", False) is True
-
-
 @functools.cache
 def _library_paths() -> tuple[str, ...]:
     return (sysconfig.get_path("stdlib"), sysconfig.get_path("platstdlib"))
@@ -73,8 +64,8 @@ def _library_paths() -> tuple[str, ...]:
 
 def is_own_code(module: Mapping[str, Any], machine: type) -> bool:
     """Return whether a module, given by its globals, is of the program and not of a library."""
-    package = _package(module.get("__name__"))
-    if any(package == _package(kind.__module__) for kind in own_bases(machine)):
+    package = package_of(module.get("__name__"))
+    if any(package == package_of(kind.__module__) for kind in own_bases(machine)):
         return True
     path = module.get("__file__")
     if not path or package == "consensus":

@@ -12,7 +12,8 @@ from collections.abc import Callable
 from types import CodeType
 from typing import Any, Final
 
-from consensus.machines.code import has_stable_commands, own_functions
+from consensus.codec.modules import has_stable_commands
+from consensus.machines.code import own_functions
 
 _PARSE_ATTEMPTS: Final = 10
 

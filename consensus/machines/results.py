@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from consensus.codec import SCALARS, InvalidValue, ValueCodec
 from consensus.codec.copying import Copier, deep_copy
+from consensus.codec.protocol import copy_slots
 from consensus.errors import CommandFailed, OutcomeUnknown, Refused
 from consensus.machines.errors import EXCEPTION_KEY
 from consensus.machines.errors import ErrorResult as ErrorResult
@@ -48,7 +49,10 @@ def copy_result(value: Any) -> Any:
 
 def _copy_other(value: Any, copies: dict[int, Any]) -> Any:
     with contextlib.suppress(Exception):
-        return deep_copy(value, copies)
+        new = deep_copy(value, copies)
+        if isinstance(value, BaseException):
+            copy_slots(value, new, lambda item: deep_copy(item, copies))
+        return new
     if isinstance(value, KeysView):
         return dict.fromkeys(value).keys()
     if isinstance(value, ItemsView):

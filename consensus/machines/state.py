@@ -28,6 +28,7 @@ from consensus.codec.records import (
     UNSET,
     caches_of,
     fields_of,
+    present_names_of,
     slots_of,
     stored_attributes,
     with_present_names,
@@ -162,7 +163,8 @@ def _with_present_names(
     kind: type, state: Mapping[str, Any], initial: dict[str, Any]
 ) -> dict[str, Any]:
     defaults = {name: functools.partial(initial.get, name) for name in initial}
-    return with_present_names(dict(state), getattr(kind, "__renamed_fields__", {}), defaults)
+    names = present_names_of(kind, {*_places_of(kind).declared, *usage_of(kind).named})
+    return with_present_names(dict(state), names, defaults)
 
 
 def attribute_names(kind: type) -> list[str]:

@@ -21,10 +21,11 @@ from typing import Any, Final, Literal, NamedTuple
 from consensus.codec import SCALARS
 from consensus.codec.children import BASE_CONTAINERS, ends_of
 from consensus.codec.classes import own_bases
-from consensus.codec.records import caches_of, declared_defaults, stored_attributes
+from consensus.codec.defaults import declared_defaults
+from consensus.codec.modules import has_stable_commands
+from consensus.codec.records import caches_of, stored_attributes
 from consensus.machines.code import (
     functions_of,
-    has_stable_commands,
     is_own_code,
     names_in,
     own_functions,

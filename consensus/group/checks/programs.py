@@ -97,7 +97,7 @@ def _describe_machine(adapter: MethodAdapter | None) -> MachineDescription:
         "attributes": sorted(
             {*attribute_names(kind), *adapter.initial_values} - {UNSET, UNCHANGED}
         ),
-        "dropped": sorted(adapter.table.dropped),
+        "dropped": sorted(adapter.table.codec.classes.dropped_names()),
         "format": FORMAT,
         "version": adapter.versions.declared,
         "code": fingerprint(kind, "__init__"),

@@ -12,9 +12,17 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any, NotRequired, TypedDict
 
 from consensus.codec import ValueCodec, registry
+from consensus.codec.defaults import Default, private_attributes_of
 from consensus.codec.hashing import hash_steps
-from consensus.codec.models import is_struct
-from consensus.codec.records import UNSET, caches_of, fields_of, is_value_class, slots_of
+from consensus.codec.models import is_model, is_struct, is_wrapper
+from consensus.codec.records import (
+    UNSET,
+    caches_of,
+    fields_of,
+    is_value_class,
+    present_names_of,
+    slots_of,
+)
 from consensus.group.checks.findings import Change, or_drop
 from consensus.machines.code import usage_of
 from consensus.statemachine import run_steps
@@ -40,6 +48,10 @@ class Shape(TypedDict):
     """A short hash of each default."""
     equals_values: NotRequired[bool]
     """Whether the members equal their values, as those of an ``IntEnum`` do."""
+    inherited_names: NotRequired[dict[str, str]]
+    """The stored name for each former name that only a base class declares."""
+    private: NotRequired[dict[str, str]]
+    """Only of a model: a short hash of each private default, or "" if that is not constant."""
     is_tuple: NotRequired[bool]
     runs_own_code: NotRequired[bool]
     storage: NotRequired[str]
@@ -67,9 +79,10 @@ def stored_names_of(kind: type) -> dict[str, str]:
 
 def oldest_name(kind: type | None, field: str) -> str:
     """Return the name under which a class stores a field, from any of its declared names."""
-    renamed: Mapping[str, str] = getattr(kind, "__renamed_fields__", {})
-    present = renamed.get(field, field)
-    return next((former for former, each in renamed.items() if each == present), field)
+    if kind is None:
+        return field
+    present = present_names_of(kind, fields_of(kind)).get(field, field)
+    return stored_names_of(kind).get(present, present)
 
 
 def member_value(value: Any, codec: ValueCodec) -> int | str:
@@ -114,13 +127,27 @@ def _with_storage(shape: Shape, kind: type, codec: ValueCodec) -> Shape:
     if "fields" not in shape:
         names = fields or sorted(usage_of(kind).initialized)
         shape["attributes"] = [stored_names.get(name, name) for name in names]
-    defaults = {name: default() for name, default in fields.items() if default}
-    defaults = initial_values(defaults | getattr(kind, "_field_defaults", {}), codec)
+    defaults = initial_values(_values_of(fields) | getattr(kind, "_field_defaults", {}), codec)
     shape["defaults"] = {stored_names.get(name, name): each for name, each in defaults.items()}
     annotated = annotated_types(kind).items()
     shape["types"] = {stored_names.get(k, k): each for k, each in annotated if k in fields}
     shape["is_tuple"] = issubclass(kind, tuple)
+    declared = getattr(kind, "__renamed_fields__", {})
+    if inherited := sorted(present_names_of(kind, fields).keys() - declared.keys()):
+        shape["inherited_names"] = {name: oldest_name(kind, name) for name in inherited}
+    if is_model(kind):
+        private = private_attributes_of(kind)
+        shape["private"] = dict.fromkeys(private, "") | initial_values(_values_of(private), codec)
     return shape
+
+
+def _values_of(defaults: Mapping[str, Default]) -> dict[str, Any]:
+    values = {}
+    for name, default in defaults.items():
+        if default is not None:
+            with contextlib.suppress(Exception):  # it fails again if a stored record needs it
+                values[name] = default()
+    return values
 
 
 def annotated_types(annotated: Any) -> dict[str, list[str]]:
@@ -129,20 +156,23 @@ def annotated_types(annotated: Any) -> dict[str, list[str]]:
         hints = typing.get_type_hints(annotated)
     except Exception:  # such as names that are imported for type checkers only
         return {}
-    found = {}
-    for name, hint in hints.items():
-        is_union = typing.get_origin(hint) in (typing.Union, types.UnionType)
-        parts = typing.get_args(hint) if is_union else [hint]
-        kinds = [typing.get_origin(part) or part for part in parts]
-        if all(map(_is_concrete, kinds)):
-            found[name] = sorted(kind.__name__ for kind in kinds)
-    return found
+    return {name: names for name, hint in hints.items() if (names := type_names(hint))}
+
+
+def type_names(hint: Any) -> list[str]:
+    """Return the names of the classes that an annotation allows; none if they are not known."""
+    is_union = typing.get_origin(hint) in (typing.Union, types.UnionType)
+    parts = typing.get_args(hint) if is_union else [hint]
+    kinds = [typing.get_origin(part) or part for part in parts]
+    return sorted(kind.__name__ for kind in kinds) if all(map(_is_concrete, kinds)) else []
 
 
 def _is_concrete(kind: Any) -> bool:
     """Return whether the values of an annotation have that class among their bases."""
-    if not isinstance(kind, type) or kind.__module__ in ("typing", "collections.abc"):
+    if not isinstance(kind, type) or kind.__module__ in ("typing", "collections.abc", "numbers"):
         return False
+    if kind.__module__.startswith("pydantic") and not (is_wrapper(kind) or is_model(kind)):
+        return False  # such as AwareDatetime, which only validates values of another class
     return not typing.is_typeddict(kind) and not getattr(kind, "_is_protocol", False)
 
 
@@ -158,7 +188,9 @@ def replaced_fields(
 
     A dropped field that returns is no new name of another field: its release is rolled back.
     """
-    old, new = fields_in(before), fields_in(after)
+    inherited = after.get("inherited_names", {})
+    old = [inherited.get(field, field) for field in fields_in(before)]
+    new = fields_in(after)
     present_name = after.get("alias_of", name)
     declared = {
         field

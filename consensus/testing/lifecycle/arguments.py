@@ -6,9 +6,12 @@ import inspect
 import math
 import types
 import typing
+import warnings
 from collections.abc import Callable, Mapping, Sequence
+from decimal import Decimal
 from typing import Any, Final
 
+from consensus.codec.models import is_model
 from consensus.errors import ConfigError
 from consensus.runtime.extras import needs_extra
 
@@ -46,6 +49,12 @@ EXTREMES: Final[dict[Any, list[Any]]] = {
     float: [math.inf, -math.inf, math.nan, 1e308, -0.0],
 }
 EXTREMES[Any] = [_nested(90), _nested(150), *(each for it in EXTREMES.values() for each in it)]
+
+_BETWEEN: Final[dict[Any, Callable[..., st.SearchStrategy[Any]]]] = {
+    int: st.integers,
+    float: st.floats,
+    Decimal: st.decimals,
+}
 
 _JSON: Final = st.recursive(
     st.none() | st.booleans() | st.integers(-9, 9) | st.sampled_from(_COMMON[str]),
@@ -119,7 +128,7 @@ class Examples:
 
             try:
                 collect()
-            except hypothesis.errors.HypothesisException as error:
+            except Exception as error:  # constructors and validators raise anything
                 raise ConfigError(
                     f"cannot generate the arguments of {self._name}: pass strategies for them, or "
                     f"None to omit the method, in arguments=. {error}"
@@ -156,10 +165,59 @@ def _strategy_of_kind(kind: Any) -> st.SearchStrategy[Any]:
     if origin in (dict, Mapping):
         keys, values = map(_strategy_of, parameters or (str, Any))
         return st.dictionaries(keys, values, max_size=4)
+    if isinstance(kind, type) and origin is kind and is_model(kind):
+        return _valid_models(kind)
     if origin not in _COMMON:
         return st.from_type(kind)
     common, rare = st.sampled_from(_COMMON[kind]), st.from_type(kind)
     return st.integers(0, 4).flatmap(lambda choice: rare if choice == 4 else common)
+
+
+@st.composite
+def _valid_models(draw: st.DrawFn, model: type) -> Any:
+    try:
+        # The program may have registered a strategy. Otherwise Hypothesis ignores some constraints.
+        with warnings.catch_warnings(action="ignore", category=hypothesis.errors.HypothesisWarning):
+            return draw(st.from_type(model))
+    except ValueError:
+        return draw(_strategy_of_model(model))
+
+
+def _strategy_of_model(model: Any) -> st.SearchStrategy[Any]:
+    """Return instances of a model of pydantic that its constraints and validators accept."""
+    required: dict[str, st.SearchStrategy[Any]] = {}
+    optional: dict[str, st.SearchStrategy[Any]] = {}
+    for name, field in model.model_fields.items():
+        alias = field.validation_alias
+        fields = required if field.is_required() else optional
+        fields[alias if isinstance(alias, str) else name] = _strategy_of_field(field)
+
+    def create(values: Arguments) -> Any:
+        try:
+            return model(**values)
+        except ValueError:
+            return None
+
+    instances = st.fixed_dictionaries(required, optional=optional).map(create)
+    return instances.filter(lambda instance: instance is not None)
+
+
+def _strategy_of_field(field: Any) -> st.SearchStrategy[Any]:
+    def constraint(*names: str) -> Any:
+        values = (getattr(item, name, None) for item in field.metadata for name in names)
+        return next((value for value in values if value is not None), None)
+
+    def of_kind(kind: Any) -> st.SearchStrategy[Any]:
+        if kind is str and (pattern := constraint("pattern")):
+            return st.from_regex(pattern, fullmatch=True)
+        if kind is str and (length_min := constraint("min_length")):
+            return st.text("ab1", min_size=length_min, max_size=constraint("max_length"))
+        limits = constraint("ge", "gt"), constraint("le", "lt")
+        if kind in _BETWEEN and limits != (None, None):
+            return _BETWEEN[kind](*limits)
+        return _strategy_of_kind(kind)
+
+    return st.one_of([of_kind(kind) for kind in _alternatives(field.annotation)])
 
 
 def _classes_of(hint: Any) -> tuple[type, ...]:

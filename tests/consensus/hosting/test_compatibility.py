@@ -1,10 +1,5 @@
 """A member checks at its start that its program can use the stored data."""
 
-import importlib.util
-import itertools
-import sys
-import textwrap
-
 import pytest
 from click.testing import CliRunner
 
@@ -15,120 +10,10 @@ from consensus.launcher.ports import free_addresses
 from consensus.machines.adapter import Adapter
 from consensus.testing import ReplicaGroup, check_release
 from statemachines import SqliteMachine, subscribe
+from tests.consensus.hosting.shop import NEW_ARGUMENT, RENAMED_FIELD, assert_refused, declare
+from tests.consensus.hosting.shop import member as member
+from tests.consensus.hosting.shop import release as release
 from tests.waiting import wait_until_sync
-
-SHOP = """
-import enum
-from dataclasses import dataclass
-from typing import NamedTuple
-from consensus import MethodMachine, Table, command, context, query
-
-class Color(enum.Enum):
-    RED = 1
-    GREEN = 2
-
-class Key(NamedTuple):
-    number: int
-    customer: str
-
-@dataclass
-class Person:
-    mail: str = ""
-
-class Shop(MethodMachine):
-    def __init__(self):
-        self.visits = 0
-        self.items = []
-        self.rows = Table()
-
-    @command
-    def keep(self, value):
-        self.visits += 1
-        self.items.append(value)
-
-    @command
-    def put(self, key, row):
-        self.rows[key] = row
-
-    @command
-    def emit(self, event):
-        context.emit(event)
-
-    @command
-    def echo(self, value):
-        return value
-
-    @command
-    def order(self, user, key=None):
-        context.schedule(self.remind, user, after=1e6, key=key)
-
-    @command
-    def remind(self, user: str):
-        pass
-
-    @query
-    def read(self):
-        return self.visits, self.items, [self.rows[key] for key in self.rows]
-"""
-RENAMED_FIELD = ("mail: str", "email: str")
-NEW_ARGUMENT = ("user: str)", "user: str, language: str)")
-_numbers = itertools.count()
-
-
-def declare(text):
-    return "class Shop(MethodMachine):", f"class Shop(MethodMachine):\n    {text}"
-
-
-@pytest.fixture
-def release(tmp_path, monkeypatch):
-    """Return a function that imports the shop with replacements of its text."""
-    monkeypatch.syspath_prepend(tmp_path)
-
-    def load(*replacements):
-        source, name = textwrap.dedent(SHOP), f"shop_release_{next(_numbers)}"
-        for old, new in replacements:
-            assert old in source
-            source = source.replace(old, new)
-        (path := tmp_path / f"{name}.py").write_text(source)
-        spec = importlib.util.spec_from_file_location(name, path)
-        monkeypatch.setitem(sys.modules, name, module := importlib.util.module_from_spec(spec))
-        spec.loader.exec_module(module)
-        return module
-
-    return load
-
-
-@pytest.fixture
-def member(tmp_path):
-    """Return a function that restarts the only member with a program, and returns a proxy."""
-    address = free_addresses(1)[0]
-
-    def start(module, directory=tmp_path / "data", **options):
-        start.stop()
-        start.replica = replica = Replica("a", {"a": address}, directory, **options)
-        shop = replica.replicate(module.Shop())
-        replica.start()
-        replica.wait_ready()
-        return shop
-
-    start.replica, start.directory = None, tmp_path / "data"
-    start.stop = lambda: start.replica and start.replica.stop()
-    yield start
-    start.stop()
-
-
-def files_in(directory):
-    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
-
-
-def assert_refused(member, module, *texts, **options):
-    member.stop()
-    before = files_in(member.directory)
-    with pytest.raises(IncompatibleProgram) as refusal:
-        member(module, **options)
-    for text in texts:
-        assert text in str(refusal.value)
-    assert files_in(member.directory) == before
 
 
 @pytest.mark.parametrize("engine", ["native", pytest.param("pysyncobj", marks=pytest.mark.slow)])
@@ -349,3 +234,19 @@ def test_unchanged_rows_are_not_decoded_at_a_start(member, release, monkeypatch)
         )
         shop = member(release(("RED", "CRIMSON")))
     assert shop.read()[2][0].mail == "ann@"
+
+
+def test_a_field_that_a_base_class_drops_is_dropped_in_its_subclasses(member, release):
+    subclass = ("class Shop(", "@dataclass\nclass Customer(Person): ...\nclass Shop(")
+    first = release(subclass)
+    member(first).keep(first.Customer("ann@"))
+    second = release(subclass, RENAMED_FIELD, declare('__dropped__ = ["Person.mail"]'))
+    assert member(second).read()[1] == [second.Customer("")]
+
+
+def test_an_annotation_that_only_validates_is_no_other_type(member, release):
+    imports = ("import enum", "import enum, datetime, pydantic")
+    first = release(imports, ("mail: str", "mail: datetime.datetime"))
+    member(first).keep(first.Person(first.datetime.datetime.now(first.datetime.UTC)))
+    member(release(imports, ("mail: str", "mail: pydantic.AwareDatetime")))
+    assert not member.replica.status().problems

@@ -8,7 +8,7 @@ import pytest
 
 from consensus.errors import IncompatibleProgram
 from statemachines import subscribe
-from tests.consensus.hosting.test_compatibility import (  # noqa: F401
+from tests.consensus.hosting.shop import (  # noqa: F401
     assert_refused,
     declare,
     member,

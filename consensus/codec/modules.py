@@ -1,0 +1,61 @@
+"""The program's own modules that a machine uses by name, as in ``models.Change``."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from types import CodeType, FunctionType, ModuleType
+
+
+def package_of(module: str | None) -> str:
+    """Return the top-level package in a module's name."""
+    return (module or "").partition(".")[0]
+
+
+def has_stable_commands(module: str | None) -> bool:
+    """Return whether a module's package promises that its commands never change their meaning."""
+    return getattr(sys.modules.get(package_of(module)), "RAFTYARD_STABLE_COMMANDS", False) is True
+
+
+def imported_modules(machine: type) -> list[ModuleType]:
+    """Return the modules of the program that the module of a class has imported.
+
+    A package gains an attribute whenever any code imports one of its modules. So that all processes
+    get the same result, ``app.models`` counts only if a function here contains the name ``models``.
+    """
+    home = sys.modules.get(machine.__module__)
+    if home is None or has_stable_commands(machine.__module__):
+        return []
+    values = [*vars(home).values(), *vars(machine).values()]
+    functions = [inspect.unwrap(value) for value in values if type(value) is FunctionType]
+    codes = [function.__code__ for function in functions if type(function) is FunctionType]
+    names = sorted({name for code in codes for name in _names_in(code)})
+    pending = list(map(vars(home).get, names)) if "__path__" in vars(home) else values
+    found: list[ModuleType] = []
+    for value in pending:  # grows with the attributes of the modules that are found
+        if type(value) is ModuleType and value not in found and _is_beside(value, home):
+            found.append(value)
+            pending += map(vars(value).get, names)
+    return found
+
+
+def _names_in(code: CodeType) -> Iterator[str]:
+    yield from code.co_names
+    for constant in code.co_consts:
+        if type(constant) is CodeType:
+            yield from _names_in(constant)
+
+
+def _is_beside(module: ModuleType, home: ModuleType) -> bool:
+    """Return whether a module is in the package of ``home``, or else in the folder of its file."""
+    package = package_of(module.__name__)
+    if home.__package__ or "." in home.__name__:
+        return package == package_of(home.__package__ or home.__name__)
+    home_file = vars(home).get("__file__")
+    if not home_file or package == "consensus" or has_stable_commands(package):
+        return False
+    folder = Path(home_file).resolve().parent
+    is_there = (folder / package).is_dir() or (folder / f"{package}.py").is_file()
+    return is_there and not folder.name.endswith("-packages")
