@@ -10,7 +10,7 @@ from consensus.runtime.exports import export_lazily
 if TYPE_CHECKING:
     from consensus.backup.file import BackupInfo, BackupWriter, encode_backup, open_backup
     from consensus.calls.changes import ResultChange
-    from consensus.calls.proxies import channel_of
+    from consensus.calls.proxies import channel_of, client_proxy
     from consensus.group.snapshots import machine_states
     from consensus.machines.call_sizes import command_bytes_max, in_utf8
     from consensus.machines.calls import encode_call
@@ -47,6 +47,7 @@ __all__ = [
     "attempt_deadline_s",
     "call_in_children",
     "channel_of",
+    "client_proxy",
     "command_bytes_max",
     "encode_backup",
     "encode_call",
@@ -69,7 +70,7 @@ export_lazily(
     {
         "consensus.backup.file": ("BackupInfo", "BackupWriter", "encode_backup", "open_backup"),
         "consensus.calls.changes": ("ResultChange",),
-        "consensus.calls.proxies": ("channel_of",),
+        "consensus.calls.proxies": ("channel_of", "client_proxy"),
         "consensus.group.snapshots": ("machine_states",),
         "consensus.machines.call_sizes": ("command_bytes_max", "in_utf8"),
         "consensus.machines.calls": ("encode_call",),

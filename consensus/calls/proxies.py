@@ -143,6 +143,18 @@ def member_proxy(
     return create_proxy(type(machine), channel, options)
 
 
+def client_proxy(proxy: Machine, timeout_s: float) -> Machine:
+    """Return a linearizable proxy of the same machine that reports errors as a client does.
+
+    The result of ``Replica.replicate`` raises the original exception of a query. This proxy raises
+    ``CommandFailed``, which a driver can tell from an exception of its own thread. Added in 0.5.
+    """
+    own, _ = channel_of(proxy, "client_proxy")
+    channel = MachineChannel(own.machine, own.target, own.dispatcher)
+    options = CallOptions(Consistency.LINEARIZABLE, timeout_s)
+    return cast(Machine, create_proxy(own.machine, channel, options))
+
+
 def with_options(
     proxy: Machine,
     *,

@@ -49,6 +49,20 @@ class Status(enum.StrEnum):
     """A single statement needs an exclusive lease."""
 
 
+COUNTERS_PROBE: Final = "SELECT 'counters'"
+"""The answer to this read has ``counters`` if writes get the counters of their connection."""
+COUNTERS_ATTRIBUTE: Final = "sqlite_counters"
+"""The attribute in which the exception of a write has the new ``Counters``."""
+
+
+class Counters(NamedTuple):
+    """The results of the SQL functions with these names, for one connection of the driver."""
+
+    last_insert_rowid: int = 0
+    changes: int = 0
+    total_changes: int = 0
+
+
 class Statement(NamedTuple):
     """SQL with its parameters.
 
@@ -56,26 +70,41 @@ class Statement(NamedTuple):
         is_many: ``parameters`` has one item for each run, as for ``executemany``.
         has_failed: the statement is a write that has failed in its transaction. The commit repeats
             it all the same, because it may have changed rows.
+        counters: the connection's counters before the statement. Release 0.4 ignores them.
     """
 
     sql: str
     parameters: Any = []  # noqa: RUF012  (never changed; a tuple would have another encoding)
     is_many: bool = False
     has_failed: bool = False
+    counters: Counters | None = None
 
     def encode(self) -> list[Any]:
-        return [self.sql, self.parameters, self.is_many]
+        if self.counters is None:
+            return [self.sql, self.parameters, self.is_many]
+        return self.encode_write()
+
+    def encode_write(self) -> list[Any]:
+        """Return an earlier write of a transaction, which always includes ``has_failed``."""
+        return [self.sql, self.parameters, self.is_many, self.has_failed, *(self.counters or ())]
 
     @classmethod
     def decode(cls, fields: Sequence[Any]) -> Self:
         sql, parameters, is_many = fields[:3]
-        return cls(sql, parameters, is_many)
+        return cls(sql, parameters, is_many, False, _decode_counters(fields))
 
     @classmethod
     def decode_write(cls, fields: Sequence[Any]) -> Self:
-        """Read an earlier write of a transaction, which is sent as the list of all four fields."""
-        has_failed, (sql, parameters, is_many) = fields[3], fields[:3]
-        return cls(sql, parameters, is_many, has_failed)
+        has_failed = fields[3]
+        sql, parameters, is_many = fields[:3]
+        return cls(sql, parameters, is_many, has_failed, _decode_counters(fields))
+
+
+def _decode_counters(fields: Sequence[Any]) -> Counters | None:
+    match fields[4:7]:
+        case [int(rowid), int(changes), int(total)]:
+            return Counters(rowid, changes, total)
+    return None
 
 
 class Failure(NamedTuple):
@@ -138,6 +167,10 @@ class Answer(_Reply):
     columns: Sequence[str] | None = None
     types: Sequence[str] | None = None
     """The declared types of the columns, if the driver has asked for them."""
+    counters: Sequence[int] | None = None
+    """The ``Counters`` after a write, once release 0.5 is active."""
+    reads_counters: bool = False
+    """Whether the write may depend on its counters, so that its commit must include them."""
     snapshot: str | None = None
     """The name under which the member keeps the snapshot of a read."""
     digest: str = ""

@@ -7,6 +7,9 @@ import sqlite3
 from collections.abc import Collection, Iterator
 from typing import Final
 
+DML: Final = ("insert", "update", "delete", "replace")
+"""``sqlite3`` begins a transaction before a statement whose first word is one of these."""
+
 _TOKEN: Final = re.compile(
     r"""--[^\n]*|/\*.*?(?:\*/|\Z)
     |(?P<token>(?:'[^']*')+|(?:"[^"]*")+|(?:`[^`]*`)+|\[[^\]]*\]|[\w$]+|[^\s\ufeff])""",
@@ -55,6 +58,18 @@ def names_in(sql: str) -> set[str]:
         text[1:-1].replace('""', '"') if text[0] == '"' else text
         for text in (token[0].lower() for token in _tokens(sql))
     }
+
+
+def counters_in(sql: str) -> set[str]:
+    """Return which of ``last_insert_rowid``, ``changes`` and ``total_changes`` a text calls."""
+    text = sql.lower()
+    if "changes" not in text and "last_insert_rowid" not in text:
+        return set()
+    words = list(words_of(text))
+    called = {
+        unquoted(word) for at, word in enumerate(words) if words[at + 1 : at + 3] == ["(", ")"]
+    }
+    return called & {"last_insert_rowid", "changes", "total_changes"}
 
 
 def statements_of(script: str) -> Iterator[str]:

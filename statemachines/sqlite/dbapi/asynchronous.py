@@ -9,7 +9,9 @@ from typing import Any, Self, Unpack
 from statemachines.sqlite.dbapi.base import BaseConnection, BaseCursor
 from statemachines.sqlite.dbapi.functions import require_definition
 from statemachines.sqlite.dbapi.options import Keywords, checked_autocommit, checked_level
+from statemachines.sqlite.dbapi.pending import returns_cursor
 from statemachines.sqlite.parameters import Parameters
+from statemachines.sqlite.protocol import Answer
 
 
 def connect_async(target: Any, **options: Unpack[Keywords]) -> AsyncConnection:
@@ -43,20 +45,34 @@ class AsyncConnection(BaseConnection):
         self._state.autocommit = checked_autocommit(value)
 
     def cursor(self) -> AsyncCursor:
-        """Return a new cursor."""
+        """Return a new cursor. It may be awaited, but need not be."""
         return AsyncCursor(self)
 
-    async def execute(self, sql: str, parameters: Parameters = ()) -> AsyncCursor:
+    @returns_cursor
+    async def execute(self, sql: str, parameters: Parameters | None = ()) -> AsyncCursor:
         """See ``Connection.execute``."""
         return await self.cursor().execute(sql, parameters)
 
+    @returns_cursor
     async def executemany(self, sql: str, parameters: Iterable[Parameters]) -> AsyncCursor:
         """See ``Connection.executemany``."""
         return await self.cursor().executemany(sql, parameters)
 
+    @returns_cursor
     async def executescript(self, script: str) -> AsyncCursor:
         """See ``Connection.executescript``."""
         return await self.cursor().executescript(script)
+
+    async def execute_fetchall(self, sql: str, parameters: Parameters | None = None) -> list[Any]:
+        """Run one statement and return its rows, as in aiosqlite. Added in 0.5."""
+        cursor = await self.execute(sql, parameters)
+        return await cursor.fetchall()
+
+    async def execute_insert(self, sql: str, parameters: Parameters | None = None) -> Any:
+        """Run one statement and return a row with ``lastrowid``, as in aiosqlite. Added in 0.5."""
+        cursor = await self.execute(sql, parameters)
+        cursor._receive(Answer(columns=["last_insert_rowid()"], rows=[(cursor.lastrowid,)]))
+        return await cursor.fetchone()
 
     async def commit(self) -> None:
         """See ``Connection.commit``. If it is cancelled, the outcome is unknown."""
@@ -102,15 +118,16 @@ class AsyncCursor(BaseCursor):
         super().__init__(connection)
         self.connection = connection
 
-    async def execute(self, sql: str, parameters: Parameters = ()) -> Self:
+    async def execute(self, sql: str, parameters: Parameters | None = ()) -> Self:
         self._reset()
-        steps = self._state.execute(sql, parameters, in_parts=True)
+        steps = self._state.execute(sql, () if parameters is None else parameters, in_parts=True)
         self._receive(await self._calls.run_async(steps))
         return self
 
     async def executemany(self, sql: str, parameters: Iterable[Parameters]) -> Self:
         self._reset()
-        self._receive(await self._calls.run_async(self._state.executemany(sql, parameters)))
+        steps = self._state.executemany(sql, parameters)
+        self._receive(await self._calls.run_async(steps), is_many=True)
         return self
 
     async def executescript(self, script: str) -> Self:
@@ -137,6 +154,9 @@ class AsyncCursor(BaseCursor):
         for row in await self._fetch(1):
             return row
         raise StopAsyncIteration
+
+    def __await__(self) -> Generator[Any, None, Self]:
+        return self.__aenter__().__await__()
 
     async def __aenter__(self) -> Self:
         return self

@@ -50,6 +50,12 @@ class BaseConnection:
         return self._state.transaction is not None
 
     @property
+    def total_changes(self) -> int:
+        """The number of rows that this connection and its triggers have changed. Added in 0.5."""
+        self._state.check_open()
+        return self._state.counters.total_changes()
+
+    @property
     def foreign_keys(self) -> bool | None:
         """Whether later transactions enforce foreign keys; None for the machine's setting."""
         return self._state.foreign_keys
@@ -87,8 +93,7 @@ class BaseCursor:
     """How many rows the last statement changed, if it begins with INSERT, UPDATE, DELETE or
     REPLACE; otherwise -1."""
     lastrowid: int | None = None
-    """The rowid of the new row after ``execute`` of an INSERT. Read it before the next
-    statement."""
+    """The rowid of the last row that the connection had inserted when ``execute`` returned."""
     arraysize = 1
     """How many rows ``fetchmany`` returns by default."""
 
@@ -119,12 +124,12 @@ class BaseCursor:
     def _close(self) -> None:
         self._is_closed, self._rows, self._rest = True, deque(), None
 
-    def _receive(self, answer: Answer) -> None:
+    def _receive(self, answer: Answer, *, is_many: bool = False) -> None:
         detect_types = self._state.options.detect_types
         if answer.columns is not None:
             self.description = description_of(answer.columns, detect_types)
         self._rows, self.rowcount = deque(self._converted(answer)), answer.rowcount
-        if answer.lastrowid is not None:
+        if not is_many:
             self.lastrowid = answer.lastrowid
         if isinstance(answer, FirstPart):
             self._rest, answer.rest.send_later = answer.rest, self._calls.send_later

@@ -178,7 +178,7 @@ class Cursor(BaseCursor):
         Otherwise the items before a failing one remain in the transaction.
         """
         self._reset()
-        self._receive(self._calls.run(self._state.executemany(sql, parameters)))
+        self._receive(self._calls.run(self._state.executemany(sql, parameters)), is_many=True)
         return self
 
     def executescript(self, script: str) -> Self:

@@ -29,6 +29,7 @@ T = TypeVar("T")
 _RELEASES: Final = (Database.transaction_unlock, Database.transaction_end_read)
 """These calls have no answer and can be repeated, so they can be made in the background."""
 _COMMITS: Final = (Database.transaction_commit, Database.transaction_autocommit)
+_RENEWALS_PER_LEASE: Final = 5
 _LATE_LOCK_S: Final = 60.0
 """An abandoned lock that is applied after more than this time stays until it expires."""
 
@@ -80,6 +81,8 @@ class State(Protocol):
     @property
     def ticket(self) -> str | None: ...
 
+    def background_renewal(self) -> Call | None: ...
+
     def release(self, reason: str) -> Steps[None]: ...
 
 
@@ -100,6 +103,7 @@ class Calls:
         self._task_lock = asyncio.Lock()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._cleanup: Cleanup | None = None
+        self._renewal: Call | None = None
 
     def run(self, steps: Steps[T]) -> T:
         """Return the result of the steps."""
@@ -165,6 +169,9 @@ class Calls:
         if self._cleanup is None or call.method is Database.transaction_lock:
             self._cleanup = cleanup_of(self._database)  # a client may have a new loop
             self._cleanup.add(self)
+        if (renewal := self._state.background_renewal()) and renewal != self._renewal:
+            self._renewal = renewal
+            self._cleanup.start(lambda: self._keep_renewing(renewal), is_watch=True)
         method = self._method(call)
         try:
             return method(*call.arguments) if blocks else await method.aio(*call.arguments)
@@ -195,6 +202,15 @@ class Calls:
         for call in calls:
             with contextlib.suppress(ConsensusError, Refused):  # leases and snapshots expire
                 await self._method(call).aio(*call.arguments)
+
+    async def _keep_renewing(self, renewal: Call) -> None:
+        """Repeat a renewal until its transaction ends. A renewal after the end has no effect."""
+        _, lease_ms = renewal.arguments
+        while True:
+            await asyncio.sleep(lease_ms / 1000 / _RENEWALS_PER_LEASE)
+            if self._state.background_renewal() != renewal:
+                return
+            await self._send([renewal])
 
     def _note_interrupt(self, request: Call | Wait) -> None:
         if isinstance(request, Call) and request.method in _RELEASES:

@@ -12,9 +12,9 @@ from urllib.parse import parse_qsl, unquote
 
 import attrs
 
-from consensus import SyncClient, proxy, with_options
+from consensus import SyncClient, proxy
 from consensus.errors import ConfigError
-from consensus.plugins import call_in_children
+from consensus.plugins import call_in_children, client_proxy
 from statemachines.sqlite.database import Database
 
 CALL_TIMEOUT_S_MIN: Final = 5.0
@@ -154,8 +154,7 @@ def resolve(target: Any, keywords: Keywords, user: object) -> tuple[Database, Op
     except (ValueError, ConfigError, OSError) as error:
         raise sqlite3.InterfaceError(f"cannot connect: {error}") from None
     if hasattr(target, "transaction_commit"):
-        timeout_s = options.call_timeout_s
-        return with_options(target, consistency="linearizable", timeout_s=timeout_s), options
+        return client_proxy(target, options.call_timeout_s), options
     return proxy(target, Database, options.name, timeout_s=options.call_timeout_s), options
 
 

@@ -20,7 +20,7 @@ def _length(writes: list[Statement]) -> int:
     call = Database.encode(
         "transaction_commit",
         ticket="",
-        writes=list(map(list, writes)),
+        writes=[write.encode_write() for write in writes],
         time_ms=0,
         foreign_keys=None,
     )
@@ -45,7 +45,7 @@ class CommitSize:
         if not bytes_max:
             return
         if self._bound <= bytes_max:
-            new = marshal.dumps(list(map(list, writes[self._estimated :])), 2)
+            new = marshal.dumps([write.encode_write() for write in writes[self._estimated :]], 2)
             self._bound += _BYTES_PER_MARSHALLED_BYTE * len(new)
             self._estimated = len(writes)
         if self._bound <= bytes_max:

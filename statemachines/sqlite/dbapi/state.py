@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from statemachines.sqlite.database import Database
 from statemachines.sqlite.dbapi.calls import Call, Steps, read_once
+from statemachines.sqlite.dbapi.counters import ConnectionCounters
 from statemachines.sqlite.dbapi.errors import statement_error
 from statemachines.sqlite.dbapi.lease import WriterLease
 from statemachines.sqlite.dbapi.options import LEGACY_TRANSACTION_CONTROL, Options, switch
@@ -20,11 +21,8 @@ from statemachines.sqlite.dbapi.transaction import Transaction
 from statemachines.sqlite.dbapi.values import adapted, checked_sql
 from statemachines.sqlite.parameters import by_name, has_names, only_used
 from statemachines.sqlite.protocol import RESERVED, RESERVED_PREFIX, Answer, Statement, Status
-from statemachines.sqlite.syntax import first_word, quoted, statements_of
+from statemachines.sqlite.syntax import DML, first_word, quoted, statements_of
 
-_NO_RESULT: Final = Answer()
-_DML: Final = ("insert", "update", "delete", "replace")
-"""``sqlite3`` begins a transaction before a statement whose first word is one of these."""
 _SAVEPOINT_SQL: Final = {
     "savepoint": "SAVEPOINT",
     "release": "RELEASE",
@@ -43,8 +41,9 @@ class ConnectionState:
         self.transaction: Transaction | None = None
         self.is_closed = False
         self.trace_callback: Callable[[str], object] | None = None
+        self.counters = ConnectionCounters(options.reads_locally)
         self._lease = WriterLease(options)
-        self._pragmas = Pragmas(options.reads_locally)
+        self._pragmas = Pragmas(options.reads_locally, self._lease)
         self._large_results = LargeResults(options.reads_locally)
         self._follows_sqlite3 = options.transactions == "sqlite3"
 
@@ -66,6 +65,21 @@ class ConnectionState:
             return self.autocommit is False
         return not self.commits_each_statement
 
+    def begin_migration(self, *, follows_sqlite3: bool) -> None:
+        """Keep the lease during pauses, and optionally behave as with ``transactions=sqlite3``."""
+        self._lease.begin_migration()
+        self._follows_sqlite3 = follows_sqlite3 or self.options.transactions == "sqlite3"
+
+    def end_migration(self) -> None:
+        self._lease.is_migration = False
+        self._follows_sqlite3 = self.options.transactions == "sqlite3"
+
+    def background_renewal(self) -> Call | None:
+        """Return the call that must be repeated while a migration is in the queue of writers."""
+        if self._lease.is_migration and self._lease.ticket is not None:
+            return self._lease.renewal()
+        return None
+
     def check_open(self) -> None:
         if self.is_closed:
             raise sqlite3.ProgrammingError("Cannot operate on a closed database.")
@@ -83,14 +97,16 @@ class ConnectionState:
         values: Any = adapted(only_used(sql, parameters))
         if has_names(sql):
             sql, (values,) = by_name(sql, [values])
-        if (parsed := parse(sql)).kind == "read" and in_parts:
+        parsed = parse(sql)
+        if parsed.kind == "read" and in_parts:
             return self._read_in_parts(parsed, Statement(sql, values))
         may_begin = is_dml or self._begins_at_any_statement
         return self._execute(parsed, Statement(sql, values), may_begin=may_begin)
 
     def executemany(self, sql: str, parameters: Iterable[Any]) -> Steps[Answer]:
         """Take all parameters before the first step, because their iterator may run statements."""
-        if parse(sql := checked_sql(sql)).kind != "write":
+        sql = checked_sql(sql)
+        if parse(sql).kind != "write":
             raise sqlite3.ProgrammingError("executemany() can only execute DML statements.")
         rows: list[Any] = []
         try:
@@ -129,7 +145,8 @@ class ConnectionState:
 
     def rollback(self) -> Steps[None]:
         self.check_open()
-        transaction, self.transaction = self.transaction, None
+        transaction = self.transaction
+        self.transaction = None
         if transaction is None:
             yield from self._lease.release()
         else:
@@ -171,7 +188,7 @@ class ConnectionState:
         """Return whether a read or write outside a transaction begins one."""
         if self.commits_each_statement:
             return False
-        return self._begins_at_any_statement or first_word(sql) in _DML
+        return self._begins_at_any_statement or first_word(sql) in DML
 
     def _execute_rows(self, sql: str, rows: Iterable[Any]) -> Steps[Answer]:
         if has_names(sql):
@@ -182,13 +199,15 @@ class ConnectionState:
         try:
             return (yield from self._execute(parsed, statement))
         except sqlite3.DataError as error:
-            if is_too_large(error):
-                statement, types = self._pragmas.applied(statement), self._wants_types
-                if first := (
-                    yield from self._large_results.open(statement, types, self.transaction)
-                ):
-                    return first
-            raise
+            if not is_too_large(error):
+                raise
+            statement = self._prepared(statement)
+            types = self._wants_types
+            first = yield from self._large_results.open(statement, types, self.transaction)
+            if first is None:
+                raise
+            first.lastrowid = self.counters.current.last_insert_rowid
+            return first
 
     def _execute_script(self, script: str) -> Steps[Answer]:
         self.check_open()
@@ -197,50 +216,85 @@ class ConnectionState:
         for sql in statements_of(script):
             may_begin = self._begins_at_any_statement
             yield from self._execute(parse(sql), Statement(sql), may_begin=may_begin)
-        return _NO_RESULT
+        return Answer()
 
     def _execute(
         self, parsed: Parsed, statement: Statement, *, may_begin: bool = True
     ) -> Steps[Answer]:
         self.check_open()
-        kind, answer = parsed.kind, _NO_RESULT
-        begins = may_begin and self.transaction is None and self._begins_before(statement.sql)
-        if begins and kind in ("read", "write"):
-            self._trace(f"BEGIN {self.isolation_level or ''}")
-        if kind not in ("commit", "rollback"):
+        if parsed.kind in ("read", "write"):
+            answer = yield from self._read_or_write(statement, parsed.kind, may_begin)
+        elif parsed.kind == "foreign_keys":
             self._trace(statement.sql)
-        if kind == "read" and (own := (yield from self._pragmas.answer(statement.sql))):
-            return own
-        if kind in ("write", "vacuum"):
-            self._pragmas.check_writable()
-        if kind in ("read", "write"):
-            if self.transaction is not None:
-                answer = yield from self._execute_in(self.transaction, statement, kind)
-            elif begins:
-                answer = yield from self._begin_with(statement, kind)
-            elif kind == "read":
-                statement, is_local = self._pragmas.applied(statement), self.options.reads_locally
-                answer = yield from read_once(statement, self._wants_types, is_local=is_local)
-            else:
-                answer = yield from self._autocommit(self._pragmas.applied(statement))
-        elif kind == "foreign_keys":
             answer = yield from self._foreign_keys(parsed.argument)
-        elif kind in _SAVEPOINT_SQL:
-            yield from self._savepoint(parsed)
-        elif kind in ("commit", "rollback"):
+        else:
+            yield from self._control(parsed, statement)
+            answer = Answer()
+        if answer.error is not None:
+            raise statement_error(answer.error)
+        if parsed.kind != "write":
+            answer.lastrowid = self.counters.current.last_insert_rowid
+        return answer
+
+    def _read_or_write(self, statement: Statement, kind: str, may_begin: bool) -> Steps[Answer]:
+        in_transaction = self.transaction is not None
+        begins = may_begin and not in_transaction and self._begins_before(statement.sql)
+        if begins:
+            self._trace(f"BEGIN {self.isolation_level or ''}")
+        self._trace(statement.sql)
+        yield from self.counters.check(statement.sql, in_transaction=in_transaction)
+        if kind == "read":
+            answer = yield from self._pragmas.answer(statement.sql)
+            if answer is not None:
+                return answer
+        else:
+            self._pragmas.check_writable()
+        if begins:
+            yield from self._begin(self.isolation_level or "")
+        if kind == "read":
+            return (yield from self._send(statement, kind, begins))
+        try:
+            written = yield from self._send(statement, kind, begins)
+        except sqlite3.Error as error:
+            self.counters.note_failure(statement.sql, error)
+            raise
+        self.counters.note_write(statement.sql, written)
+        return written
+
+    def _send(self, statement: Statement, kind: str, is_first: bool) -> Steps[Answer]:
+        """Run a statement in the open transaction, or on its own."""
+        if self.transaction is not None:
+            execute = self._execute_first if is_first else self._execute_in
+            return execute(self.transaction, statement, kind)
+        statement = self._prepared(statement)
+        if kind == "read":
+            return read_once(statement, self._wants_types, is_local=self.options.reads_locally)
+        return self._autocommit(statement)
+
+    def _control(self, parsed: Parsed, statement: Statement) -> Steps[None]:
+        """Run VACUUM, or a statement that begins or ends a transaction or a savepoint."""
+        kind = parsed.kind
+        if kind in ("commit", "rollback"):
             if self.transaction is None and not self._begins_at_any_statement:
                 raise sqlite3.OperationalError(f"cannot {kind} - no transaction is active")
             yield from self.commit() if kind == "commit" else self.rollback()
-        elif self.transaction is not None:
-            what = "VACUUM from" if kind == "vacuum" else "start a transaction"
-            raise sqlite3.OperationalError(f"cannot {what} within a transaction")
-        elif kind == "vacuum":
+            return
+        self._trace(statement.sql)
+        if kind == "vacuum":
+            self._pragmas.check_writable()
+            if self.transaction is not None:
+                raise sqlite3.OperationalError("cannot VACUUM from within a transaction")
             yield from self._autocommit(statement)
-        else:
+        elif kind == "begin":
+            if self.transaction is not None:
+                raise sqlite3.OperationalError("cannot start a transaction within a transaction")
             yield from self._begin(parsed.argument.upper())
-        if answer.error is not None:
-            raise statement_error(answer.error)
-        return answer
+        else:
+            yield from self._savepoint(parsed)
+
+    def _prepared(self, statement: Statement) -> Statement:
+        """Return a statement with the settings and the counters of the connection."""
+        return self._pragmas.applied(statement)._replace(counters=self.counters.current)
 
     @property
     def _wants_types(self) -> bool:
@@ -252,11 +306,13 @@ class ConnectionState:
         if mode in ("IMMEDIATE", "EXCLUSIVE"):
             yield from transaction.lock()
         self.transaction = transaction
+        self.counters.begin_transaction()
         return transaction
 
-    def _begin_with(self, statement: Statement, kind: str) -> Steps[Answer]:
+    def _execute_first(
+        self, transaction: Transaction, statement: Statement, kind: str
+    ) -> Steps[Answer]:
         """Run the first statement. ``sqlite3`` begins no transaction if it cannot compile that."""
-        transaction = yield from self._begin(self.isolation_level or "")
         answer = yield from self._execute_in(transaction, statement, kind)
         error = answer.error
         if error and not self._begins_at_any_statement and error.name != "IntegrityError":
@@ -271,7 +327,7 @@ class ConnectionState:
     ) -> Steps[Answer]:
         yield from self._large_results.store(transaction)
         transaction.check_usable()
-        statement = self._pragmas.applied(statement)
+        statement = self._prepared(statement)
         try:
             return (yield from transaction.execute(statement, is_write=kind == "write"))
         except sqlite3.IntegrityError:  # SQLite has rolled back, as for INSERT OR ROLLBACK
@@ -281,12 +337,14 @@ class ConnectionState:
 
     def _autocommit(self, statement: Statement) -> Steps[Answer]:
         """Run a write as one command. It takes a lease only if it has to wait."""
-        ends_s, lease = time.monotonic() + self.options.timeout, self._lease
+        lease = self._lease
+        ends_s = time.monotonic() + lease.timeout_s
         yield from lease.release()
         try:
             while True:
                 arguments = lease.ticket, statement.encode(), self.foreign_keys, self._wants_types
-                answer = Answer.decode((yield Call(Database.transaction_autocommit, arguments)))
+                reply = yield Call(Database.transaction_autocommit, arguments)
+                answer = Answer.decode(reply)
                 if answer.status is Status.DONE:
                     lease.note_end()
                     return answer
@@ -301,19 +359,21 @@ class ConnectionState:
         if value:
             if self.transaction is None:
                 self.foreign_keys = bool(switch(value) or (value.isdecimal() and int(value)))
-            return _NO_RESULT
+            return Answer()
         is_on = self.foreign_keys
         if is_on is None:
             is_on = yield Call(Database.transaction_foreign_keys, (), is_local=True)
         return Answer(columns=["foreign_keys"], rows=[(int(is_on),)])
 
     def _savepoint(self, parsed: Parsed) -> Steps[None]:
-        (kind, name), transaction = parsed, self.transaction
+        kind, name = parsed
+        transaction = self.transaction
         if name.startswith(RESERVED_PREFIX):
             raise sqlite3.NotSupportedError(RESERVED)
         if transaction is None and kind == "savepoint":
             is_outermost = not self._begins_at_any_statement
-            transaction = yield from self._begin("" if is_outermost else self.isolation_level or "")
+            mode = None if is_outermost else self.isolation_level
+            transaction = yield from self._begin(mode or "")
             transaction.ends_with_savepoint = is_outermost
         if transaction is None or (kind != "savepoint" and name not in transaction.savepoints):
             raise sqlite3.OperationalError(f"no such savepoint: {name}")

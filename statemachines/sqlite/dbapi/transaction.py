@@ -71,7 +71,7 @@ class Transaction:
     def lock(self) -> Steps[None]:
         """Take the lease. After ``LockTimeout`` the transaction can continue."""
         if not self._has_lease:
-            yield from self._lease.acquire(time.monotonic() + self._options.timeout)
+            yield from self._lease.acquire(time.monotonic() + self._lease.timeout_s)
             self._has_lease = True
 
     def check_usable(self) -> None:
@@ -104,7 +104,9 @@ class Transaction:
             self._sent = 0  # the member begins anew, without this statement
             return answer
         if is_write:
-            self._writes.append(statement._replace(has_failed=answer.error is not None))
+            counters = statement.counters if answer.reads_counters else None
+            has_failed = answer.error is not None
+            self._writes.append(statement._replace(has_failed=has_failed, counters=counters))
             self._has_written = True
             try:
                 self._size.check(self._writes, answer.bytes_max)
@@ -225,8 +227,8 @@ class Transaction:
             if answer.status is Status.LOST and not is_local:
                 if not is_first:
                     raise _conflict(_LOST)
-                self._lease.check_time(began_s + self._options.timeout)
-                yield from self._lease.acquire(began_s + self._options.timeout)
+                self._lease.check_time(began_s + self._lease.timeout_s)
+                yield from self._lease.acquire(began_s + self._lease.timeout_s)
             elif time.monotonic() > began_s + self._options.call_timeout_s:
                 raise Unavailable("the statement did not finish on any member in time (timeout)")
             if answer.status is Status.UNKNOWN:
@@ -234,4 +236,4 @@ class Transaction:
             is_local = answer.status is not Status.LOST  # the member may not have applied the grant
 
     def _writes_from(self, offset: int) -> list[list[Any]]:
-        return [list(write) for write in self._writes[offset:]]
+        return [write.encode_write() for write in self._writes[offset:]]

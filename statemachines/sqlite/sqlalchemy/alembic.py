@@ -4,6 +4,8 @@
 ``DROP TABLE`` runs the ``ON DELETE`` actions of the rows that refer to the table. So a connection
 that is given to Alembic enforces no foreign keys until it returns to its pool, and checks all of
 them before each commit of a write.
+
+Such a connection also keeps its lease while a revision pauses; see ``WriterLease.is_migration``.
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ from sqlalchemy.pool import ConnectionPoolEntry
 from statemachines.sqlite import dbapi
 
 _SUSPENDED: Final = "raftyard_foreign_keys_suspended"
+_IS_ATOMIC: Final = "raftyard_atomic_migration"
 _WROTE: Final = "raftyard_wrote"
 _READ: Final = re.compile(r"\s*(SELECT|PRAGMA)\b", re.IGNORECASE)
 _WRITE_WITHOUT_BEGIN: Final = re.compile(r"\s*(CREATE|ALTER|DROP|WITH)\b", re.IGNORECASE)
@@ -37,8 +40,10 @@ def watch(engine: Engine) -> None:
     event.listen(engine, "engine_connect", lambda connection: register(connection.dialect))
 
     @event.listens_for(engine, "checkin")
-    def enforce_foreign_keys(_: Any, entry: ConnectionPoolEntry) -> None:
+    def end_migration(_: Any, entry: ConnectionPoolEntry) -> None:
         driver: Any = entry.driver_connection
+        if entry.info.pop(_IS_ATOMIC, None) is not None and driver is not None:
+            driver._state.end_migration()
         if entry.info.pop(_SUSPENDED, False) and driver is not None:
             if driver.in_transaction:  # the pool does not reset its connections
                 entry.invalidate()
@@ -62,13 +67,28 @@ def _suspend_foreign_keys(connection: Connection) -> None:
     event.listen(connection, "commit", _check_foreign_keys)
 
 
+def _begin_migration(connection: Connection, transactional_ddl: bool | None) -> None:
+    """Prepare a connection. Without an explicit choice, an earlier choice for it remains."""
+    if transactional_ddl is not None:
+        connection.info[_IS_ATOMIC] = transactional_ddl
+    is_atomic = connection.info.setdefault(_IS_ATOMIC, True)
+    driver: Any = connection.connection.driver_connection
+    driver._state.begin_migration(follows_sqlite3=not is_atomic)
+    _suspend_foreign_keys(connection)
+    event.listen(connection, "before_cursor_execute", _begin_before_schema_change)
+
+
 def _begin_before_schema_change(
     connection: Connection, cursor: Any, statement: str, *_: Any
 ) -> None:
     """With ``transactions=sqlite3`` the driver would commit these statements one by one."""
     driver: Any = connection.connection.dbapi_connection
     is_outside = not (driver.in_transaction or connection.dialect.detect_autocommit_setting(driver))
-    if is_outside and _WRITE_WITHOUT_BEGIN.match(statement):
+    if (
+        is_outside
+        and connection.info.get(_IS_ATOMIC, True)
+        and _WRITE_WITHOUT_BEGIN.match(statement)
+    ):
         driver.execute("BEGIN IMMEDIATE")
 
 
@@ -107,12 +127,11 @@ class _ReplicatedImpl(SQLiteImpl):
         **options: Any,
     ) -> None:
         self._replicated = dialect.driver.startswith("raftyard")
+        if self._replicated and not as_sql and connection is not None:
+            _begin_migration(connection, transactional_ddl)
         if self._replicated and transactional_ddl is None:
             transactional_ddl = True
         super().__init__(dialect, connection, as_sql, transactional_ddl, *arguments, **options)
-        if self._replicated and not as_sql and connection is not None:
-            _suspend_foreign_keys(connection)
-            event.listen(connection, "before_cursor_execute", _begin_before_schema_change)
 
     def emit_begin(self) -> None:
         if self._replicated:

@@ -39,6 +39,14 @@ def is_release_0_4_active() -> bool:
         return True
 
 
+def is_release_0_5_active() -> bool:
+    """Return whether statements of the driver get the counters of their connection."""
+    try:
+        return context.release() >= (0, 5)
+    except RuntimeError:
+        return True
+
+
 def of_one_member(subject: str) -> str:
     """Return why a logged statement cannot use something. Earlier logs keep their text."""
     text = f"{subject} differs between members: use it in a query"

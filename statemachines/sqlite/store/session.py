@@ -8,6 +8,7 @@ import sqlite3
 import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any, ClassVar, Final, NamedTuple, NoReturn
@@ -18,7 +19,7 @@ from consensus.plugins import NeedsThread, attempt_deadline_s, hidden_failure
 from statemachines.sqlite import pragmas
 from statemachines.sqlite.callbacks import Report
 from statemachines.sqlite.definitions import Define, Functions
-from statemachines.sqlite.protocol import LIMITS, RESERVED_PREFIX
+from statemachines.sqlite.protocol import LIMITS, RESERVED_PREFIX, Counters
 from statemachines.sqlite.store import rules
 from statemachines.sqlite.store.errors import (
     code_of,
@@ -105,7 +106,8 @@ class StoreSession:
         self.note_stop: Callable[[str], None] = lambda _: None
         """Receives the statement at which an attempt of the event loop has ended."""
         self._refusal = ""
-        self._is_own = self._has_error = False
+        self._is_own = self._is_unlimited = self._has_error = False
+        self._counters: Counters | None = None
         self._times: TimeFunctions | None = None
         self._types: dict[tuple[int, str], list[str] | None] = {}
         self.unfinished: Unfinished | None = None
@@ -182,10 +184,15 @@ class StoreSession:
     def _has_rules_of_0_4(self) -> bool:
         return not self._is_logged or rules.is_release_0_4_active()
 
-    def run(self, sql: str, parameters: Any = ()) -> list[Any]:
-        """Run a statement of this package."""
+    def set_counters(self, counters: Counters | None, sql: str) -> None:
+        """Give the next statement, whose text is ``sql``, the counters of a driver's connection."""
+        self._counters = counters
+
+    def run(self, sql: str, parameters: Any = (), *, is_limited: bool = False) -> list[Any]:
+        """Run a statement of this package; if ``is_limited``, within the limits for users."""
         self._close_unfinished()
         self._is_own = True
+        self._is_unlimited = not is_limited
         try:
             return self._raw.execute(sql + _OWN, parameters).fetchall()
         except sqlite3.Error as error:
@@ -194,7 +201,7 @@ class StoreSession:
                 raise StorageError(f"a statement on {self.path} was interrupted") from error
             raise
         finally:
-            self._is_own = False
+            self._is_own = self._is_unlimited = False
 
     def execute(self, sql: str, parameters: Any, many: bool) -> sqlite3.Cursor:
         """Begin a statement of the user. Pass its errors to ``fail``."""
@@ -219,7 +226,7 @@ class StoreSession:
             self._attempted = None
 
     def _is_late(self) -> bool:
-        return not self._is_own and time.monotonic() > self._late_s
+        return not self._is_unlimited and time.monotonic() > self._late_s
 
     def _must_stop(self) -> bool:
         raise NotImplementedError
@@ -364,8 +371,13 @@ class Reader(StoreSession):
         self._schema_changes = 0
         self._raw.set_progress_handler(self._must_stop, self._progress_steps)
         self.run("PRAGMA query_only = ON")
+        for name in Counters._fields:
+            self._raw.create_function(name, 0, partial(self._counter, name))
         if context_time:
             self._times = TimeFunctions(self._raw, None, context.now)
+
+    def _counter(self, name: str) -> int:
+        return getattr(self._counters, name, 0)
 
     def begin(self, schema_changes: int) -> None:
         """Begin a query. All its statements see the same state."""
@@ -380,7 +392,7 @@ class Reader(StoreSession):
             schema_changes: see ``Writer``. SQLite notices a new schema only in statements that read
                 a table, and never notices new statistics.
         """
-        self.failure = None
+        self.failure = self._counters = None
         if schema_changes != self._schema_changes:
             self.run("PRAGMA writable_schema = RESET")
             self._schema_changes = schema_changes
@@ -427,4 +439,6 @@ class Reader(StoreSession):
         return fault or error
 
     def _must_stop(self) -> bool:
-        return not self._is_own and (self.is_interrupted or time.monotonic() > self._deadline_s)
+        return not self._is_unlimited and (
+            self.is_interrupted or time.monotonic() > self._deadline_s
+        )

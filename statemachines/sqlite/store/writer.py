@@ -13,7 +13,13 @@ from typing import Any, Final
 
 from consensus import Position, context
 from consensus.errors import StorageError, UncertainError
-from statemachines.sqlite.protocol import RESERVED, RESERVED_PREFIX, ROW_BYTES_MAX
+from statemachines.sqlite.protocol import (
+    COUNTERS_ATTRIBUTE,
+    RESERVED,
+    RESERVED_PREFIX,
+    ROW_BYTES_MAX,
+    Counters,
+)
 from statemachines.sqlite.store import guards, indexes, tables
 from statemachines.sqlite.store.errors import (
     code_of,
@@ -22,8 +28,9 @@ from statemachines.sqlite.store.errors import (
     storage_error,
 )
 from statemachines.sqlite.store.functions import reads_clock, replicate_functions
+from statemachines.sqlite.store.rules import of_one_member
 from statemachines.sqlite.store.session import SessionSettings, StoreSession
-from statemachines.sqlite.syntax import first_word, names_in
+from statemachines.sqlite.syntax import counters_in, first_word, names_in
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _PROGRESS_STEPS: Final = 200_000
@@ -39,6 +46,12 @@ _PRAGMAS: Final = (
     "recursive_triggers = OFF",
     "temp_store = FILE",
 )
+_SET_ROWID: Final = "REPLACE INTO _raftyard_reset VALUES (?, 0)"
+_SET_CHANGES: Final = (
+    "WITH RECURSIVE copies(number) AS (SELECT 1 UNION ALL SELECT 1 FROM copies LIMIT max(?, 0)) "
+    "REPLACE INTO _raftyard_reset SELECT ?, 0 FROM copies"
+)
+"""SQLite's counters can be set only by writes. These replace the one row of a temporary table."""
 
 
 def _is_ordinary(sql: str) -> bool:
@@ -74,6 +87,11 @@ class Writer(StoreSession):
         self._commit_can_fail = False
         self._schema_changed = True
         self._statistics_changed = False
+        self._schema_counters: set[str] | None = None
+        """The counters that triggers, views and defaults read, if they were looked up."""
+        self._total_before = 0
+        self._counters_if_undone: Counters | None = None
+        """The counters of the last command, if a deferred foreign key fails its commit."""
         self._obsolete_index = 0
         self._foreign_keys = settings.foreign_keys
         self._time_ms: int | None = None
@@ -91,12 +109,13 @@ class Writer(StoreSession):
             self._times = replicate_functions(
                 self._raw, self._refuse, self._now, self._random, lambda: self._is_logged
             )
+            self._raw.create_function("total_changes", 0, self._total_changes)
             self._raw.create_function(guards.READS_CLOCK, -1, reads_clock)
             self._raw.set_progress_handler(self._must_stop, _PROGRESS_STEPS)
             for pragma in _PRAGMAS:
                 self.run(f"PRAGMA {pragma}")
             tables.create_tables(self.run)
-            self.run("CREATE TEMP TABLE _raftyard_reset (id INTEGER PRIMARY KEY)")
+            self.run("CREATE TEMP TABLE _raftyard_reset (id INTEGER PRIMARY KEY, slot UNIQUE)")
             guards.update_guards(self.run, None)
         except BaseException:
             self.close()
@@ -141,6 +160,7 @@ class Writer(StoreSession):
         if self._schema_changed:
             self._commit_can_fail = self._finds_deferred_work()
             self._schema_changed = False
+            self._schema_counters = None
             self._types.clear()
 
     def _reconnect(self) -> None:
@@ -187,6 +207,56 @@ class Writer(StoreSession):
         self._time_ms, self._seed = time_ms, super()._random() if seed is None else seed
         self._set_logged(seed is not None)
 
+    def counters_read_by(self, sql: str) -> set[str]:
+        """Return the names of the counters that a statement may read, also through the schema."""
+        if self._schema_counters is None or self._schema_changed:
+            with self.storage_errors():
+                rows = self.run(
+                    "SELECT sql FROM sqlite_master "
+                    "WHERE instr(lower(sql), 'changes') OR instr(lower(sql), 'last_insert_rowid')"
+                )
+            self._schema_counters = {name for (text,) in rows for name in counters_in(text)}
+        return self._schema_counters | counters_in(sql)
+
+    def set_counters(self, counters: Counters | None, sql: str) -> None:
+        """Set SQLite's own counters, because they change while a write and its triggers run.
+
+        Setting ``changes()`` takes as long as writing that many rows. So it is 1 for a statement
+        that cannot read it.
+        """
+        self._counters = counters
+        if counters is None:
+            return
+        rowid, changes, _ = counters
+        try:
+            if "changes" not in self.counters_read_by(sql):
+                self.run(_SET_ROWID, (rowid,))
+            elif self.run("SELECT last_insert_rowid(), changes()") != [(rowid, changes)]:
+                self.run(_SET_ROWID, (rowid,))
+                self._steps = 0
+                self._watch_progress(sql)
+                self.run(_SET_CHANGES, (changes, rowid), is_limited=True)
+        except sqlite3.Error as error:
+            self.fail(error)
+        finally:
+            self._total_before = self._raw.total_changes
+
+    def counters_after(self, before: Counters) -> Counters:
+        """Return the counters after the statement that has followed ``set_counters(before)``."""
+        with self.storage_errors():
+            ((rowid, changes),) = self.run("SELECT last_insert_rowid(), changes()")
+        total = self._total_changes()
+        if changes and total == before.total_changes:  # the statement has not set ``changes()``
+            return Counters(rowid, before.changes, total)
+        self._counters_if_undone = Counters(rowid, 0, total - changes)
+        return Counters(rowid, changes, total)
+
+    def _total_changes(self) -> int:
+        if self._counters is None:
+            self._refuse(of_one_member("total_changes()"))
+        added = (self._raw.total_changes - self._total_before) % 2**32  # a C int, which wraps
+        return self._counters.total_changes + added
+
     def restart_timeout(self) -> None:
         self._steps = 0
 
@@ -206,7 +276,12 @@ class Writer(StoreSession):
         return super().declared_types(sql)
 
     def commit(self) -> None:
-        self.run("COMMIT")
+        try:
+            self.run("COMMIT")
+        except sqlite3.IntegrityError as error:
+            if self._counters_if_undone is not None:
+                setattr(error, COUNTERS_ATTRIBUTE, list(self._counters_if_undone))
+            raise
         self._is_committed = True
         self.schema_changes += self._schema_changed
 
@@ -219,12 +294,13 @@ class Writer(StoreSession):
 
     def begin_command(self) -> None:
         self.failure = self._time_ms = self._seed = None
+        self._counters = self._counters_if_undone = None
         self._set_logged(True)
         if self.is_interrupted:
             raise StorageError("the batch was interrupted")
         try:
             # last_insert_rowid() and changes() must not depend on when this member started.
-            self.run("REPLACE INTO _raftyard_reset VALUES (0)")
+            self.run(_SET_ROWID, (0,))
             self.run("SAVEPOINT _raftyard_command")
         except sqlite3.Error as error:
             raise storage_error(error, self.path, self.settings.connect) from error
@@ -329,7 +405,7 @@ class Writer(StoreSession):
         self.run("PRAGMA writable_schema = RESET")
 
     def _must_stop(self) -> bool:
-        if self._is_own:
+        if self._is_unlimited:
             return False
         self._steps += _PROGRESS_STEPS
         return self.must_yield or self._steps > self.settings.statement_steps_max

@@ -7,11 +7,11 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from consensus import context
-from statemachines.sqlite.protocol import Answer, Failure, Statement, Status, Turn
+from statemachines.sqlite.protocol import Answer, Statement, Status, Turn
 from statemachines.sqlite.store import leases
 from statemachines.sqlite.store.scopes import CommandScope
 from statemachines.sqlite.syntax import is_vacuum
-from statemachines.sqlite.transactions.statements import repeat, run
+from statemachines.sqlite.transactions.statements import failed, repeat, run
 
 TICKET_LENGTH_MAX: Final = 64
 _NAMED_BLOCKERS_MAX: Final = 16
@@ -89,7 +89,7 @@ def autocommit(
         # An exception undoes all rows, as executemany promises. OR FAIL must keep earlier rows.
         if statement.is_many or session.failure is not None or context.release() < (0, 4):
             raise
-        return Answer(error=Failure.of(error))
+        return failed(error)
 
 
 def vacuum(scope: CommandScope) -> None:

@@ -43,6 +43,7 @@ def next_part(session: StoreSession, statement: Statement, position: str, types:
     part = Answer()
     try:
         if unfinished is None:
+            session.set_counters(statement.counters, statement.sql)
             sql = session.take_settings(statement.sql)
             part.types = session.declared_types(sql) if types else None
             cursor = session.execute(sql, bound(statement.parameters), False)

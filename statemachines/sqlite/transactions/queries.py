@@ -150,6 +150,8 @@ def execute(
             repeat(writer, connection, ticket, now_ms, writes, offset)
             writer.fix_context(now_ms, f"{ticket} {count}" if is_write else None)
             answer = attempt(writer, connection, statement, types)
+        if is_write and answer.counters and writer.counters_read_by(statement.sql):
+            answer.reads_counters = True
         batches.open_transaction, answer.time_ms = (ticket, count + bool(is_write)), now_ms
         return answer
 

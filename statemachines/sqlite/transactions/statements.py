@@ -9,14 +9,60 @@ from collections.abc import Iterable
 from typing import Any
 
 from statemachines.sqlite.parameters import bound, in_order
-from statemachines.sqlite.protocol import Answer, Failure, Statement
+from statemachines.sqlite.protocol import (
+    COUNTERS_ATTRIBUTE,
+    COUNTERS_PROBE,
+    Answer,
+    Failure,
+    Statement,
+)
 from statemachines.sqlite.store.connection import Connection, Cursor
+from statemachines.sqlite.store.rules import is_release_0_5_active
 from statemachines.sqlite.store.session import StoreSession
 from statemachines.sqlite.store.writer import Writer
 
 
 def run(session: StoreSession, connection: Connection, statement: Statement, types: bool) -> Answer:
     """Return the result of a statement, with the declared types of its columns if ``types``."""
+    if isinstance(session, Writer):
+        return _run_on_writer(session, connection, statement, types)
+    session.set_counters(statement.counters, statement.sql)
+    answer = _result(session, connection, statement, types)
+    if statement.counters and statement.sql == COUNTERS_PROBE and is_release_0_5_active():
+        answer.counters = list(statement.counters)
+    return answer
+
+
+def _run_on_writer(
+    writer: Writer, connection: Connection, statement: Statement, types: bool
+) -> Answer:
+    counters = statement.counters if is_release_0_5_active() else None
+    writer.set_counters(counters, statement.sql)
+    if counters is None:
+        return _result(writer, connection, statement, types)
+    try:
+        answer = _result(writer, connection, statement, types)
+    except sqlite3.Error as error:
+        # Members can stop an endless statement at different rows.
+        if writer.failure is None or isinstance(error, sqlite3.IntegrityError):
+            setattr(error, COUNTERS_ATTRIBUTE, list(writer.counters_after(counters)))
+        raise
+    answer.counters = list(writer.counters_after(counters))
+    return answer
+
+
+def failed(error: sqlite3.Error) -> Answer:
+    """Return an exception of ``run`` as an answer."""
+    counters = vars(error).pop(COUNTERS_ATTRIBUTE, None)
+    answer = Answer(error=Failure.of(error))
+    if counters is not None:
+        answer.counters = counters
+    return answer
+
+
+def _result(
+    session: StoreSession, connection: Connection, statement: Statement, types: bool
+) -> Answer:
     cursor = _begin(connection, statement)
     answer = Answer(rows=cursor.fetchall(), rowcount=cursor.rowcount, lastrowid=cursor.lastrowid)
     if cursor.description is not None:
@@ -35,7 +81,7 @@ def attempt(
     except sqlite3.Error as error:
         if session.failure is not None:
             raise
-        return Answer(error=Failure.of(error))
+        return failed(error)
 
 
 def repeat(
@@ -46,9 +92,13 @@ def repeat(
     writes: Iterable[Statement],
     offset: int,
 ) -> None:
-    """Run the writes after the first ``offset`` again. Each must fail or succeed as before."""
+    """Run the writes after the first ``offset`` again. Each must fail or succeed as before.
+
+    A write has counters only if its first run has used them, so release 0.5 is then active.
+    """
     for number, write in enumerate(writes, offset):
         writer.fix_context(time_ms, f"{ticket} {number}")
+        writer.set_counters(write.counters, write.sql)
         try:
             _begin(connection, write).fetchall()
         except sqlite3.Error:

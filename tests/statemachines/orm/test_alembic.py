@@ -2,6 +2,7 @@
 
 import io
 import textwrap
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import sqlalchemy as sa
@@ -154,3 +155,65 @@ def test_other_sqlite_drivers_are_not_affected(project):
         assert not MigrationContext.configure(connection).impl.transactional_ddl
         assert connection.exec_driver_sql("PRAGMA foreign_keys").scalar() == 1
     engine.dispose()
+
+
+@pytest.fixture(params=["sqlite3", "serializable"])
+def prices(request, address):
+    """Return an engine with one price."""
+    engine = sa.create_engine(f"raftyard://{address}?transactions={request.param}")
+    with engine.begin() as connection:
+        connection.exec_driver_sql("CREATE TABLE prices AS SELECT 3 AS amount")
+    yield engine
+    engine.dispose()
+
+
+def add_index(connection, **options):
+    operations = Operations(MigrationContext.configure(connection, opts=options))
+    operations.create_index("by_amount", "prices", ["amount"])
+
+
+def convert_prices(engine, timeout_ms=60_000):
+    with engine.begin() as connection:
+        connection.exec_driver_sql(f"PRAGMA busy_timeout = {timeout_ms}")
+        connection.exec_driver_sql("UPDATE prices SET amount = amount * 100")
+
+
+def amount_and_indexes(engine):
+    with engine.connect() as connection:
+        amount = connection.exec_driver_sql("SELECT amount FROM prices").scalar()
+    return amount, len(sa.inspect(engine).get_indexes("prices"))
+
+
+def test_a_write_of_a_second_connection_fails_and_the_upgrade_changes_nothing(prices):
+    with prices.connect() as connection:
+        add_index(connection)
+        with pytest.raises(sa.exc.OperationalError, match=r"get_bind.*transactional_ddl=False"):
+            convert_prices(prices, 600_000)
+    assert amount_and_indexes(prices) == (3, 0)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("prices", ["sqlite3"], indirect=True)
+def test_an_upgrade_keeps_its_lease_while_it_waits_for_another_thread(prices):
+    engine = sa.create_engine(prices.url.update_query_dict({"lease_s": "4"}))
+    with engine.begin() as connection, ThreadPoolExecutor(1) as threads:
+        add_index(connection)
+        with pytest.raises(sa.exc.OperationalError, match="get_bind"):
+            threads.submit(convert_prices, prices, 7_000).result()
+    engine.dispose()
+    assert amount_and_indexes(prices) == (3, 1)
+
+
+def test_without_transactional_ddl_a_schema_change_is_committed_at_once(prices):
+    with prices.connect() as connection:
+        add_index(connection, transactional_ddl=False)
+        convert_prices(prices)
+    assert amount_and_indexes(prices) == (300, 1)
+
+
+def test_the_pool_gets_back_a_connection_with_its_own_mode(project):
+    with project.engine.connect() as connection:
+        MigrationContext.configure(connection, opts={"transactional_ddl": False})
+    with project.engine.connect() as connection:
+        connection.exec_driver_sql("CREATE TABLE rolled_back (a)")
+    assert sa.inspect(project.engine).get_table_names() == []

@@ -1,5 +1,6 @@
 """What programs for ``sqlite3`` rely on, with ``transactions=sqlite3``."""
 
+import asyncio
 import sqlite3
 from contextlib import closing
 
@@ -24,6 +25,63 @@ def test_a_function_that_the_members_lack_fails_only_where_it_is_used(address):
             connection.create_function("lower", 1, str.casefold)
         with pytest.raises(dbapi.NotSupportedError, match="define_functions"):
             connection.create_collation("nocase", max)
+
+
+def test_busy_timeout_sets_the_wait_for_other_writers(address):
+    url = f"raftyard://{address}?transactions=sqlite3&lease_s=600&timeout=600"
+    with (
+        closing(dbapi.connect(url)) as holder,
+        closing(dbapi.connect(url)) as waiter,
+        closing(sqlite3.connect(":memory:", timeout=600)) as plain,
+    ):
+        for value in "", "= -1", "(0x10)", "= 1500.0", "= no", "= 9999999999", "= '20'", "":
+            pragma = f"PRAGMA busy_timeout {value}"
+            assert waiter.execute(pragma).fetchall() == plain.execute(pragma).fetchall()
+        holder.execute("BEGIN IMMEDIATE")
+        for sql in "BEGIN IMMEDIATE", "CREATE TABLE t (a)":
+            with pytest.raises(dbapi.LockTimeout, match=r"0\.02 s"):
+                waiter.execute(sql)
+
+
+def test_views_and_triggers_see_the_counters_of_earlier_transactions(address):
+    script = """
+        CREATE TABLE t (a);
+        CREATE TABLE seen (id, count, total);
+        CREATE VIEW counters AS SELECT last_insert_rowid(), changes(), total_changes();
+        CREATE TRIGGER note BEFORE DELETE ON t BEGIN INSERT INTO seen SELECT * FROM counters; END;
+        INSERT INTO t VALUES (1), (2), (3);
+        DELETE FROM t WHERE a = 1;
+        INSERT INTO t (rowid) VALUES (9), (0);
+        CREATE INDEX by_a ON t (a);
+        BEGIN; DELETE FROM t WHERE a = 2; COMMIT;
+        DELETE FROM t WHERE a = 8;
+        DELETE FROM t;
+    """
+    results = []
+    for connection in sqlite3.connect(":memory:"), dbapi.connect([address], transactions="sqlite3"):
+        with closing(connection):
+            connection.executescript(script)
+            rows = connection.execute("SELECT * FROM seen UNION ALL SELECT * FROM counters")
+            results.append(rows.fetchall())
+    assert results[0] == results[1]
+
+
+def test_an_asynchronous_connection_is_used_like_one_of_aiosqlite(address):
+    async def main():
+        connection = await dbapi.connect_async([address], transactions="sqlite3")
+        async with connection.executescript("CREATE TABLE t (a)"):
+            assert await connection.execute_insert("INSERT INTO t VALUES (7)") == (1,)
+        await asyncio.create_task(connection.executemany("INSERT INTO t VALUES (?)", [[8]]))
+        async with connection.execute("SELECT a FROM t", None) as cursor:
+            assert await cursor.fetchone() == (7,)
+        with pytest.raises(dbapi.ProgrammingError, match="closed cursor"):
+            await cursor.fetchone()
+        await (await connection.cursor()).execute("DELETE FROM t WHERE a = 7")
+        assert await connection.execute_fetchall("SELECT a FROM t") == [(8,)]
+        assert connection.total_changes == 3
+        await connection.close()
+
+    asyncio.run(main())
 
 
 @pytest.mark.slow

@@ -55,6 +55,7 @@ def test_transactions_work_in_a_mixed_group_and_hashes_raise_no_false_alarm(
     program = [sys.executable, "old.py", repr(members.addresses)]
     environment = {**os.environ, "PYTHONPATH": str(previous_release().tree)}
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    counters = "SELECT last_insert_rowid(), changes()"
 
     def all_problems():
         places.differ()
@@ -64,7 +65,10 @@ def test_transactions_work_in_a_mixed_group_and_hashes_raise_no_false_alarm(
     def is_committed():
         try:
             with connection:
-                return bool(connection.execute("INSERT INTO t VALUES (1)"))
+                rowid = connection.execute("INSERT INTO t VALUES (1)").lastrowid
+                return connection.execute(counters).fetchall() == [(rowid, 1)]
+        except dbapi.NotSupportedError:  # the activation came between the two statements
+            return False
         except dbapi.OperationalError as error:
             assert not isinstance(error, dbapi.CommitUnknown)
             return False
@@ -76,6 +80,9 @@ def test_transactions_work_in_a_mixed_group_and_hashes_raise_no_false_alarm(
             database.execute("CREATE TABLE t (a)")
             connection = dbapi.connect(database, timeout=TIMEOUT_S)
             wait_until_sync(is_committed, TIMEOUT_S)
+            for name in "last_insert_rowid", "changes", "total_changes":
+                with pytest.raises(dbapi.NotSupportedError, match="activation of release"):
+                    connection.execute(f"INSERT INTO t VALUES ({name}())")
             wait_until_sync(
                 lambda: all("Places.control" in each for each in all_problems()), TIMEOUT_S
             )

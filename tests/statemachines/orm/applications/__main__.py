@@ -21,7 +21,11 @@ from tests.requirements import ROOT
 PACKAGE = __package__
 INSTALLATIONS = ROOT / ".setup" / "applications"
 TIMEOUT_S = 900
-NO_TELEMETRY = {"DO_NOT_TRACK": "true", "MLFLOW_DISABLE_TELEMETRY": "true"}
+NO_TELEMETRY = {
+    "DO_NOT_TRACK": "true",
+    "MLFLOW_DISABLE_TELEMETRY": "true",
+    "SCARF_ANALYTICS": "false",
+}
 
 DJANGO = "statemachines.sqlite.django:DjangoDatabase"
 SQLALCHEMY = "statemachines.sqlite.sqlalchemy:SqlalchemyDatabase"
@@ -38,6 +42,7 @@ ALEMBIC = "alembic==1.20.1"
 APPLICATIONS = {
     "wagtail": Application(DJANGO, ["wagtail==8.1.1", "Django==5.2.20"]),
     "mlflow": Application(SQLALCHEMY, ["mlflow-skinny==3.19.0", ORM, ALEMBIC]),
+    "airflow": Application(SQLALCHEMY, ["apache-airflow==3.3.2", ORM, ALEMBIC]),
     "celery": Application(SQLALCHEMY, ["celery==5.7.0", ORM]),
     "jupyterhub": Application(SQLALCHEMY, ["jupyterhub==6.1.1", ORM, ALEMBIC]),
     "dataset": Application(SQLALCHEMY, ["dataset==2.0.0", ORM, ALEMBIC]),
@@ -47,6 +52,8 @@ APPLICATIONS = {
     "flask-sqlalchemy": Application(SQLALCHEMY, ["Flask-SQLAlchemy==3.1.1", ORM]),
     "sqlmodel": Application(SQLALCHEMY, ["sqlmodel==0.0.51"]),
     "peewee": Application(PLAIN, ["peewee==4.5.4"]),
+    "huey": Application(PLAIN, ["huey==3.5.5"]),
+    "tortoise": Application(PLAIN, ["tortoise-orm==1.1.9"]),
 }
 
 

@@ -63,9 +63,8 @@ def test_a_read_after_a_write_can_ask_for_the_version_of_sqlite(replica):
     with dbapi.connect(replica) as connection:
         connection.execute("INSERT INTO t VALUES (1)")
         assert connection.execute("SELECT sqlite_version()").fetchall() == [(dbapi.sqlite_version,)]
-        for sql in "INSERT INTO t VALUES (sqlite_version())", "SELECT total_changes()":
-            with pytest.raises(dbapi.NotSupportedError, match="read it outside a transaction"):
-                connection.execute(sql)
+        with pytest.raises(dbapi.NotSupportedError, match="read it outside a transaction"):
+            connection.execute("INSERT INTO t VALUES (sqlite_version())")
     assert replica.database.query("SELECT * FROM t") == [(1,)]
 
 

@@ -15,13 +15,16 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from consensus import Replica
+from consensus import Replica, SyncClient, proxy
 from statemachines.sqlite import Database, dbapi
+from tests.interop import free_ports
 
 SCHEMA = """
     CREATE TABLE t (id INTEGER PRIMARY KEY, a UNIQUE, b CHECK (b != 3));
     CREATE TABLE child (id REFERENCES t DEFERRABLE INITIALLY DEFERRED);
     CREATE TABLE visits (name);
+    CREATE TABLE notes (a DEFAULT (last_insert_rowid()), b, c);
+    CREATE TRIGGER note AFTER DELETE ON child BEGIN INSERT INTO notes (b) VALUES (old.id); END;
     CREATE TRIGGER veto AFTER UPDATE ON t WHEN new.b = 9 BEGIN SELECT RAISE(FAIL, 'no'); END;
 """
 STATEMENTS = [
@@ -34,6 +37,8 @@ STATEMENTS = [
     "WITH x(n) AS (SELECT {n}) DELETE FROM t WHERE id IN x",
     *("SELECT * FROM t ORDER BY id", "SELECT count(*) FROM child", "SELECT b FROM t WHERE a = {n}"),
     *("PRAGMA user_version = {n}", "PRAGMA user_version"),
+    "SELECT last_insert_rowid(), changes(), total_changes()",
+    "INSERT INTO notes (b, c) VALUES (changes(), total_changes())",
 ]
 WITH_PARAMETERS = [
     ("INSERT INTO t (a, b) VALUES (?, ?)", lambda n, m: (n, m)),
@@ -82,18 +87,18 @@ def outcome(connection, method, *arguments):
         return kind, text, code if code != "SQLITE_ERROR" else None, connection.in_transaction
     if method not in ("execute", "executemany"):
         return (connection.in_transaction,)
-    is_insert = method == "execute" and arguments[0].startswith("INSERT") and cursor.rowcount > 0
-    rowid = cursor.lastrowid if is_insert else None
-    return rows, cursor.description, cursor.rowcount, rowid, connection.in_transaction
+    rowid = None if arguments[0] == "-- nothing" else cursor.lastrowid  # depends on Python
+    counters = cursor.rowcount, rowid, connection.total_changes
+    return rows, cursor.description, counters, connection.in_transaction
 
 
 class Program:
     """Runs each step on a connection of ``sqlite3`` and on its counterpart of the driver."""
 
-    def __init__(self, seed, count, path, replica, loop, cleanup, **options):
+    def __init__(self, seed, count, path, target, loop, cleanup, **options):
         self.cleanup = cleanup
         self.rng, self.trace = random.Random(seed), []
-        self.path, self.replica, self.loop, self.options = path, replica, loop, options
+        self.path, self.target, self.loop, self.options = path, target, loop, options
         self.statements = STATEMENTS + (ONE_CONNECTION if count == 1 else [])
         self.observers = self.connect(None, timeout=60)
         self.observers[0].execute("PRAGMA journal_mode = WAL")
@@ -109,8 +114,8 @@ class Program:
         theirs.execute("PRAGMA synchronous = OFF")
         options = {"isolation_level": level, "timeout": timeout, "lease_s": 3600, **self.options}
         if self.loop:
-            return theirs, Blocking(self.loop, dbapi.connect_async(self.replica, **options))
-        return theirs, dbapi.connect(self.replica, **options)
+            return theirs, Blocking(self.loop, dbapi.connect_async(self.target, **options))
+        return theirs, dbapi.connect(self.target, **options)
 
     def connect_at_random(self):
         level = self.rng.choice(["", "", "IMMEDIATE", None])
@@ -121,6 +126,8 @@ class Program:
         self.trace.append(repr(call))
         expected = outcome(pair[0], *call)
         if "SQLITE_BUSY_SNAPSHOT" in expected:  # the driver fails only if its reads have changed
+            self.compare(pair, "rollback")
+            self.compare(pair, "execute", "DELETE FROM t WHERE 0")  # sets changes() in both
             self.compare(pair, "rollback")
         else:
             assert outcome(pair[1], *call) == expected, "\n".join(self.trace[-25:])
@@ -195,18 +202,44 @@ class Program:
             self.compare(pair, "commit")
             for connection in pair:
                 connection.close()
-        for table in "t", "child", "visits", "pragma_user_version":
+        for table in "t", "child", "visits", "notes", "pragma_user_version":
             self.compare(self.observers, "execute", f"SELECT * FROM {table} ORDER BY 1")
         for connection in self.observers:
             connection.close()
 
 
-def run_program(directory, seed, count, steps, *, is_async=False, transactions="sqlite3"):
-    replica = Replica("127.0.0.1:1", directory=directory / "member", engine="local")
-    replica.replicate(Database())
-    with replica, closing(asyncio.new_event_loop()) as loop, ExitStack() as cleanup:
-        path, loop = directory / "plain.sqlite", loop if is_async else None
-        program = Program(seed, count, path, replica, loop, cleanup, transactions=transactions)
+TARGETS = ["replica", "own proxy", "client", "client's proxy", "endpoints", "url"]
+
+
+def start_target(kind, directory, cleanup, machine=Database):
+    """Start a member, and return a first argument of ``connect`` for it."""
+    if kind == "replica":
+        replica = Replica("127.0.0.1:1", directory=directory / "member", engine="local")
+        replica.replicate(machine())
+        return cleanup.enter_context(replica)
+    peer, address = (f"127.0.0.1:{port}" for port in free_ports(2))
+    replica = Replica(peer, directory=directory / "member", client_address=address)
+    own_proxy = replica.replicate(machine())
+    cleanup.enter_context(replica)
+    client = cleanup.enter_context(closing(SyncClient([address])))
+    targets = {
+        "own proxy": own_proxy,
+        "client": client,
+        "client's proxy": proxy(client, machine),
+        "endpoints": [address],
+        "url": f"raftyard://{address}",
+    }
+    return targets[kind]
+
+
+def run_program(
+    directory, seed, count, steps, *, is_async=False, transactions="sqlite3", kind="replica"
+):
+    with closing(asyncio.new_event_loop()) as loop, ExitStack() as cleanup:
+        target = start_target(kind, directory, cleanup)
+        path = directory / "plain.sqlite"
+        loop = loop if is_async else None
+        program = Program(seed, count, path, target, loop, cleanup, transactions=transactions)
         for _ in range(steps):
             program.step()
         program.finish()
@@ -226,6 +259,28 @@ def test_a_random_program_has_the_results_of_sqlite3(tmp_path, count, is_async):
 @pytest.mark.parametrize("seed", range(int(os.environ.get("ORACLE_SEEDS", "2"))))
 def test_longer_programs_have_the_results_of_sqlite3(tmp_path, seed, count, is_async):
     run_program(tmp_path, f"{seed} {is_async}", count, 500, is_async=is_async)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("kind", TARGETS[1:])
+def test_every_kind_of_target_has_the_results_of_sqlite3(tmp_path, kind, is_async):
+    run_program(tmp_path, f"{kind} {is_async}", 1, 200, is_async=is_async, kind=kind)
+
+
+class SmallResults(Database):
+    result_bytes_max = 1000
+
+
+@pytest.mark.slow_variants
+@pytest.mark.parametrize("kind", TARGETS[1:])
+def test_every_kind_of_target_reads_a_large_result_in_parts(tmp_path, kind):
+    with ExitStack() as cleanup:
+        target = start_target(kind, tmp_path, cleanup, SmallResults)
+        connection = cleanup.enter_context(closing(dbapi.connect(target, isolation_level=None)))
+        connection.execute("CREATE TABLE t (a)")
+        connection.executemany("INSERT INTO t VALUES (?)", [[7]] * 100)
+        assert connection.execute("SELECT a, total_changes() FROM t").fetchall() == [(7, 100)] * 100
 
 
 def test_the_oracle_rejects_the_mode_in_which_a_read_begins_a_transaction(tmp_path):
