@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import ssl
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -91,6 +92,25 @@ class Authority:
         file = self.file.with_suffix(".crl")
         file.write_bytes(builder.sign(self._key, hashes.SHA256()).public_bytes(encoding))
         return file
+
+
+def handshake(
+    server: ssl.SSLContext, client: ssl.SSLContext, host: str = "127.0.0.1"
+) -> ssl.SSLObject:
+    """Do a handshake in memory and return the server's side; raises ``ssl.SSLError``."""
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    serving = server.wrap_bio(to_server, to_client, server_side=True)
+    dialling = client.wrap_bio(to_client, to_server, server_hostname=host)
+    waiting = [dialling, serving]
+    for _ in range(10):
+        for end in list(waiting):
+            try:
+                end.do_handshake()
+                waiting.remove(end)
+            except ssl.SSLWantReadError:
+                pass
+    assert not waiting
+    return serving
 
 
 def _builder(

@@ -19,8 +19,10 @@ from typing import Any, Final
 import click
 from rich.cells import cell_len
 
-_CONTROL: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]|\r(?!\n)")
-_CONTROL_IN_LINE: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]")
+_DIRECTIONS: Final = r"\u202a-\u202e\u2066-\u2069"
+"""Embeddings, overrides and isolates, which reorder the rest of a line."""
+_CONTROL: Final = re.compile(rf"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f{_DIRECTIONS}]|\r(?!\n)")
+_CONTROL_IN_LINE: Final = re.compile(rf"[\x00-\x1f\x7f-\x9f{_DIRECTIONS}]")
 _WRAPPED_WIDTH_MIN: Final = 20
 _UNITS: Final = (("d", 86400), ("h", 3600), ("min", 60))
 

@@ -20,6 +20,7 @@ from consensus.hosting import metrics
 from consensus.hosting.browsing import StateBrowser
 from consensus.hosting.call_routes import CallRoutes
 from consensus.hosting.operations import LocalOperations
+from consensus.hosting.reporter import without_timer_keys
 from consensus.hosting.routing import HttpRouter, Request, Response, json_response
 from consensus.hosting.runner import Runner
 from consensus.remote.wire import (
@@ -32,7 +33,7 @@ from consensus.remote.wire import (
     encode_result,
 )
 from consensus.report import to_json
-from consensus.runtime.rights import Right, needs
+from consensus.runtime.rights import Right, needed_by, needs
 from consensus.statemachine import releasing
 from consensus.types import Consistency, NodeStatus
 
@@ -92,10 +93,10 @@ class MonitoringApplication(HttpRouter):
             ("GET", "/metrics"): needs(Right.QUERY, self._metrics),
         }
 
-    async def _live(self, _: None) -> Response:
+    async def _live(self, _: Request) -> Response:
         return json_response(_status(self._runner.is_live), {"live": self._runner.is_live})
 
-    async def _health(self, verdict: str, _: None, *, strict: bool = False) -> Response:
+    async def _health(self, verdict: str, _: Request, *, strict: bool = False) -> Response:
         """Return the member's health; the field ``verdict`` decides the status.
 
         With ``strict``, a member with a warning is not healthy.
@@ -108,7 +109,7 @@ class MonitoringApplication(HttpRouter):
         details = for_clients if self._shows_problems else {}
         return json_response(_status(fields[verdict]), {**fields, **details})
 
-    async def _metrics(self, _: None) -> Response:
+    async def _metrics(self, _: Request) -> Response:
         return Response((await self._operations.metrics()).encode(), metrics.CONTENT_TYPE)
 
 
@@ -146,7 +147,7 @@ class ClientApplication(MonitoringApplication):
         if os.environ.get(SERVE_STATE_VARIABLE) == "1":
             self.routes["GET", "/state"] = self._state
 
-    async def _status(self, _: None) -> dict[str, Any]:
+    async def _status(self, _: Request) -> dict[str, Any]:
         node = self._runner.node
         return {
             **describe(self._runner.status(), node.engine.capabilities.notes),
@@ -156,8 +157,11 @@ class ClientApplication(MonitoringApplication):
             "group_id": node.group.machine.time.group_id,
         }
 
-    async def _report(self, _: None) -> dict[str, Any]:
-        return (await self._operations.report()).to_json()
+    async def _report(self, request: Request) -> dict[str, Any]:
+        report = await self._operations.report()
+        if request.right < needed_by(self.routes["POST", "/timers"]):
+            report = without_timer_keys(report)
+        return report.to_json()
 
     async def _list_timers(self, request: Request) -> dict[str, Any]:
         page = request.get("offset", 0), request.get("limit", 100)
@@ -167,11 +171,11 @@ class ClientApplication(MonitoringApplication):
             raise BadRequest(str(error)) from None
         return {"outcome": ANSWERED, "timers": to_json(timers)}
 
-    async def _hash(self, _: None) -> dict[str, Any]:
+    async def _hash(self, _: Request) -> dict[str, Any]:
         index, digest = await self._runner.node.compute_state_hash()
         return {"applied_index": index, "hash": digest.hex()}
 
-    async def _state(self, _: None) -> dict[str, Any]:
+    async def _state(self, _: Request) -> dict[str, Any]:
         position, snapshot = await self._runner.node.take_snapshot()
         data = bytearray()
         with releasing(snapshot):

@@ -18,6 +18,7 @@ from consensus.runtime import forksafety
 from consensus.runtime.addresses import split_address
 from consensus.runtime.http1 import STOP_TIMEOUT_S, App, Http1Server
 from consensus.runtime.sockets import listen
+from consensus.runtime.trust import without_added_trust
 
 
 class _HttpPort(Http1Server):
@@ -26,7 +27,7 @@ class _HttpPort(Http1Server):
     def __init__(
         self, app: App, addresses: Sequence[str], tls: ssl.SSLContext | None, purpose: str
     ) -> None:
-        super().__init__(app, tls=tls)
+        super().__init__(app, tls=without_added_trust(tls))
         self._addresses = addresses
         self._purpose = purpose
         self._unread: set[AnswerBuffer] = set()

@@ -23,6 +23,7 @@ from consensus.problems import Problem
 from consensus.report import (
     CommandCounts,
     ConsumerReport,
+    FailingTimer,
     GroupReport,
     Histogram,
     MemberDetails,
@@ -249,6 +250,23 @@ class Reporter:
                 found.append(ConsumerReport(*place, lag, state.missed, owner, stalled_s))
         self._stalled = stalled
         return tuple(found)
+
+
+def without_timer_keys(report: GroupReport) -> GroupReport:
+    """Return a report without pending timers, and with numbers for the keys of failing timers."""
+    numbers: dict[str, str] = {}
+
+    def numbered(timer: FailingTimer) -> FailingTimer:
+        return attrs.evolve(timer, key=numbers.setdefault(timer.key, f"#{len(numbers) + 1}"))
+
+    members = []
+    for member in report.members:
+        details = member.details
+        if details is not None:
+            timers = tuple(map(numbered, details.failing_timers))
+            details = attrs.evolve(details, failing_timers=timers)
+        members.append(attrs.evolve(member, details=details))
+    return attrs.evolve(report, members=tuple(members), next_timers=())
 
 
 def _histogram(durations: Durations | None) -> Histogram:

@@ -76,7 +76,7 @@ class Request(dict[str, Any]):
 
 
 Route = Callable[[Any], Awaitable[Response | dict[str, Any]]]
-"""Receives the ``Request`` of a POST, or None. Without ``needs`` it is only for administrators."""
+"""Receives the ``Request`` (empty for a GET). Without ``needs`` it is only for administrators."""
 
 
 class HttpRouter:
@@ -122,7 +122,7 @@ class HttpRouter:
         try:
             require(needed_by(route), right, f"{method} {scope['path']}")
             if method != "POST":
-                answer = await route(None)
+                answer = await route(Request(headers, right, None))
             elif (body := await _read_body(receive)) is None:
                 return _refusal(HTTPStatus.REQUEST_TIMEOUT, "the body did not arrive in time")
             else:

@@ -17,6 +17,7 @@ import attrs
 from consensus.errors import ConfigError
 from consensus.runtime.logs import get_logger
 from consensus.runtime.tls import TlsFiles, client_context, load_pair, server_context
+from consensus.runtime.trust import StandardContext
 
 log = get_logger(__name__)
 
@@ -89,7 +90,7 @@ class Certificates:
                 continue
             try:
                 # The certificate may have been replaced before its key: try a new context first.
-                load_pair(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), certificate.files)
+                load_pair(StandardContext(ssl.PROTOCOL_TLS_SERVER), certificate.files)
                 for context in certificate.contexts:
                     load_pair(context, certificate.files)
             except ConfigError as error:

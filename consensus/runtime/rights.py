@@ -10,11 +10,11 @@ from __future__ import annotations
 import asyncio
 import enum
 import functools
-import ssl
 from collections.abc import Callable
 from typing import Any, Final, TypeVar, cast
 
 from consensus.errors import PermissionDenied
+from consensus.runtime.verification import VerifyingContext
 
 Handler = TypeVar("Handler", bound=Callable[..., Any])
 
@@ -22,6 +22,8 @@ Handler = TypeVar("Handler", bound=Callable[..., Any])
 class Right(enum.IntEnum):
     """Each right includes those before it."""
 
+    NONE = 0
+    """Nothing. A port with a secret gives it to an identity that it does not recognize."""
     QUERY = 1
     """Queries, watches, events, health and status."""
     CALL = 2
@@ -31,13 +33,14 @@ class Right(enum.IntEnum):
 
 
 _NEEDED: Final = {
+    Right.QUERY: "a credential, or the group's secret",
     Right.CALL: "a credential for calls, or the group's secret",
     Right.ADMIN: "the group's secret",
 }
-_ALLOWED: Final = {Right.QUERY: "queries", Right.CALL: "calls"}
+_ALLOWED: Final = {Right.NONE: "nothing", Right.QUERY: "only queries", Right.CALL: "only calls"}
 
 
-class RestrictedContext(ssl.SSLContext):
+class RestrictedContext(VerifyingContext):
     """A server's context that accepts only the holders of a credential with ``right``."""
 
     right: Right
@@ -46,9 +49,10 @@ class RestrictedContext(ssl.SSLContext):
 def right_of(transport: asyncio.BaseTransport) -> Right:
     """Return the right of an accepted connection, whose handshake has ended."""
     session = transport.get_extra_info("ssl_object")
-    if session is not None and isinstance(session.context, RestrictedContext):
-        return session.context.right
-    return Right.ADMIN
+    context = session.context if session is not None else None
+    if isinstance(context, VerifyingContext) and not context.recognizes(session):
+        return Right.NONE
+    return context.right if isinstance(context, RestrictedContext) else Right.ADMIN
 
 
 def needs(right: Right, handler: Handler) -> Handler:
@@ -67,6 +71,5 @@ def require(needed: Right, held: Right, request: str) -> None:
     """Raise ``PermissionDenied`` unless ``held`` includes the right that ``request`` needs."""
     if held < needed:
         raise PermissionDenied(
-            f"{request} needs {_NEEDED[needed]}; this client's credential allows only "
-            f"{_ALLOWED[held]}"
+            f"{request} needs {_NEEDED[needed]}; this client's credential allows {_ALLOWED[held]}"
         )

@@ -147,7 +147,8 @@ def derive_contexts(
     """
     seed, server_name = derive_key(secret, salt)
     own = certificate(common_name, public_key(seed), common_name, seed)
-    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server = VerifyingContext(ssl.PROTOCOL_TLS_SERVER)
+    server.authorities = "the shared secret"
     load_identity(server, seed, own, trusted=own)
     others = [functools.cache(each) for each in also_accepted]
 
@@ -187,12 +188,13 @@ def derive_key(secret: bytes, salt: bytes) -> tuple[bytes, str]:
     return derived[:_KEY_BYTES], f"{derived[_KEY_BYTES:].hex()}.invalid"
 
 
-def load_identity(context: ssl.SSLContext, seed: bytes, own: bytes, *, trusted: bytes) -> None:
+def load_identity(context: VerifyingContext, seed: bytes, own: bytes, *, trusted: bytes) -> None:
     """Let a context present the certificate ``own`` of a private key, and require ``trusted``."""
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED
     context.load_verify_locations(cadata=trusted.decode())
+    context.identity = ssl.PEM_cert_to_DER_cert(trusted.decode())
     passphrase = secrets.token_hex().encode()
     with _as_file(own + _encrypted_key(seed, passphrase)) as path:  # ssl reads keys from files only
         context.load_cert_chain(path, password=passphrase)

@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 import attrs
 
 from consensus.errors import ConfigError
+from consensus.runtime.trust import StandardContext
 from consensus.runtime.verification import ChainCheck, VerifyingContext
 
 
@@ -120,7 +121,11 @@ def client_context(files: TlsFiles, protocols: Sequence[str] = ()) -> ssl.SSLCon
     return _context(ssl.PROTOCOL_TLS_CLIENT, files, protocols)
 
 
-def _context(kind: int, files: TlsFiles, protocols: Sequence[str]) -> ssl.SSLContext:
+def _new_context(kind: int, files: TlsFiles) -> ssl.SSLContext:
+    is_restricted = files.trusted_ca or files.check or files.server_name
+    is_replaced = not issubclass(StandardContext, ssl.SSLContext)
+    if kind == ssl.PROTOCOL_TLS_CLIENT and is_replaced and not is_restricted:
+        return ssl.SSLContext(kind)  # it may know a store of the system that OpenSSL cannot read
     context = VerifyingContext(kind)
     context.check, context.server_name = files.check, files.server_name
     context.authorities = (
@@ -128,6 +133,11 @@ def _context(kind: int, files: TlsFiles, protocols: Sequence[str]) -> ssl.SSLCon
         if files.trusted_ca
         else f"the system's authorities, because {files.flags[2]} is not set"
     )
+    return context
+
+
+def _context(kind: int, files: TlsFiles, protocols: Sequence[str]) -> ssl.SSLContext:
+    context = _new_context(kind, files)
     if files.check is not None and kind == ssl.PROTOCOL_TLS_SERVER:
         # A session from a ticket has no chain of certificates that could be checked.
         context.options |= ssl.OP_NO_TICKET
@@ -177,7 +187,7 @@ def load_pair(context: ssl.SSLContext, files: TlsFiles) -> None:
 def _unusable_pair(cert: Path, key: Path, flags: Sequence[str], error: ssl.SSLError) -> ConfigError:
     """Return an error that names the wrong one of two files; OpenSSL's error does not."""
     try:
-        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cert)
+        StandardContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cert)
     except OSError:
         return ConfigError(f"{flags[0]}: {cert} has no valid certificate in PEM format")
     if error.reason in ("EE_KEY_TOO_SMALL", "CA_KEY_TOO_SMALL", "CA_MD_TOO_WEAK"):

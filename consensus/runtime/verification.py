@@ -10,6 +10,8 @@ import ssl
 from collections.abc import Callable, Sequence
 from typing import Any, Final, cast
 
+from consensus.runtime.trust import StandardContext
+
 ChainCheck = Callable[[Sequence[bytes]], str]
 """Gets verified certificates (DER), that of the other side first. Returns a refusal, or ""."""
 
@@ -21,19 +23,25 @@ WRONG_NAME: Final = frozenset({62, 64})
 
 class _VerifyingSession(ssl.SSLObject):
     def do_handshake(self) -> None:
-        context = cast(VerifyingContext, self.context)
         try:
             super().do_handshake()
-            if context.check is not None and (refusal := context.check(self._chain())):
+            if refusal := self._refusal():
                 refused = ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, refusal)
                 refused.verify_code, refused.verify_message = 0, refusal
                 raise refused
         except ssl.SSLCertVerificationError as error:
+            context = cast(VerifyingContext, self.context)
             advice = self._advice(error.verify_code, context.authorities)
             error.verify_message = error.verify_message.rstrip(".") + advice
             if context.on_refusal is not None:
                 context.on_refusal(f"its certificate is not accepted: {error.verify_message}")
             raise
+
+    def _refusal(self) -> str:
+        context = cast(VerifyingContext, self.context)  # the server name may have selected it
+        if not context.recognizes(self):
+            return "it belongs to neither the secret nor a credential"
+        return context.check(self._chain()) if context.check is not None else ""
 
     def _chain(self) -> list[bytes]:
         session = cast(Any, self)._sslobj  # its methods are public from Python 3.13 on
@@ -52,10 +60,11 @@ class _VerifyingSession(ssl.SSLObject):
         return ""
 
 
-class VerifyingContext(ssl.SSLContext):
+class VerifyingContext(StandardContext):
     """A context with a further check of certificates, and errors that say what to correct.
 
     Attributes:
+        identity: the only certificate (DER) that the other side may have; None for any trusted one.
         authorities: describes the trusted certificates in errors.
         server_name: replaces the host name that a client expects.
         on_refusal: gets the reason for each refused certificate, which asyncio's servers hide.
@@ -63,9 +72,14 @@ class VerifyingContext(ssl.SSLContext):
 
     sslobject_class = _VerifyingSession
     check: ChainCheck | None = None
+    identity: bytes | None = None
     authorities = ""
     server_name = ""
     on_refusal: Callable[[str], None] | None = None
+
+    def recognizes(self, session: ssl.SSLObject) -> bool:
+        """Return whether the other side of a completed handshake has the required ``identity``."""
+        return self.identity is None or session.getpeercert(binary_form=True) == self.identity
 
     def wrap_bio(
         self,

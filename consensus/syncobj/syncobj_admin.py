@@ -9,6 +9,7 @@ import sys
 from collections.abc import Sequence
 from typing import Any
 
+from consensus.runtime.trust import StandardContext
 from consensus.syncobj.errors import SyncObjException
 from consensus.syncobj.node import TCPNode
 from consensus.syncobj.utility import TcpUtility, UtilityException
@@ -61,7 +62,7 @@ def _utility(options: argparse.Namespace) -> TcpUtility:
     if not options.cacert:
         raise UtilityException("-cert needs -cacert")
     try:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context = StandardContext(ssl.PROTOCOL_TLS_CLIENT)
         context.load_verify_locations(options.cacert)
         context.load_cert_chain(options.cert, options.key)
     except OSError as error:

@@ -13,6 +13,7 @@ from typing import Final
 from consensus.runtime.addresses import split_address
 from consensus.runtime.connections import ATTEMPT_DELAY_S, first_success, open_socket
 from consensus.runtime.resolver import resolve
+from consensus.runtime.trust import without_added_trust
 from consensus.transport.codec import BadFrame
 
 DIAL_TIMEOUT_S: Final = 1.0
@@ -59,6 +60,7 @@ async def connect(
 
     The time to resolve the host name does not count towards ``timeout_s``.
     """
+    tls = without_added_trust(tls)
     if address.startswith(UNIX_PREFIX):
         path = address.removeprefix(UNIX_PREFIX)
         async with asyncio.timeout(timeout_s):

@@ -27,6 +27,7 @@ from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import OLDEST_RELEASE
 from consensus.runtime.sockets import client_host
 from consensus.runtime.stats import PeerTraffic
+from consensus.runtime.trust import without_added_trust
 from consensus.runtime.verification import VerifyingContext
 from consensus.transport import wire_pb2 as wire
 from consensus.transport.codec import BadFrame, pack
@@ -93,7 +94,8 @@ class TcpTransport:
         if self._config.shared_port is not None:
             self._config.shared_port.accept_peers(self._accepted)
             return
-        tls, network = self._config.tls_server, self._config.network
+        tls = without_added_trust(self._config.tls_server)
+        network = self._config.network
         if isinstance(tls, VerifyingContext):
             tls.on_refusal = partial(self._log_refusal, "")
         if network is None:

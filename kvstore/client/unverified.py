@@ -10,6 +10,8 @@ import asyncio
 import ssl
 from typing import Any
 
+from consensus.runtime.trust import StandardContext
+
 
 async def fetch_certificate(
     host: str, port: int, cert_file: str | None, key_file: str | None
@@ -22,7 +24,7 @@ async def fetch_certificate(
     Raises:
         OSError: no answer, no TLS, or an expired certificate, which gRPC never accepts.
     """
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context = StandardContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     if cert_file is not None:

@@ -10,7 +10,7 @@ import threading
 from collections.abc import Callable, Iterator
 from typing import Any, Final, Self
 
-from consensus.errors import ConsensusError, Refused
+from consensus.errors import ConsensusError, PermissionDenied, Refused
 from consensus.runtime.logs import get_logger
 from consensus.runtime.threads import Flag
 from statemachines.checks import DELAY_MS_MAX, check_text
@@ -60,6 +60,10 @@ def singleton(
             lock then; the group remembers the last return. With None it is called once
             each time that this process gets the lock, which it keeps after the return.
         ttl_s: seconds after which another process replaces a dead one.
+
+    Raises:
+        PermissionDenied: the client's credential allows no commands. The singleton logs that error
+            at once and stops, and the end of the block raises it.
     """
     check_proxy("singleton", locks, Locks)
     check_text("name", name)
@@ -91,6 +95,7 @@ class Singleton:
         self._thread = threading.Thread(target=self._run, name="raftyard singleton", daemon=True)
         self._task: asyncio.Task[None] | None = None
         self._ended = Flag()
+        self._denied: PermissionDenied | None = None
 
     def __enter__(self) -> Self:
         if inspect.iscoroutinefunction(self._function):
@@ -102,6 +107,8 @@ class Singleton:
     def __exit__(self, *exc_info: object) -> None:
         if self._stop():
             self._ended.wait()
+        if self._denied is not None and not any(exc_info):
+            raise self._denied
 
     async def __aenter__(self) -> Self:
         if not inspect.iscoroutinefunction(self._function):
@@ -114,6 +121,8 @@ class Singleton:
     async def __aexit__(self, *exc_info: object) -> None:
         if self._stop():
             await self._ended.wait_async()
+        if self._denied is not None and not any(exc_info):
+            raise self._denied
 
     def _begin(self) -> None:
         if self._request is not None:
@@ -137,7 +146,13 @@ class Singleton:
 
     async def _acquire(self, request: Request) -> Lease | None:
         """Return the lease when the next run is due, or when it is lost."""
-        lease = await until(self._stopping.wait_async(), request.acquire())
+        try:
+            lease = await until(self._stopping.wait_async(), request.acquire())
+        except PermissionDenied as error:  # no further attempt can succeed
+            self._denied = error
+            self._stopping.set()
+            log.error("a singleton cannot run", lock=request.what, reason=str(error))
+            return None
         if lease is not None and self._interval_s is not None:
             await until(lease.wait_lost_async(), _wait_for_next_run(request, self._interval_s))
         return lease

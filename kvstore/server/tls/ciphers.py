@@ -8,6 +8,7 @@ from typing import Final
 
 from consensus.errors import ConfigError
 from consensus.runtime.tls import TlsLimits
+from consensus.runtime.trust import StandardContext
 
 VERSIONS: Final[Mapping[str, ssl.TLSVersion]] = {
     "TLS1.2": ssl.TLSVersion.TLSv1_2,
@@ -86,7 +87,7 @@ def _openssl_name(suite: str) -> str:
     if cipher is None:
         known = ", ".join(sorted([*SUITES, *SUITES_OF_1_3]))
         raise ConfigError(f"--cipher-suites: unexpected TLS cipher suite {suite!r}; one of {known}")
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context = StandardContext(ssl.PROTOCOL_TLS_SERVER)
     try:
         context.set_ciphers(cipher)
     except ssl.SSLError:

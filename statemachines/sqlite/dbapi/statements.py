@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import re
 import sqlite3
@@ -18,6 +19,8 @@ Kind = Literal[
 
 _CACHED_CHARACTERS_MAX: Final = 2_000
 _CONTROL_WORDS_MAX: Final = 12
+_OTHER_WRITES: Final = ("create", "drop", "alter", "analyze", "reindex", "attach", "detach")
+_SYNTAX_ERROR: Final = re.compile("syntax error$|^incomplete input|^unrecognized token")
 _NAME: Final = r"(?P<argument>[^\0;]+)"
 _TRANSACTION: Final = r"(?:\0transaction(?:\0(?!to\0)[^\0;]+)?)?"
 _CONTROL: Final[dict[Kind, str]] = {
@@ -40,7 +43,7 @@ class Parsed(NamedTuple):
 
 
 def parse(sql: str) -> Parsed:
-    """Return what a statement does. One with wrong syntax counts as a write, and then fails."""
+    """Return what a statement does. Raise its syntax error if it is of no known kind."""
     return (_parse_cached if len(sql) < _CACHED_CHARACTERS_MAX else _parse)(sql)
 
 
@@ -66,7 +69,19 @@ def _parse(sql: str) -> Parsed:
         names = list(map(unquoted, words))
         is_set = "=" in words or "(" in words
         return Parsed("write" if is_set and not STORED.isdisjoint(names) else "read")
+    if verb not in _OTHER_WRITES:
+        _check_syntax(sql)
     return Parsed("write")
+
+
+def _check_syntax(sql: str) -> None:
+    """Raise a syntax error here. As a write, the statement would need a right and a lease first."""
+    with contextlib.closing(sqlite3.Connection(":memory:")) as empty:
+        try:
+            empty.execute(f"EXPLAIN {sql}")
+        except sqlite3.Error as error:
+            if _SYNTAX_ERROR.search(str(error)):
+                raise
 
 
 _parse_cached: Final = functools.lru_cache(1024)(_parse)

@@ -16,8 +16,8 @@ from consensus.cli.output import print_table, protect_streams
 from consensus.testing import ReplicaGroup
 from statemachines import Database
 
-TEXT = "\x1b]0;title\x07 \x9b2J\r!"
-ESCAPED = r"\u001b]0;title\u0007 \u009b2J"
+TEXT = "\x1b]0;title\x07 \u202e\x9b2J\r!"
+ESCAPED = r"\u001b]0;title\u0007 \u202e\u009b2J"
 
 
 def read_all(descriptor):
@@ -87,4 +87,4 @@ def test_commands_and_the_sql_shell_follow_the_rule():
             with subprocess.Popen([*raftyard, "--endpoints", group.client_address("a")], **streams):
                 os.close(theirs)
                 received = read_all(ours)
-            assert "title" in received and not {*"\x1b\x07\x9b"} & {*received}, words
+            assert "title" in received and not {*"\x1b\x07\x9b\u202e"} & {*received}, words

@@ -5,6 +5,7 @@ import contextlib
 import inspect
 import json
 import socket
+import sqlite3
 import ssl
 from types import SimpleNamespace
 
@@ -40,8 +41,10 @@ from consensus.runtime import credentials
 from consensus.runtime import secret as shared
 from consensus.runtime.addresses import split_address
 from consensus.runtime.credentials import context_of_client
-from statemachines import subscribe
+from statemachines import Database, Locks, singleton, subscribe
+from statemachines.sqlite import dbapi
 from tests.consensus import served
+from tests.waiting import wait_until_sync
 
 SECRET = "4b1d0c6e9a7f4e3d8c2b5a6f7e8d9c0b"
 KEYS = {
@@ -371,3 +374,59 @@ def test_the_encoding_of_a_secret_file_does_not_matter(content):
 def test_the_encoding_of_a_credential_does_not_matter():
     names = {context_of_client(each).server_name for each in files_of(KEYS["calls"])}
     assert names == {context_of_client(KEYS["calls"]).server_name}
+
+
+class Resets(MethodMachine):
+    @command
+    def begin(self, token: str, after_s: float) -> None:
+        context.schedule(self.expire, after=after_s, key=token)
+
+    @command
+    def expire(self) -> None:
+        raise LookupError
+
+
+@pytest.fixture(scope="module")
+def machines(tmp_path_factory):
+    """A member with timers, locks and a database."""
+    peer, address = free_addresses(2)
+    directory = tmp_path_factory.mktemp("machines")
+    replica = Replica("a", {"a": peer}, directory, client_address=address, secret=SECRET)
+    resets = replica.replicate(Resets())
+    replica.replicate(Locks())
+    replica.replicate(Database())
+    with replica:
+        replica.wait_ready(60)
+        yield SimpleNamespace(address=address, replica=replica, resets=resets)
+
+
+async def test_no_route_shows_a_credential_the_keys_of_timers(machines):
+    for number, after_s in enumerate((0.001, 0.001, 900)):
+        await machines.resets.begin.aio(f"private-{number}", after_s)
+    wait_until_sync(lambda: len(machines.replica.report().failing_timers) == 2, 60)
+    for kind in KEYS:
+        async with http_of(machines, kind) as http:
+            texts = {path: (await http.get(path)).text for path in READING_ROUTES}
+        assert ("private" in str(texts)) == (kind == "secret")
+        assert len(json.loads(texts["/report"])["failing_timers"]) == 2
+
+
+def test_a_singleton_reports_a_credential_for_queries(machines, caplog):
+    with (
+        client_of(machines, "queries") as client,
+        pytest.raises(PermissionDenied),
+        singleton(proxy(client, Locks), "job", print),
+    ):
+        wait_until_sync(lambda: "a singleton cannot run" in caplog.text, 60)
+
+
+@pytest.mark.parametrize(
+    "sql", ["SELEC 1", "SELECT FROM t", "WITH t AS (SELECT 1) SELEC 1", "(SELECT 1)", "BEGIN NOW"]
+)
+def test_a_syntax_error_is_no_missing_right(machines, sql):
+    with (
+        client_of(machines, "queries") as client,
+        contextlib.closing(dbapi.connect(client)) as connection,
+        pytest.raises(sqlite3.OperationalError, match="syntax error"),
+    ):
+        connection.execute(sql)

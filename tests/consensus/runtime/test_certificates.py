@@ -14,8 +14,7 @@ from consensus.errors import ConfigError
 from consensus.runtime import certificates
 from consensus.runtime.certificates import Certificates
 from consensus.runtime.tls import TlsFiles, client_context, server_context
-from tests.certificates import Authority
-from tests.consensus.runtime.test_tls import handshake
+from tests.certificates import Authority, handshake
 from tests.interop import free_ports
 from tests.kvstore.rpc.member import running_member
 from tests.waiting import wait_until

@@ -9,26 +9,7 @@ import pytest
 
 from consensus.errors import ConfigError
 from consensus.runtime.tls import TlsFiles, client_context, server_context
-from tests.certificates import Authority
-
-
-def handshake(
-    server: ssl.SSLContext, client: ssl.SSLContext, host: str = "127.0.0.1"
-) -> ssl.SSLObject:
-    """Do a handshake in memory and return the server's side; raises ``ssl.SSLError``."""
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    serving = server.wrap_bio(to_server, to_client, server_side=True)
-    dialling = client.wrap_bio(to_client, to_server, server_hostname=host)
-    waiting = [dialling, serving]
-    for _ in range(10):
-        for end in list(waiting):
-            try:
-                end.do_handshake()
-                waiting.remove(end)
-            except ssl.SSLWantReadError:
-                pass
-    assert not waiting
-    return serving
+from tests.certificates import Authority, handshake
 
 
 @pytest.fixture

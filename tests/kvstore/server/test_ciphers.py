@@ -11,8 +11,7 @@ import pytest
 from consensus.errors import ConfigError
 from consensus.runtime.tls import TlsFiles, TlsLimits, client_context, server_context
 from kvstore.server.tls.ciphers import OLD_NAMES, SUITES, SUITES_OF_1_3, tls_limits
-from tests.certificates import Authority
-from tests.consensus.runtime.test_tls import handshake
+from tests.certificates import Authority, handshake
 
 AES_128 = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"
 AES_256 = "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"
