@@ -84,6 +84,7 @@ nav:
           - library/RECIPES.md
           - library/TABLES.md
           - library/TESTING.md
+          - Change your program: library/CHANGING.md
           - library/VERSIONS.md
           - library/PYSYNCOBJ.md
           - library/EXTENDING.md

@@ -82,6 +82,8 @@ class Capabilities:
         read_index: a linearizable read adds no entry to the log.
         leadership_transfer: ``transfer_leadership`` can hand leadership to a chosen member.
         notes: the engine's limitations, as sentences for an operator.
+        state_transfer: ``request_state`` and ``match_indexes`` work, which a switch of the program
+            needs. Without it, the labels of programs are ignored.
     """
 
     survives: Fault
@@ -93,6 +95,7 @@ class Capabilities:
     read_index: bool = False
     leadership_transfer: bool = False
     notes: tuple[str, ...] = ()
+    state_transfer: bool = False
 
 
 class EngineHost(Protocol):

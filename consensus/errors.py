@@ -40,6 +40,10 @@ class FeatureUnavailable(ProposalDropped):
     """A member is, or may be, too old for this command. Nothing was sent; upgrade all members."""
 
 
+class SwitchUnderWay(ProposalDropped):
+    """The group switches its program, or the member's program has another label than the group."""
+
+
 class OutcomeUnknown(ConsensusError):
     """The proposal may have been applied, or may be applied later. Only the state can tell.
 
@@ -152,6 +156,10 @@ class EventsCompacted(ConsensusError):
 
 class BadTransferTarget(ConsensusError):
     """Leadership can only be transferred to another voting member. Nothing was changed."""
+
+
+class SwitchRefused(ConsensusError):
+    """A switch of the program cannot begin, or cannot be aborted any more."""
 
 
 class ChangeUnderWay(ProposalDropped):

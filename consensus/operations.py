@@ -175,6 +175,35 @@ class Operations(abc.ABC):
         """
 
     @abc.abstractmethod
+    async def begin_switch(self, label: str, timeout_s: float | None = None) -> int:
+        """Let commands wait for the program with ``label``. Then restart the members with it.
+
+        The call returns when the voters have saved their state. Commands continue when a majority
+        has the new program, and its migrations have succeeded. It is safe to repeat the call.
+
+        Returns:
+            the index at which the switch has begun.
+
+        Raises:
+            SwitchRefused: the switch cannot begin, or was aborted because a state was not saved.
+            ReadFailed: the group has no majority; nothing was changed.
+            OutcomeUnknown: the group has lost its majority during the call.
+            Unsupported: the engine is not the native one, or the machine is a plain one.
+        """
+
+    @abc.abstractmethod
+    async def abort_switch(self, timeout_s: float | None = None) -> str:
+        """End a switch before a majority has the new program; return the label of the group.
+
+        Members that have the new program must then be started with the former one. Without an open
+        switch, the call changes nothing.
+
+        Raises:
+            SwitchRefused: the group has begun the migrations of the new program.
+            ReadFailed: the group has no majority.
+        """
+
+    @abc.abstractmethod
     async def skip_entry(self, index: int) -> None:
         """Let the group continue without the command at which members have halted or paused.
 
@@ -334,6 +363,8 @@ class BlockingOperations:
     backup = blocking(Operations.backup)
     read_log = blocking(Operations.read_log)
     activate_versions = blocking(Operations.activate_versions)
+    begin_switch = blocking(Operations.begin_switch)
+    abort_switch = blocking(Operations.abort_switch)
     skip_entry = blocking(Operations.skip_entry)
     transfer_leadership = blocking(Operations.transfer_leadership)
     correct_time = blocking(Operations.correct_time)

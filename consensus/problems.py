@@ -111,6 +111,16 @@ class Code(enum.StrEnum):
         _ERROR,
         "Give all members the same libraries and settings.",
     )
+    SWITCH_OPEN = (
+        "switch-open",
+        _WARNING,
+        "Restart the members with the new program, or run `raftyard switch --abort`.",
+    )
+    LABEL_DIFFERS = (
+        "label-differs",
+        _ERROR,
+        "Start the member with the group's program, or run `raftyard switch`.",
+    )
     RELEASE_WAITS = "release-waits", _WARNING, "Start each member with this release, or remove it."
     VERSION_WAITS = "version-waits", _WARNING, "Start each member with this program, or remove it."
 

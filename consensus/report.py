@@ -194,6 +194,7 @@ class MemberDetails:
         slow_calls, commands: by method.
         failing_timers: the failures that it has seen since its start.
         call_seconds, query_seconds: the commands and queries that it has received.
+        label: the label of its program.
         log_sync_seconds: the syncs of its log.
     """
 
@@ -219,6 +220,7 @@ class MemberDetails:
     call_seconds: Histogram = Histogram()
     query_seconds: Histogram = Histogram()
     log_sync_seconds: Histogram = Histogram()
+    label: str = ""
 
 
 @attrs.frozen
@@ -263,6 +265,9 @@ class GroupReport:
         consumers: of all machines.
         timers_pending: the number of pending timers of each machine that has had timers.
         next_timers: the first few of them; ``list_timers`` returns more.
+        label: the label of the group's program.
+        next_label: the label to which an open switch leads; None if no switch is open.
+        switch_index: the index at which ``label`` or ``next_label`` was last set.
     """
 
     reporter: str
@@ -275,6 +280,9 @@ class GroupReport:
     consumers: tuple[ConsumerReport, ...] = ()
     timers_pending: dict[str, int] = attrs.field(factory=dict, hash=False)
     next_timers: tuple[PendingTimer, ...] = ()
+    label: str = ""
+    next_label: str | None = None
+    switch_index: int = 0
 
     @property
     def details(self) -> dict[str, MemberDetails]:

@@ -115,6 +115,7 @@ class ClassOptions:
     version: int = 1
     oldest_version: int = 1
     auto_activate: bool = True
+    label: str = ""
 
 
 @attrs.frozen(slots=True)

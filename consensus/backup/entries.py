@@ -20,8 +20,8 @@ from consensus.backup.untagged import loads_untagged
 from consensus.errors import ConfigError, InvalidCommand
 from consensus.group.calls import headers
 from consensus.group.events.consumers import CONSUMERS
+from consensus.group.switch.entries import without_program_headers
 from consensus.group.time.schedule import TIME
-from consensus.group.versions.activation import split_header
 from consensus.machines.calls import decode_call
 from consensus.machines.machine_record import MachineRecord
 from consensus.machines.running import EPOCH
@@ -221,7 +221,7 @@ class Describer:
         )
 
     def _fields(self, logged: bytes) -> dict[str, Any]:
-        if match := _OF_THE_FRAMEWORK.fullmatch(logged):
+        if match := _OF_THE_FRAMEWORK.fullmatch(without_program_headers(logged)):
             with contextlib.suppress(ValueError, TypeError):
                 return {"kind": match[1].decode(), "arguments": dict(json.loads(match[2]))}
         record, command = self._record, _split(logged)[1]
@@ -259,7 +259,7 @@ def describe_call(command: bytes) -> dict[str, Any]:
 
 def _split(command: bytes) -> tuple[bytes, bytes]:
     try:
-        return headers.split(split_header(command)[1])
+        return headers.split(without_program_headers(command))
     except InvalidCommand:  # an entry of the framework, or the bytes of a plain machine
         return b"", command
 

@@ -127,7 +127,11 @@ class ReplayNode(Node):
             )
 
     def forget_verdicts(self) -> None:
-        """Apply the following entries whatever the group has decided about their indexes."""
+        """Apply the following entries whatever the group has decided about their indexes.
+
+        They need no label either: a restored group takes the label of its program.
+        """
+        self.group.gate.replace_state(self.group.gate.new_state())
         self.group.failures.resolver.marked.clear()
 
     async def apply_entries(self, entries: Sequence[Entry]) -> list[Any]:

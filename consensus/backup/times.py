@@ -15,8 +15,8 @@ from consensus.backup.history import StoredHistory, paced
 from consensus.errors import InvalidCommand, StorageError
 from consensus.group.calls import headers
 from consensus.group.durable import read_checkpoint
+from consensus.group.switch.entries import without_program_headers
 from consensus.group.time.schedule import TIME
-from consensus.group.versions.activation import split_header
 from consensus.machines.calls import decode_call, prefix_of
 from consensus.machines.frames import read_sections
 from consensus.types import Entry, Position
@@ -53,7 +53,7 @@ def _offset_changes(history: StoredHistory) -> Iterator[tuple[int, int, bool]]:
     for entry in paced(history.entries):
         if prefix in entry.command and b'"offset_ms"' in entry.command:
             with contextlib.suppress(InvalidCommand, KeyError):
-                _, command = headers.split(split_header(entry.command)[1])
+                _, command = headers.split(without_program_headers(entry.command))
                 if command.startswith(prefix):
                     arguments = decode_call(command[len(prefix) :]).arguments
                     yield entry.index, arguments["offset_ms"], arguments.get("back", True)

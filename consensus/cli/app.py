@@ -19,6 +19,7 @@ from consensus.cli.credential import credential
 from consensus.cli.members import member
 from consensus.cli.output import protect_streams
 from consensus.cli.serve import serve
+from consensus.cli.switch import switch
 from consensus.errors import ChangeRefused, ConsensusError, OutcomeUnknown
 
 COMMANDS_GROUP: Final = "raftyard.commands"
@@ -73,6 +74,7 @@ for command in (
     call,
     query,
     check,
+    switch,
     member,
     consumer,
     credential,

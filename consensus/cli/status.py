@@ -110,6 +110,7 @@ def member_state(member: MemberView) -> str:
 
 def _facts(report: GroupReport) -> Iterator[tuple[str, str]]:
     """Yield the label and the text of each line after the problems."""
+    yield from _labels(report)
     yield "backup", _backup(report)
     if not _has_state(report):
         yield "timers", _NEEDS_UPGRADE
@@ -138,6 +139,18 @@ def _facts(report: GroupReport) -> Iterator[tuple[str, str]]:
         yield "version", f"{version} on {', '.join(names)}"
     if priorities:
         yield "priority", ", ".join(priorities)
+
+
+def _labels(report: GroupReport) -> Iterator[tuple[str, str]]:
+    """Yield a line for each label of the group or a member, unless there is only the empty one."""
+    members: dict[str, list[str]] = {report.label: []}
+    for name, details in report.details.items():
+        members.setdefault(details.label, []).append(name)
+    if not any(members):
+        return
+    for label, names in members.items():
+        remark = " (the group's)" if label == report.label else ""
+        yield "label", f"{label or 'none'}{remark} on {', '.join(names) or 'no member'}"
 
 
 def _backup(report: GroupReport) -> str:

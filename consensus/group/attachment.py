@@ -21,6 +21,7 @@ from consensus.errors import (
     ConfigError,
     InvalidCommand,
     SnapshotFailed,
+    StateUnavailable,
     Unsupported,
 )
 from consensus.group.calls import headers
@@ -88,6 +89,7 @@ class Attachment:
         """
         group = self._group
         return [
+            group.gate,
             group.failures,
             group.timekeeper,
             group.monitor,
@@ -96,6 +98,8 @@ class Attachment:
             group.event_service,
             group.schedule_service,
             group.version_service,
+            group.coordinator,
+            group.switch_requests,
         ]
 
     def open(self) -> None:
@@ -104,6 +108,7 @@ class Attachment:
         self._router.open(self._record, group.context.skipped_calls)
         self._check_removed_storage()
         group.prepare = group.prepare_command
+        group.failures.gate = group.gate
         group.large_checks.is_allowed = not any(each.own.prepare_command for each in adapters)
         group.time.has_timers = group.failures.expects_votes = True
 
@@ -144,8 +149,21 @@ class Attachment:
         """Open the states on disk. The member closes ``resources`` after its machines."""
 
     def write_record(self) -> None:
-        """Record the machines, after the engine has accepted the data directory."""
-        self._router.write_record(self._record)
+        """Record the machines, after the engine has accepted the data directory.
+
+        A program with another label is recorded at Migrate: until then the former one may return.
+        """
+        gate = self._group.gate
+        if gate.is_current or not self._record.machine:
+            self._router.write_record(self._record)
+        else:
+            gate.listeners.append(self._write_record_once_current)
+
+    def _write_record_once_current(self) -> None:
+        gate = self._group.gate
+        if gate.is_current:
+            gate.listeners.remove(self._write_record_once_current)
+            self._router.write_record(self._record)
 
     def start(self) -> None:
         """Begin the background work."""
@@ -156,6 +174,9 @@ class Attachment:
 
     def may_save(self) -> bool:
         """Return whether to call ``save_state`` at a stop, or after a migration."""
+        gate = self._group.gate
+        if not gate.is_current or gate.progress.is_saved or gate.progress.is_blocked:
+            return False
         # After a replay with changed code, the log is the only way back to the right state.
         return self._engine.data_directory is not None and not self._group.monitor.replayed_changes
 
@@ -168,6 +189,13 @@ class Attachment:
             for adapter in self._router.adapters.values():
                 adapter.check_state()
             await self._engine.save_snapshot()
+
+    async def save_up_to(self, index: int) -> None:
+        """Like ``save_state``, but raise ``SnapshotFailed`` if ``index`` is not on disk then."""
+        monitor = self._group.monitor
+        if monitor.replayed_changes or monitor.needs_log(index):
+            raise SnapshotFailed("it needs its log because of a problem; see its status")
+        await self.save_state()
 
     def resolve(self, name: str) -> str:
         """Return the machine that a caller means; "" is the only one."""
@@ -209,6 +237,11 @@ class DurableAttachment(Attachment):
     async def save_state(self) -> None:
         group = self._group
         await self._machine.checkpoint(group.parts.applier.run_between_batches, group.files)
+
+    async def save_up_to(self, index: int) -> None:
+        await super().save_up_to(index)
+        if self._machine.position().index < index:
+            raise StateUnavailable("a machine has not stored all its commands yet")
 
     async def _write_checkpoints(self) -> None:
         cost_s = 0.0

@@ -41,11 +41,12 @@ from consensus.group.checks.stored_values import Inspector, changed_type
 from consensus.group.events.consumers import CONSUMERS
 from consensus.group.events.history import EventHistory
 from consensus.group.snapshots import CALLS, EVENTS, VERSIONS, read_lines
+from consensus.group.switch.entries import SWITCH, LabelledCommand, read_entry, read_section
 from consensus.group.time.pending_calls import PENDING_TIMERS, unresolved_call
 from consensus.group.time.schedule import TIME, Schedule
-from consensus.group.versions.activation import split_header
 from consensus.machines.calls import decode_call
 from consensus.machines.frames import read_sections
+from consensus.machines.labels import label_of
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import PROGRAM, Router, SectionReader, missing_machine
 from consensus.machines.state import renamed_attributes
@@ -63,6 +64,7 @@ class StoredData:
         snapshot: the chunks of its snapshot or checkpoint, if it has one.
         entries: the commands after the snapshot that the member would run.
         last_program: the program of the member's last run, as far as it is known.
+        last_label: the label of that program; None if only the snapshot tells it.
         last_skipped: the ``skip_calls`` of that run.
         peer_programs: the programs of the other members, as far as that run knew them.
         has_peers: the snapshot stands for a group of several members, which all run its program.
@@ -72,6 +74,7 @@ class StoredData:
     snapshot: Iterable[bytes] | None = None
     entries: Sequence[Entry] = ()
     last_program: Program = attrs.Factory(dict)
+    last_label: str | None = None
     last_skipped: Collection[str] = ()
     peer_programs: Sequence[Program] = ()
     has_peers: bool = False
@@ -93,7 +96,15 @@ class CompatibilityCheck:
         self._records = CallRecords(router)
         self._events = EventHistory(router)
         self._schedule = Schedule(router, GroupTime())
+        self._label = label_of(router.adapters.values())
+        self._snapshot_label = ""
         self.findings = Findings()
+
+    @property
+    def changes_label(self) -> bool:
+        """Whether the program needs a switch, so that it never runs beside the former program."""
+        last_label = self._stored.last_label
+        return self._label != (self._snapshot_label if last_label is None else last_label)
 
     def run(self) -> Findings:
         """Return the findings; raise ``IncompatibleProgram`` for an unknown version."""
@@ -102,7 +113,8 @@ class CompatibilityCheck:
         self._check_log()
         for name in self._adapters:
             self._check_timers(name)
-            self._check_calls_of_peers(name)
+            if not self.changes_label:
+                self._check_calls_of_peers(name)
         if self._is_new or self._described != self._program:
             self._check_events()
             self._check_results()
@@ -144,6 +156,8 @@ class CompatibilityCheck:
             name = self._router.current_name(section.name)
             if name == PROGRAM:
                 self._described = self._by_current_names(json.loads(b"".join(section.chunks)))
+            elif name == SWITCH:
+                self._snapshot_label = read_section(section.chunks).label
             elif name in readers:
                 run_steps(readers[name](section.chunks))
             elif name in self._adapters and self._adapters[name].has_json_state:
@@ -202,8 +216,11 @@ class CompatibilityCheck:
 
     def _logged_commands(self) -> Iterator[tuple[Entry, str, bytes]]:
         for entry in self._stored.entries:
+            content = read_entry(entry.command)
+            if not (isinstance(content, LabelledCommand) and content.has_label(self._label)):
+                continue  # the member runs no command of another label
             try:
-                command = headers.split(split_header(entry.command)[1])[1]
+                command = headers.split(content.command)[1]
             except InvalidCommand:  # an entry of the framework
                 continue
             yield entry, *self._router.route_logged(command)

@@ -107,6 +107,7 @@ class DurableGroupMachine(GroupMachine):
         self._waiting: Checkpoint | None = None
         """The next checkpoint. It is written when all machines have its required index on disk."""
         self._writing: Future[None] | None = None
+        self._checkpointing = asyncio.Lock()
         self._replacements = 0
         """Counts restores, so that no checkpoint of a replaced state is written."""
 
@@ -163,9 +164,21 @@ class DurableGroupMachine(GroupMachine):
         return max([super().visible_index(), *(at.index for at in self._ahead.values())])
 
     def is_consistent(self) -> bool:
-        return all(at.index <= self.applied_index for at in self._ahead.values())
+        is_ahead = any(at.index > self.applied_index for at in self._ahead.values())
+        return super().is_consistent() and not is_ahead
 
     def _apply_part(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
+        self._check_stored_positions(entries)
+        results = yield from super()._apply_part(entries)
+        self._advance_to(entries[-1])
+        return results
+
+    def _apply_to_gate(self, entry: Entry) -> Any:
+        self._check_stored_positions([entry])
+        self._advance_to(entry)
+        return super()._apply_to_gate(entry)
+
+    def _check_stored_positions(self, entries: Sequence[Entry]) -> None:
         if entries[0].index == 1:  # without a checkpoint, the stored states may be of another log
             while self._ahead:
                 self._router.adapters[self._ahead.popitem()[0]].discard()
@@ -173,10 +186,9 @@ class DurableGroupMachine(GroupMachine):
             offset = at.index - entries[0].index
             if 0 <= offset < len(entries) and at.clock_ms not in (0, entries[offset].clock_ms):
                 raise DataDamaged(f"the state of the machine {name} belongs to another log.")
-        results = yield from super()._apply_part(entries)
-        term, index, clock_ms, _ = entries[-1]
-        self._applied = Position(index, term, clock_ms, self._applied.group_id)
-        return results
+
+    def _advance_to(self, entry: Entry) -> None:
+        self._applied = Position(entry.index, entry.term, entry.clock_ms, self._applied.group_id)
 
     def _apply_run(self, name: str, entries: Sequence[Entry]) -> Steps[list[Any]]:
         results: list[Any] = []
@@ -210,6 +222,7 @@ class DurableGroupMachine(GroupMachine):
         return NO_EFFECT if name in self._stores else (yield from super()._effect_steps(name))
 
     def snapshot(self) -> StateSnapshot:
+        self._gate.check_savable()
         if not self.is_consistent():
             raise StateUnavailable("the member has not applied its log again yet")
         return super().snapshot()
@@ -251,6 +264,12 @@ class DurableGroupMachine(GroupMachine):
             SnapshotFailed: the state cannot be stored, or was replaced.
             OSError: the file cannot be written.
         """
+        async with self._checkpointing:  # an earlier state must not replace a later one
+            await self._checkpoint(between_batches, files)
+
+    async def _checkpoint(
+        self, between_batches: Callable[[Steps[Any]], Awaitable[Any]], files: ThreadPool
+    ) -> None:
         replacements = self._replacements
         if self._waiting is None and self._applied != self._position:
             position, required, snapshot = await between_batches(self._freeze_steps())
@@ -269,6 +288,7 @@ class DurableGroupMachine(GroupMachine):
                 adapter.commands.checkpointed(checkpoint.position.index)
 
     def _freeze_steps(self) -> Steps[tuple[Position, dict[str, int], StateSnapshot]]:
+        self._gate.check_savable()
         for adapter in self._stores.values():
             yield from adapter.commands.sync_steps()
         snapshot = yield from freeze(self._snapshot_without(self._durable))

@@ -18,8 +18,8 @@ from consensus.group.events.history import EventHistory
 from consensus.group.failures.votes import NO_EFFECT, UNKNOWN_EFFECT, effect_of
 from consensus.group.runs import PLAIN_CODEC, Run, RunBuilder
 from consensus.group.service import Service
+from consensus.group.switch.gate import OtherProgram
 from consensus.group.time.schedule import TIME
-from consensus.group.versions.activation import has_header
 from consensus.machines.adapter import Adapter
 from consensus.machines.errors import UncertainFailure
 from consensus.machines.large import LARGE_BYTES, has_many_objects, thread_steps
@@ -68,6 +68,7 @@ class GroupMachine(StateMachine):
         self._by_commands = {each.commands: each for each in services if each.commands}
         self._with_state = [each for each in services if each.section]
         self._activation = group.activation
+        self._gate = group.gate
         self._monitor = monitor = group.monitor
         self._resolver = group.failures.resolver
         self._hasher = monitor.hasher
@@ -120,12 +121,12 @@ class GroupMachine(StateMachine):
         _, index, clock_ms, _ = entries[-1]
         self._begun_index = index
         is_due = clock_ms >= self._hasher.due_ms or index >= self._replay.index
-        if is_due or len(entries) > self.part_entries or self._activates(entries):
+        if is_due or len(entries) > self.part_entries or self._has_headers(entries):
             return self._apply_parts(entries)
         return self._apply_part(entries)
 
-    def _activates(self, entries: Sequence[Entry]) -> bool:
-        return has_header(entries)
+    def _has_headers(self, entries: Sequence[Entry]) -> bool:
+        return self._gate.needs_take(entries)
 
     def _apply_parts(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         results: list[Any] = []
@@ -138,11 +139,20 @@ class GroupMachine(StateMachine):
             part = part[:before] or part
             before = bisect.bisect_right(part, self._replay.index, key=_index_of)
             part = part[:before] or part
-            if self._activates(part):
-                part = self._activation.begin(part)
-            results += yield from self._apply_part(part)
+            taken = (
+                self._gate.take(self._activation.begin(part)) if self._has_headers(part) else part
+            )
+            if taken:
+                results += yield from self._apply_part(taken)
+            else:
+                results.append(self._apply_to_gate(part[0]))
             yield from self._check_replay()
         return results
+
+    def _apply_to_gate(self, entry: Entry) -> Any:
+        """Apply a step of a switch, or a command that the switch drops."""
+        self._applied_runs([], entry)
+        return self._gate.apply(entry)
 
     def pass_vote(self, vote: Entry) -> Steps[None]:
         """Advance to a vote, as a member does that restores a snapshot of the vote's index.
@@ -170,8 +180,8 @@ class GroupMachine(StateMachine):
             self._hasher.schedule()
 
     def is_consistent(self) -> bool:
-        """Return whether all machines have the state of ``applied_index``."""
-        return True
+        """Return whether all machines have the state that the group had at ``applied_index``."""
+        return self._gate.is_current
 
     def _apply_part(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         first, records = entries[0].index, self._calls.state
@@ -301,6 +311,7 @@ class GroupMachine(StateMachine):
         return UNKNOWN_EFFECT if hashes is None else effect_of(hashes, self.schedule.effect(name))
 
     def snapshot(self) -> StateSnapshot:
+        self._gate.check_savable()
         if any(each.state for each in self._with_state):
             return self._snapshot_without(())
         return self._router.snapshot()
@@ -320,10 +331,15 @@ class GroupMachine(StateMachine):
         self._begun_index = position.index
         states: dict[Service, Any] = {each: each.new_state() for each in self._with_state}
         readers = {each.section: state.load_steps for each, state in states.items()}
-        replace_machines = yield from self._router.prepare_restore(chunks, position, readers)
+        try:
+            replace_machines = yield from self._router.prepare_restore(chunks, position, readers)
+        except OtherProgram as snapshot:
+            self._gate.skip_snapshot(snapshot.state)
+            return
         # A machine loads its state by the rules of the snapshot's release.
         self._activation.replace_state(states.pop(self._activation))
         replace_machines()
+        states[self._gate] = states.pop(self._gate)  # its listeners see all other states
         for service, state in states.items():
             service.replace_state(state)
         self.continue_at(position)
@@ -363,7 +379,7 @@ class PlainGroupMachine(GroupMachine):
         super().__init__(*args)
         self._adapter: Adapter = self._router.adapters[self._router.unnamed]
 
-    def _activates(self, entries: Sequence[Entry]) -> bool:
+    def _has_headers(self, entries: Sequence[Entry]) -> bool:
         return False
 
     def position(self) -> Position:

@@ -22,6 +22,9 @@ from consensus.group.failures.service import FailureService
 from consensus.group.machine import GroupMachine
 from consensus.group.names import logged_name
 from consensus.group.service import answer_request
+from consensus.group.switch.coordinator import Coordinator
+from consensus.group.switch.gate import ProgramGate
+from consensus.group.switch.requests import SwitchRequests
 from consensus.group.time.service import ScheduleService
 from consensus.group.time.timekeeper import Timekeeper
 from consensus.group.time.timers import TimerRunner
@@ -30,6 +33,7 @@ from consensus.group.versions.admission import Admission
 from consensus.group.versions.service import VersionService
 from consensus.machines.adapter import Adapter, adapter_of
 from consensus.machines.durable import durable_adapters
+from consensus.machines.labels import label_of
 from consensus.machines.large import LARGE_BYTES, LargeChecks, idle_timeout
 from consensus.machines.machine_record import MachineRecord
 from consensus.machines.machine_set import MachineSet
@@ -64,6 +68,8 @@ class GroupMember(Layer):
 
     machine: GroupMachine
     failures: FailureService
+    admission: Admission
+    attachment: Attachment
 
     def __init__(
         self,
@@ -100,6 +106,13 @@ class GroupMember(Layer):
         self.timekeeper = Timekeeper(self)
         self.monitor = Monitor(self, checking)
         self.activation = Activation(parts.engine, self.monitor.exchange.table, self.time)
+        self.gate = ProgramGate(
+            parts,
+            self.monitor.exchange.table,
+            self.time,
+            lambda: label_of(self.router.adapters.values()),
+            lambda: self.admission.needs_migration(),
+        )
         self.call_service = CallService(self.router)
         self.event_service = EventService(self.router, self.time)
         self.schedule_service = ScheduleService(self)
@@ -107,10 +120,21 @@ class GroupMember(Layer):
 
         self.timers = TimerRunner(self)
         self.admission = Admission(
-            parts.engine, self.router, self.monitor.exchange, self.activation
+            parts.engine, self.router, self.monitor.exchange, self.activation, self.gate
+        )
+        self.coordinator = Coordinator(
+            parts,
+            self.gate,
+            self.monitor.exchange,
+            self.admission,
+            self.tasks,
+            lambda index: self.attachment.save_up_to(index),
+        )
+        self.switch_requests = SwitchRequests(
+            parts, self.gate, self.coordinator, self.activation, self.reported.texts
         )
         self.admit = self.admission.admit  # type: ignore[method-assign]
-        parts.proposals.header = self.activation.header
+        parts.proposals.header = lambda: self.activation.header() + self.gate.header()
         self._stores = durable_adapters(self.router.adapters)
         parts.proposals.can_wait = self._can_wait
         self._failure: ConsensusError | None = None
@@ -210,7 +234,8 @@ class GroupMember(Layer):
 
     @property
     def admits_reads(self) -> bool:
-        return not (self.timekeeper.is_starting or self.admission.needs_setup)
+        must_wait = self.timekeeper.is_starting or self.admission.needs_setup
+        return self.gate.is_settled and not must_wait
 
     def open(self) -> None:
         """Match the machines with the data directory and attach them, before the engine starts.
@@ -288,8 +313,14 @@ class GroupMember(Layer):
             if not self.parts.state.is_running:
                 raise self.parts.state.error()
             await self.parts.reads.wait(timeout_s)
+        await self.gate.wait_readable(timeout_s)
         if self.admission.needs_setup:
             await self.admission.wait_for_setup(timeout_s, ReadFailed)
+
+    def check_state(self) -> None:
+        self.failures.check_state()
+        if not self.gate.is_settled:
+            self.gate.check_readable()
 
     def query(self, request: Any, ends_s: float) -> Any:
         answer = self.begin_query(request, ends_s)
@@ -301,7 +332,7 @@ class GroupMember(Layer):
         return await answer_request(self.services, request)
 
     def can_lead(self) -> bool:
-        return self.queries.long_query() is None
+        return self.gate.is_settled and self.queries.long_query() is None
 
     def problems(self) -> list[str]:
         of_services = [each for service in self.services for each in service.problems()]

@@ -141,6 +141,8 @@ class ClientApplication(MonitoringApplication):
             ("POST", "/correct-time"): self._correct_time,
             ("POST", "/rebuild"): self._rebuild,
             ("POST", "/activate"): self._activate_versions,
+            ("POST", "/switch"): self._begin_switch,
+            ("POST", "/switch/abort"): self._abort_switch,
             ("POST", "/skip"): self._skip_entry,
             **self.routes,
         }
@@ -249,6 +251,16 @@ class ClientApplication(MonitoringApplication):
     async def _activate_versions(self, request: Request) -> dict[str, Any]:
         versions = await self._operations.activate_versions(_timeout_s(request))
         return {"outcome": CHANGED, "versions": versions}
+
+    async def _begin_switch(self, request: Request) -> dict[str, Any]:
+        if not isinstance(label := request.get("label"), str):
+            raise BadRequest("'label' must be the label of the new program")
+        index = await self._operations.begin_switch(label, _timeout_s(request))
+        return {"outcome": CHANGED, "index": index}
+
+    async def _abort_switch(self, request: Request) -> dict[str, Any]:
+        label = await self._operations.abort_switch(_timeout_s(request))
+        return {"outcome": CHANGED, "label": label}
 
     async def _skip_entry(self, request: Request) -> dict[str, Any]:
         if type(index := request.get("index")) is not int:

@@ -135,6 +135,7 @@ def _with_last_run(stored: StoredData, directory: Path) -> StoredData:
         return attrs.evolve(
             stored,
             last_program=own["program"],
+            last_label=own.get("label", ""),
             last_skipped=own.get("skipped", ()),
             peer_programs=[
                 each["program"] for each in table["reports"].values() if each is not own

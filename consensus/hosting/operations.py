@@ -166,6 +166,13 @@ class LocalOperations(MemberOperations):
         await node.activate_versions(timeout_s or self._timeout_s)
         return {name: each.active for name, each in node.group.versions().items()}
 
+    async def begin_switch(self, label: str, timeout_s: float | None = None) -> int:
+        requests = self._runner.node.group.switch_requests
+        return await requests.begin(label, timeout_s or self._timeout_s)
+
+    async def abort_switch(self, timeout_s: float | None = None) -> str:
+        return await self._runner.node.group.switch_requests.abort(timeout_s or self._timeout_s)
+
     async def skip_entry(self, index: int) -> None:
         node = self._runner.node
         if not node.stopped_at or node.engine.data_directory is None:

@@ -19,6 +19,7 @@ import attrs
 from consensus import __version__
 from consensus.errors import ConsensusError
 from consensus.group.service import LeaderRequest
+from consensus.group.switch.rules import latest_state
 from consensus.problems import Problem
 from consensus.report import (
     CommandCounts,
@@ -114,6 +115,7 @@ class Reporter:
             members = tuple(
                 attrs.evolve(each, details=self._details_of(each.name)) for each in members
             )
+        switch = latest_state(node.group.gate.members())
         return GroupReport(
             status.node_id,
             status.leader,
@@ -125,6 +127,9 @@ class Reporter:
             consumers=self._consumers(),
             timers_pending={k: len(each.pending) for k, each in machine.schedule.timers.items()},
             next_timers=self.timers(0, NEXT_TIMERS),
+            label=switch.label,
+            next_label=switch.target,
+            switch_index=switch.step_index,
         )
 
     def timers(self, offset: int, limit: int) -> tuple[PendingTimer, ...]:
@@ -233,6 +238,7 @@ class Reporter:
             failing_timers=node.group.machine.schedule.failing_timers(node.clock_ms()),
             call_seconds=_histogram(runner.link.stats.commands),
             query_seconds=_histogram(runner.link.stats.queries),
+            label=node.group.gate.label,
             log_sync_seconds=_histogram(node.engine.stats().log_syncs),
         )
 

@@ -215,6 +215,10 @@ class Runner:
             raise Halted(self._failure)
         if problem := self.node.queries.problem():
             raise ReadFailed(problem)
+        if not self.node.group.gate.is_settled:
+            left_s = max(POLL_S, ends_s - time.monotonic())
+            if await self.node.group.coordinator.awaits_other_members(left_s):
+                return
         await self.node.read_index(max(POLL_S, round(ends_s - time.monotonic(), 2)))
 
     @property

@@ -11,6 +11,7 @@ import attrs
 from consensus.machines.adapter import adapter_of
 from consensus.machines.calls import Call
 from consensus.machines.decorators import command
+from consensus.machines.labels import check_label
 from consensus.machines.overrides import resolve_overrides
 from consensus.machines.running import RUNNING, RunningCommand, running_command
 from consensus.machines.signatures import Method, MethodTable
@@ -89,10 +90,16 @@ class MethodMachine(StateMachine, adapter=_new_adapter):
     ``uncertain_errors`` lists the exceptions of libraries that one member may get alone, such as
     those of a database. The members vote about them.
 
-    A release that changes the effect of commands or the form of the state declares a higher
-    ``version``; see ``migration`` and ``context.version``. The group activates it when all members
-    have it, or with ``auto_activate=False`` on an operator's command. ``oldest_version`` is the
-    oldest version whose commands and state the class can still handle.
+    ``label`` names the program, for example by its version or its commit. A member runs commands
+    only while its group has that label, and ``raftyard switch`` changes the group's label. So two
+    programs with different labels never apply the same command. In a program with several machines,
+    one machine declares the label.
+
+    A program that converts the stored state declares a higher ``version``; see ``migration``. A
+    switch activates that version. After a rolling restart, the group activates the version when all
+    members have it, or with ``auto_activate=False`` on an operator's command; see
+    ``context.version``. ``oldest_version`` is the oldest version whose commands and state the class
+    can still handle.
     """
 
     __slots__ = ("_raftyard_adapter",)
@@ -120,11 +127,14 @@ class MethodMachine(StateMachine, adapter=_new_adapter):
         version: int | None = None,
         oldest_version: int | None = None,
         auto_activate: bool | None = None,
+        label: str | None = None,
         **options: Any,
     ) -> None:
         super().__init_subclass__(**options)
         if uncertain_errors is not None and not _are_exceptions(uncertain_errors):
             raise TypeError("uncertain_errors must be a tuple of exception classes")
+        if label is not None:
+            check_label(label)
         arguments: dict[str, Any] = {
             "halt_on_error": halt_on_error,
             "uncertain_errors": uncertain_errors,
@@ -132,6 +142,7 @@ class MethodMachine(StateMachine, adapter=_new_adapter):
             "version": version,
             "oldest_version": oldest_version,
             "auto_activate": auto_activate,
+            "label": label,
         }
         given = {name: value for name, value in arguments.items() if value is not None}
         cls._raftyard_options = attrs.evolve(cls._raftyard_options, **given)

@@ -222,7 +222,7 @@ class Applier:
             )
             return
         try:
-            if layer.failures.needs_parts(first):
+            if layer.failures.needs_parts(entries):
                 yield from self._apply_in_parts(entries)
             else:
                 self._finish(batch, entries, (yield from layer.machine.apply_steps(entries)))
@@ -238,7 +238,7 @@ class Applier:
         """Apply a batch that is replayed, or may contain votes or commands with a verdict."""
         failures, scheduler = self.layer.failures, self.scheduler
         while entries:
-            part = yield from failures.next_part(range(entries[0].index, entries[-1].index + 1))
+            part = yield from failures.next_part(entries)
             if isinstance(part, Pause):
                 scheduler.hold(part)
                 self._begin_pause()

@@ -48,11 +48,11 @@ class FailureHandler(Protocol):
     def read_ahead(self, vote: bytes, index: int) -> None:
         """Take a committed entry with ``VOTE_PREFIX``, before earlier commands are applied."""
 
-    def needs_parts(self, index: int) -> bool:
-        """Return whether the batch that begins at ``index`` must pass through ``next_part``."""
+    def needs_parts(self, entries: Sequence[Entry]) -> bool:
+        """Return whether a batch must pass through ``next_part``."""
 
-    def next_part(self, indexes: range) -> Steps[range | Pause]:
-        """Return the first of ``indexes`` that can be applied together, or a pause before them."""
+    def next_part(self, entries: Sequence[Entry]) -> Steps[range | Pause]:
+        """Return the indexes of the first entries that can be applied together, or a pause."""
 
     def apply_part(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         """Apply the entries of ``next_part``, and return their results. A step can be a pause."""
@@ -133,6 +133,10 @@ class Layer:
 
     async def admit_read(self, timeout_s: float) -> None:
         """Wait until a confirmed read may see the state; raise ``ReadFailed`` if that is late."""
+
+    def check_state(self) -> None:
+        """Raise ``ReadFailed`` if no query may see the member's state."""
+        self.failures.check_state()
 
     def query(self, request: Any, ends_s: float) -> Any:
         """Return the answer to a query, or a future. ``ends_s`` is a time of ``monotonic``."""

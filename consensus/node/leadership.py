@@ -12,7 +12,14 @@ from functools import partial
 from typing import Final, TypeVar
 
 from consensus.engine import Engine
-from consensus.errors import ConsensusError, NotLeader, ProposalDropped, ReadFailed, Stopped
+from consensus.errors import (
+    ConsensusError,
+    NotLeader,
+    ProposalDropped,
+    ReadFailed,
+    Stopped,
+    SwitchUnderWay,
+)
 from consensus.runtime.deadlines import Deadlines
 from consensus.types import EngineStatus, NodeId
 
@@ -20,7 +27,7 @@ SAME_LEADER_RETRY_S: Final = 0.05
 """Seconds before a call is repeated on the leader that refused it. It may be transferring its
 leadership, or the link to it may be down: the end of either changes no status."""
 
-RETRIED_ERRORS: Final = frozenset({NotLeader, ProposalDropped, ReadFailed})
+RETRIED_ERRORS: Final = frozenset({NotLeader, ProposalDropped, ReadFailed, SwitchUnderWay})
 """Errors of calls that had no effect and may succeed with another leader. Subclasses do not count:
 every leader would refuse those calls."""
 
@@ -67,6 +74,8 @@ class LeaderRetry:
         loop = asyncio.get_running_loop()
         failed: Leadership | None = None
         while type(error) in RETRIED_ERRORS and loop.time() < wait_until_s:
+            if type(error) is SwitchUnderWay:  # a switch takes longer than an election
+                wait_until_s = ends_s
             failed = await self._next_leadership(failed, wait_until_s)
             if self._closed:
                 break

@@ -34,6 +34,7 @@ from consensus.errors import (
     ProposalDropped,
     QueueFull,
     ReadFailed,
+    SwitchUnderWay,
 )
 from consensus.node.lifecycle import AnswerHandler, NodeLifecycle
 from consensus.node.proposals import too_large
@@ -164,6 +165,10 @@ class BaseNode(NodeLifecycle):
                 raise self._state.error()
         if not layer.admits_commands:
             refused, timeout_s = await layer.admit([checked], timeout_s)
+            while isinstance(refused.get(0), SwitchUnderWay) and leader_timeout_s != 0:
+                if timeout_s <= 0 or not self._state.is_running:
+                    break
+                refused, timeout_s = await layer.admit([checked], timeout_s)
             if refused:
                 raise refused[0]
         if len(checked) > self._command_bytes_max:
@@ -301,7 +306,7 @@ class BaseNode(NodeLifecycle):
             not self._state.is_running
         ):  # a later command may have failed since the index was applied
             raise self._state.error()
-        self._layer.failures.check_state()
+        self._layer.check_state()
         return self._applier.applied.index
 
     async def wait_applied(self, index: int) -> None:
@@ -334,7 +339,7 @@ class BaseNode(NodeLifecycle):
         """Raise ``ReadFailed`` if this member has no state of its group, or is paused in one."""
         if not self.engine.has_state:
             raise ReadFailed("this member has not received the state of its group yet")
-        self._layer.failures.check_state()
+        self._layer.check_state()
 
     async def ask_leader(self, request: bytes, timeout_s: float = READ_TIMEOUT_S) -> bytes:
         """Return the answer of the leader's ``answer`` handler to ``request``.

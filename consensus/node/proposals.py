@@ -116,6 +116,9 @@ class ProposalQueue:
         """Returns the committed commands that wait to be applied."""
         self.header: Callable[[], bytes] = bytes
         """Returns the bytes to log in front of each command of a batch; usually none."""
+        self.without_header: tuple[bytes, ...] = (VOTE_PREFIX,)
+        """Commands that begin like this are logged unchanged."""
+        self._voided: dict[int, ConsensusError] = {}
         self._votes: set[bytes] = set()
         self._clock_valid_until_s = math.inf
         self._held: dict[int, bytes] = {}
@@ -181,20 +184,24 @@ class ProposalQueue:
         if isinstance(outcome, ConsensusError):
             raise outcome
 
-    async def propose_at(self, command: bytes, clock_ms: int) -> None:
-        """Replicate a command with this timestamp during a ``hold``; raise if it is dropped."""
-        self._stamps[command] = clock_ms
+    async def propose_at(self, commands: Sequence[bytes], clock_ms: int) -> None:
+        """Replicate commands with this timestamp during a ``hold``; raise if they are dropped."""
+        self._stamps |= dict.fromkeys(commands, clock_ms)
         try:
-            (outcome,) = await self.propose_all(
-                [command], TERM_TIMEOUT_S, asyncio.get_running_loop()
-            )
+            outcomes = await self.propose_all(commands, TERM_TIMEOUT_S, asyncio.get_running_loop())
         except asyncio.CancelledError:
-            self._unsent = {k: each for k, each in self._unsent.items() if each is not command}
+            self._unsent = {
+                sequence: command
+                for sequence, command in self._unsent.items()
+                if command not in commands
+            }
             raise
         finally:
-            del self._stamps[command]
-        if isinstance(outcome, ConsensusError):
-            raise ProposalDropped(str(outcome))
+            for command in commands:
+                self._stamps.pop(command, None)
+        for outcome in outcomes:
+            if isinstance(outcome, ConsensusError):
+                raise ProposalDropped(str(outcome))
 
     def hold(self, on_held: Callable[[], None]) -> None:
         """Let commands wait for ``release``. Without a leader they fail with ``NotLeader``."""
@@ -286,13 +293,32 @@ class ProposalQueue:
         )
 
     def _add_header(self, unsent: dict[int, bytes], header: bytes) -> None:
-        room = self._engine.command_bytes_max - len(header)
+        """A header may exceed the limit for commands, because it decides how they are applied."""
         for sequence, command in unsent.items():
-            if command not in self._votes and len(command) <= room:
+            if not command.startswith(self.without_header):
                 unsent[sequence] = header + command
+
+    def void(self, index: int, error: ConsensusError) -> None:
+        """Let ``resolve`` raise ``error`` in the caller of a command that has had no effect."""
+        self._voided[index] = error
+
+    def _resolve_with_voided(self, batch: Sequence[Committed], results: Sequence[Any]) -> None:
+        voided = self._voided
+        self._voided = {}
+        for run in batch:
+            for index, sequence in enumerate(run.sequences, run.index):
+                if index in voided:
+                    self.drop(ProposalId(run.member, run.incarnation, sequence), voided.pop(index))
+                else:
+                    command = run.after(index - 1).up_to(index)
+                    self.resolve([command], [results[index - batch[0].index]])
+        self._voided = voided  # a vote is resolved ahead of the commands before it
 
     def resolve(self, batch: Sequence[Committed], results: Sequence[Any]) -> None:
         """Return the results of applied commands to the callers on this node."""
+        if self._voided:
+            self._resolve_with_voided(batch, results)
+            return
         pending = self.pending
         if not pending:
             return
@@ -337,6 +363,7 @@ class ProposalQueue:
 
     def fail_sent(self, error: ConsensusError) -> None:
         """Fail every proposal that was passed to the engine."""
+        self._voided.clear()
         for sequence in self.pending.keys() - self._unsent.keys() - self._held.keys():
             self._fail(sequence, error)
 

@@ -43,8 +43,12 @@ CHECK_TIMEOUT_S: Final = 3.0
 RETRY_S: Final = 0.1
 
 _REFUSALS: Final = (
-    *(errors.BadTransferTarget, errors.ChangeRefused, errors.ChangeUnderWay),
-    *(errors.SnapshotFailed, errors.Unsupported),
+    errors.BadTransferTarget,
+    errors.ChangeRefused,
+    errors.ChangeUnderWay,
+    errors.SnapshotFailed,
+    errors.SwitchRefused,
+    errors.Unsupported,
 )
 """Errors that a client raises with the class that the member has raised."""
 _OF_ONE_MEMBER: Final = (errors.ReadFailed, errors.QueueFull, errors.Halted, errors.Stopped)
@@ -160,6 +164,20 @@ class RemoteOperations(Operations):
 
     async def activate_versions(self, timeout_s: float | None = None) -> dict[str, int]:
         return dict((await self._post_to_any("/activate", {}, timeout_s))["versions"])
+
+    async def begin_switch(self, label: str, timeout_s: float | None = None) -> int:
+        answer = await self._on_any_member(
+            lambda endpoint, left_s: self._post(
+                endpoint, "/switch", {"label": label}, left_s, errors.OutcomeUnknown
+            ),
+            timeout_s,
+            ready=False,
+        )
+        return int(answer["index"])
+
+    async def abort_switch(self, timeout_s: float | None = None) -> str:
+        answer = await self._post_to_any("/switch/abort", {}, timeout_s, ready=False)
+        return str(answer["label"])
 
     async def skip_entry(self, index: int) -> None:
         requests = [self._post(each, "/skip", {"index": index}, None) for each in self._endpoints]

@@ -22,6 +22,8 @@ from consensus.engines.native import NativeEngine
 from consensus.errors import ConfigError, OutcomeUnknown, ProposalDropped, ReadFailed, Stopped
 from consensus.hosting.replica import TIMEOUT_S, Replica
 from consensus.launcher.ports import ReservedPorts
+from consensus.machines.adapter import adapter_of
+from consensus.machines.labels import label_of
 from consensus.node.node import Node
 from consensus.problems import Code, Problem
 from consensus.runtime.loopthread import LoopThread
@@ -349,6 +351,13 @@ class ReplicaGroup:
         self.stop(*names, crash=crash)
         self.start(*names)
 
+    def switch(self, *machines: Factory | Mapping[str, Factory]) -> None:
+        """Switch the group to a program with another label, and restart all members with it."""
+        label = label_of(adapter_of(create()) for _, create in _named(machines))
+        self._replica("").begin_switch(label)
+        self.stop()
+        self.start(machines=machines)
+
     def partition(self, name: str, *names: str) -> None:
         """Separate these members from the others. It replaces an earlier partition."""
         self._network.separate(self._chosen((name, *names)))
@@ -382,6 +391,8 @@ class ReplicaGroup:
 
     def _note(self, problem: str) -> None:
         problem = Problem.of(problem)
+        if problem.code is Code.SWITCH_OPEN:  # the test has begun that switch
+            return
         # Each comparison of the states names another index.
         topic = problem.subjects[0] if problem.code is Code.STATE_DIFFERS else problem
         self._problems.setdefault(topic, problem)

@@ -29,6 +29,7 @@ CAPABILITIES: Final = Capabilities(
     joint_consensus=True,
     read_index=True,
     leadership_transfer=True,
+    state_transfer=True,
     notes=(
         "A damaged disk is repaired from the other members; the only member of a group stops "
         "and reports the damage.",

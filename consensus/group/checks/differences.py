@@ -108,7 +108,7 @@ def code_differences(table: ReportTable) -> dict[str, Problem]:
             f"member {member} has other code for the command {machine}.{method}. If its effect has "
             "changed, a call makes the states differ: give the new behaviour a new name",
         )
-        for member, report in table.others.items()
+        for member, report in table.with_own_label().items()
         for machine, method in changed_commands(table.own["program"], report["program"])
     }
 
@@ -122,7 +122,7 @@ def environment_differences(table: ReportTable) -> dict[str, Problem]:
             f"{name} has {theirs} on member {member}, and {ours} on {table.node_id}. A command "
             "that depends on the difference makes the states differ",
         )
-        for member, report in table.others.items()
+        for member, report in table.with_own_label().items()
         for name, machine in report["program"].items()
         if name in own
         and (theirs := machine.get("environment", "")) != (ours := own[name].get("environment", ""))

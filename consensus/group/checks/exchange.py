@@ -52,7 +52,8 @@ class Exchange:
             table.keep_only(members)
             if len(members) == 1:
                 self.known.set()
-        same = all(report["program"] == table.own["program"] for report in table.others.values())
+        others = table.with_own_label().values()
+        same = all(report["program"] == table.own["program"] for report in others)
         self.uniform = same and self.known.is_set()
         for listener in self.listeners:
             listener()

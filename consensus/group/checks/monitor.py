@@ -91,7 +91,10 @@ class Monitor(Service):
         if (directory := self._engine.data_directory) is not None:
             self._previous = self._table.load(directory)
             self.replay.load(directory, program)
-        self.changed_commands = set(changed_commands(self._previous, program))
+        if self._table.has_new_label:  # this run applies no command that the last run has applied
+            self.replay.cancel()
+        else:
+            self.changed_commands = set(changed_commands(self._previous, program))
         for name, adapter in self._adapters.items():
             adapter.description = program[name]
         changes = changed_classes(self._previous, program)
@@ -245,7 +248,10 @@ class Monitor(Service):
             problems.report(topic, problem)
 
     def _save_table(self) -> None:
-        content = self._table.programs(), self._table.original
+        if not self._group.gate.is_current:  # the former program may return
+            return
+        table = self._table
+        content = table.programs(), table.original, sorted(table.with_own_label())
         directory = self._engine.data_directory
         if content != self._saved_table and directory is not None and not self._is_closed:
             self._saved_table = content  # if the write fails, the members report again later

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NotRequired, TypedDict
 
@@ -46,6 +46,10 @@ class MemberReport(TypedDict):
     """The member's release of Raftyard. Release 0.3.0 does not report it."""
     timers: NotRequired[list[tuple[int, dict[str, int]]]]
     """The latest indexes, with a hash of the pending timers of each command."""
+    label: NotRequired[str]
+    """The label of the member's program. Release 0.4.0 does not report it."""
+    switch: NotRequired[Sequence[Any]]
+    """The fields of the member's ``SwitchProgress``. The file omits them."""
 
 
 class ReportTable:
@@ -57,6 +61,8 @@ class ReportTable:
         self.others: dict[NodeId, MemberReport] = {}
         self.original: Program | None = None
         """The program of the last run, if its log was applied again with changed commands."""
+        self.has_new_label = False
+        """Whether the program of the last run had another label."""
         self.stopped_at = math.inf
         """After a clean stop: the highest index that earlier runs may have acknowledged."""
 
@@ -67,8 +73,18 @@ class ReportTable:
     def _parse(self, stored: dict[str, Any]) -> Program:
         self.receive(stored)
         self.stopped_at = float(stored.get("stopped_at", math.inf))
-        previous: Program = stored["reports"].get(self.node_id, self.own)["program"]
+        last_run = stored["reports"].get(self.node_id, self.own)
+        self.has_new_label = not self._has_own_label(last_run)
+        previous: Program = last_run["program"]
         return {} if stored.get("original") == self.own["program"] else previous
+
+    def _has_own_label(self, report: MemberReport) -> bool:
+        return report.get("label", "") == self.own.get("label", "")
+
+    def with_own_label(self) -> dict[NodeId, MemberReport]:
+        """Return the reports of the other members that run the same commands as this member."""
+        others = self.others.copy()
+        return {name: report for name, report in others.items() if self._has_own_label(report)}
 
     def programs(self) -> dict[NodeId, Program]:
         return {name: report["program"] for name, report in self._reports().items()}
@@ -79,6 +95,8 @@ class ReportTable:
             name: {**report, "hashes": [], "trace": [], "timers": []}
             for name, report in self._reports().items()
         }
+        for report in reports.values():
+            report.pop("switch", None)
         return {
             "format": 1,
             "upgraded": True,

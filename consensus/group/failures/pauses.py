@@ -30,6 +30,7 @@ class PausedAt:
         skipped_index: the skipped command that is in the member's state, if ``index`` is that of
             the vote.
         obstacle: why the member's last attempt to vote or to take a state has failed.
+        other_program: describes the pause if it is before an entry of another program.
         changed: done when the member must look at the verdict again.
     """
 
@@ -39,6 +40,7 @@ class PausedAt:
     needs_state: int = 0
     skipped_index: int = 0
     obstacle: str = ""
+    other_program: Callable[[], Problem] | None = None
     changed: Pause = attrs.Factory(Pause)
 
 
@@ -70,7 +72,8 @@ class Pauses:
             cause = paused.cause or "request"
             log.warning("this member has paused", index=paused.index, cause=cause)
         self.current = paused
-        self._record(range(paused.index, paused.index + 1))
+        if paused.other_program is None:  # otherwise the command must not be offered for a skip
+            self._record(range(paused.index, paused.index + 1))
 
     def wake(self) -> None:
         """Let the paused member look at the verdict again."""
@@ -100,6 +103,8 @@ class Pauses:
         return paused.index == self._decisions.pause_at and not paused.cause
 
     def _describe(self, paused: PausedAt) -> Problem:
+        if paused.other_program is not None:
+            return paused.other_program()
         index, obstacle = paused.index, paused.obstacle
         if self._decisions.wants_skip(index):
             describe = messages.learner_skipping if is_learner(self._engine) else messages.skipping

@@ -23,8 +23,9 @@ The states of a member:
 | held | the next command has ``pause_at``, a skip request or an earlier vote | a verdict |
 | voting | the failure has no verdict | a verdict |
 | needs a state | the member's effect is not that of the verdict | a snapshot, or a skip |
+| blocked | the next entry belongs to another program (``group/switch``) | a snapshot |
 
-In the last three the member is paused (``Pauses.current``), and its ``Voter`` votes or requests
+In the last four the member is paused (``Pauses.current``), and its ``Voter`` votes or requests
 the state. A *marked* command passes ``hold`` and then ``settle``; a command that fails passes only
 ``settle``; a vote passes ``read_ahead`` when it is committed, and ``vote_steps`` at its own index.
 """
@@ -55,6 +56,7 @@ from consensus.machines.adapter import Adapter
 from consensus.machines.errors import ErrorResult, UncertainFailure, portable
 from consensus.node.layer import Pause
 from consensus.node.parts import NodeParts
+from consensus.problems import Problem
 from consensus.runtime.logs import get_logger
 from consensus.statemachine import Steps
 from consensus.types import EngineStatus, Entry
@@ -114,6 +116,13 @@ class Resolver:
             return self._pause(PausedAt(index, NO_EFFECT, "an error before the restart"))
         self._resume()
         return None
+
+    def block_steps(self, index: int, describe: Callable[[], Problem]) -> Steps[Pause]:
+        """Return a pause before an entry of another program. Only a snapshot ends that pause."""
+        decisions = self._decisions
+        # The log grows meanwhile. After a restart the member must still be able to abstain.
+        yield from decisions.store_steps(int(max(decisions.applied_max, index - 1)))
+        return self._pause(PausedAt(index, NO_EFFECT, "another program", other_program=describe))
 
     def settle(
         self,
@@ -216,6 +225,8 @@ class Resolver:
         """
         decisions, paused = self._decisions, self._pauses.current
         skips = decisions.skips(index)
+        if paused is not None and paused.other_program is not None:
+            raise InvalidCommand(f"nothing was skipped: {paused.other_program().text}")
         if paused is None or paused.index != index:
             if not skips:
                 stopped_at = range(paused.index, paused.index + 1) if paused else range(0)

@@ -15,6 +15,7 @@ from consensus.group.failures.progress import ReplayProgress
 from consensus.group.failures.resolver import Resolver
 from consensus.group.failures.voter import REQUEST, Voter
 from consensus.group.failures.votes import PREFIX, Vote
+from consensus.group.gate import Gate
 from consensus.group.service import Service
 from consensus.machines.errors import UncertainFailure
 from consensus.node.layer import Pause
@@ -48,6 +49,7 @@ class FailureService(Service):
         self.restored_steps = self.resolver.restored_steps
         self.after_vote: Callable[[Entry], Steps[None]] | None = None
         """Receives each vote that the member has passed. The machine applies no votes."""
+        self.gate: Gate | None = None
         self._progress: ReplayProgress | None = None
         """None until the first batch, and after ``crash``."""
         self.stopped_at = range(0)
@@ -87,18 +89,26 @@ class FailureService(Service):
     def paused_index(self) -> int:
         return self._pauses.index
 
-    def needs_parts(self, index: int) -> bool:
+    def needs_parts(self, entries: Sequence[Entry]) -> bool:
         progress = self._progress
-        return progress is None or index <= progress.last_index or bool(self._decisions.marked)
+        if progress is None or entries[0].index <= progress.last_index or self._decisions.marked:
+            return True
+        return self.gate is not None and self.gate.may_block(entries)
 
-    def next_part(self, indexes: range) -> Steps[range | Pause]:
+    def next_part(self, entries: Sequence[Entry]) -> Steps[range | Pause]:
+        indexes = range(entries[0].index, entries[-1].index + 1)
         if (progress := self._progress) is None:
             directory = self._parts.engine.data_directory
             progress = self._progress = ReplayProgress(directory, self._at_start.log_index)
             yield from self.resolver.open_steps(self._at_start, indexes[0] - 1)
         marked = self._decisions.marked
+        part = progress.next_part(indexes, marked)
+        if self.gate is not None:
+            part = part[: self.gate.passable(entries[: len(part)])]
+            if not part:
+                return (yield from self.resolver.block_steps(indexes[0], self.gate.problem))
         pause = self.resolver.hold(indexes[0]) if indexes[0] in marked else None
-        return pause or progress.next_part(indexes, marked)
+        return pause or part
 
     def apply_part(self, entries: Sequence[Entry]) -> Steps[list[Any]]:
         part = range(entries[0].index, entries[-1].index + 1)

@@ -72,8 +72,9 @@ class Voter:
     def pause_began(self, paused: PausedAt) -> None:
         """Do what ends this pause, instead of what was done for the pause before."""
         self.pause_ended()
-        self.tasks.run_once(_END_PAUSE, partial(self._end_pause, paused))
-        if paused.needs_state:
+        if paused.other_program is None:
+            self.tasks.run_once(_END_PAUSE, partial(self._end_pause, paused))
+        if paused.needs_state or paused.other_program:
             self.tasks.run_once("abstain", self._abstain_while_paused)
         self.answer_earlier_ballots()
 
@@ -161,9 +162,10 @@ class Voter:
 
     async def _abstain_while_paused(self) -> None:
         """Abstain about later commands. The members that have the state may be paused at one."""
-        while (paused := self._pauses.current) is not None and paused.needs_state:
+        while (paused := self._pauses.current) and (paused.needs_state or paused.other_program):
+            reached_index = paused.index - 1 if paused.other_program else paused.index
             for index, ballot in self._decisions.ballots.items():
-                is_later = index > max(paused.index, self._decisions.applied_max)
+                is_later = index > max(reached_index, self._decisions.applied_max)
                 if is_later and not ballot.verdict and self._engine.node_id in ballot.silent:
                     with contextlib.suppress(ConsensusError):
                         await self._abstain(index)

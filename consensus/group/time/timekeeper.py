@@ -381,6 +381,9 @@ class Timekeeper(Service):
             passed_ms = passed_clock_ms(self._current(), last_term, term)
             from_ms = max(applier.applied.clock_ms, passed_ms) if now_ms is None else clock.now_ms()
             await self._resume(from_ms, is_new=is_new, jumps=now_ms is None)
+        if not applier.delivered_index and not index:
+            entries = self._group.coordinator.founding_entries()
+            await self._proposals.propose_at(entries, clock.now_ms())
         if not clock.is_shared:
             clock.gap_ms = 0
 
@@ -420,7 +423,8 @@ class Timekeeper(Service):
             command = encode_command(
                 "resume", from_ms=from_ms or clock_ms, offset_ms=offset_ms, group_id=group_id
             )
-            await self._proposals.propose_at(command, clock_ms)
+            entries = group.coordinator.founding_entries() if is_new else []
+            await self._proposals.propose_at([*entries, command], clock_ms)
         self._set_clock(clock_ms + self._clock.steady_ms() - began_ms)
 
     def _can_log(self) -> bool:

@@ -54,6 +54,8 @@ class TimerRunner:
             ConsensusError: a proposal has failed, so its command may still be due.
         """
         group, timeout_s = self._group, self._group.parts.engine.scaled_timeout_s(TIMEOUT_S)
+        if not group.gate.is_settled:
+            return False
         if group.admission.needs_setup and self.next_timer_ms() is not None:
             await group.admission.wait_for_setup(timeout_s, ProposalDropped)
         now_ms = self._clock.now_ms()
@@ -77,6 +79,9 @@ class TimerRunner:
             if not leading.is_set():
                 self._group.reported.report("time zones", "")
                 await leading.wait()
+            if not self._group.gate.is_settled:
+                await self._group.gate.wait_changed()
+                continue
             changed.clear()
             self._report_unknown_zones()
             try:

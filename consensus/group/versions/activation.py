@@ -57,12 +57,8 @@ POLL_S: Final = 0.01
 REPORT_AFTER_S: Final = 5.0
 """For so long after its start, a member does not report peers that have not connected."""
 
+
 _command_of: Final = attrgetter("command")
-
-
-def has_header(entries: Iterable[Entry]) -> bool:
-    """Return whether any of the entries activates a release."""
-    return any(map(bytes.startswith, map(_command_of, entries), repeat(HEADER_KIND)))
 
 
 def split_header(command: bytes) -> tuple[Release, bytes]:
@@ -154,6 +150,10 @@ class Activation(Service):
         while self.lacks_releases() and time.monotonic() < self._founders_until_s:  # noqa: ASYNC110
             await asyncio.sleep(POLL_S)
 
+    def obstacles(self) -> list[NodeId]:
+        """Return the members that keep the group from activating this member's release."""
+        return sorted(self._awaited_members()) if self.is_pending else []
+
     def lacks_releases(self) -> bool:
         """Return whether the activation waits for a member whose release is not known."""
         return self.is_pending and not (self._is_member() and all(self._awaited_members().values()))
@@ -208,6 +208,8 @@ class Activation(Service):
         Returns:
             the entries before the next activation, without their headers.
         """
+        if not any(map(bytes.startswith, map(_command_of, entries), repeat(HEADER_KIND))):
+            return list(entries)
         release = split_header(entries[0].command)[0]
         if release > self._time.release:
             self._activate(supported(release))

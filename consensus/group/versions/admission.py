@@ -2,7 +2,7 @@
 
 A command is refused if the program of some member could not apply it, unless that program cannot
 load the group's state either. A command waits while a machine still needs setup commands, such as
-schema migrations.
+schema migrations, and during a switch.
 """
 
 from __future__ import annotations
@@ -15,7 +15,13 @@ from functools import partial
 from typing import Any, Final
 
 from consensus.engine import Engine
-from consensus.errors import ConsensusError, InvalidCommand, ProposalDropped, ReadFailed
+from consensus.errors import (
+    ConsensusError,
+    InvalidCommand,
+    ProposalDropped,
+    ReadFailed,
+    SwitchUnderWay,
+)
 from consensus.group.calls import headers
 from consensus.group.checks.exchange import Exchange
 from consensus.group.checks.programs import (
@@ -26,6 +32,7 @@ from consensus.group.checks.programs import (
 )
 from consensus.group.checks.reports import MemberReport
 from consensus.group.events.consumers import CONSUMERS
+from consensus.group.gate import Gate
 from consensus.group.versions.activation import Activation
 from consensus.machines.calls import Call, decode_call
 from consensus.machines.durable import durable_adapters
@@ -36,6 +43,9 @@ from consensus.machines.versions import is_activation, is_migration
 from consensus.problems import Code, Problem
 
 RETRY_S: Final = 0.05
+SWITCH_S: Final = 0.25
+"""During a switch, a command returns to its caller after this time, who sends it again. A command
+that waited here for longer would delay the member's stop, and make its connection look dead."""
 START_S: Final = 3.0
 """For so long after its start, a member waits for the others' reports before it refuses a call."""
 REPORTS_S: Final = 1.0
@@ -46,9 +56,15 @@ class Admission:
     """The conditions for new commands of one member. Until ``open`` there are none."""
 
     def __init__(
-        self, engine: Engine, router: Router, exchange: Exchange, activation: Activation
+        self,
+        engine: Engine,
+        router: Router,
+        exchange: Exchange,
+        activation: Activation,
+        gate: Gate,
     ) -> None:
         self._activation = activation
+        self._gate = gate
         self._awaits_founders = False
         self._engine = engine
         self._router = router
@@ -66,6 +82,7 @@ class Admission:
         """Follow the reports of the other members from now on."""
         self._exchange.table.own["skipped"] = sorted(self._router.skipped)
         self._exchange.listeners.append(self._update)
+        self._gate.listeners.append(self._update)
         self._update()
         self._awaits_founders = True
 
@@ -77,7 +94,7 @@ class Admission:
     def _update(self) -> None:
         if self._awaits_founders and (self._router.used or not self._activation.lacks_releases()):
             self._awaits_founders = False
-        must_wait = self.needs_setup or self._awaits_founders
+        must_wait = self.needs_setup or self._awaits_founders or not self._gate.is_settled
         self.admits_all = self._exchange.uniform and not must_wait
 
     async def _wait_for_founders(self) -> None:
@@ -91,6 +108,12 @@ class Admission:
         self, commands: Sequence[bytes], timeout_s: float
     ) -> tuple[dict[int, ConsensusError], float]:
         """Return the errors of the refused commands by their places, and the time that is left."""
+        if not self._gate.is_settled:
+            timeout_s = await self._wait_for_switch(timeout_s)
+            if not self._gate.is_settled:
+                refusal = SwitchUnderWay(self._gate.problem().text)
+                return dict.fromkeys(range(len(commands)), refusal), timeout_s
+            timeout_s = max(timeout_s, RETRY_S)
         is_large = sum(map(len, commands)) > LARGE_BYTES
         refusals = partial(outside_loop, is_large, self._refusals, commands)
         refused = await refusals()
@@ -118,11 +141,20 @@ class Admission:
                 refused = {**dict.fromkeys(range(len(commands)), error), **refused}
         return refused, timeout_s
 
+    async def _wait_for_switch(self, timeout_s: float) -> float:
+        """Wait briefly until the member is settled, and return the time that is left."""
+        began_s = time.monotonic()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(min(timeout_s, SWITCH_S)):
+                while not (self._gate.is_settled or self._is_closed):
+                    await self._gate.wait_changed()
+        return timeout_s - (time.monotonic() - began_s)
+
     def _refusals(self, commands: Sequence[bytes]) -> dict[int, ConsensusError]:
         table, refused = self._exchange.table, dict[int, ConsensusError]()
         programs = {
             member: report["program"]
-            for member, report in table.others.copy().items()
+            for member, report in table.with_own_label().items()
             if report["program"] != table.own["program"] and not self._must_halt(report)
         }
         for place, command in enumerate(commands if programs else ()):
@@ -182,7 +214,7 @@ class Admission:
 
     def update_setup(self) -> None:
         """Ask the machines for setup commands, after their state was opened or replaced."""
-        needed = not self._is_closed and bool(self._setup_commands())
+        needed = not self._is_closed and self._gate.is_settled and bool(self._setup_commands())
         if needed != self.needs_setup:
             self.needs_setup = needed
             self._update()
@@ -251,6 +283,25 @@ class Admission:
             pending = [activation, *scripts] if is_new else [*scripts, activation]
             commands += [router.logged(name, each) for each in pending if each][:1]
         return commands
+
+    def next_migration(self) -> bytes | None:
+        """Return the next setup command of a switch; None after the last, or after a failure."""
+        commands = [] if self._has_failed() else self._setup_commands(on_request=True)
+        return next(iter(commands), None)
+
+    def needs_migration(self) -> bool:
+        """Return whether the state lacks a script or a version of this member's program."""
+        lacks_version = any(
+            versions.active < versions.declared for versions in self._router.versions.values()
+        )
+        return lacks_version or self._has_failed() or bool(self._setup_commands(on_request=True))
+
+    def _has_failed(self) -> bool:
+        for adapter in durable_adapters(self._router.adapters).values():
+            codes = [Problem.of(text).code for text in adapter.store.problems()]
+            if Code.MIGRATION_FAILED in codes:
+                return True
+        return any(versions.problem() for versions in self._router.versions.values())
 
     async def activate(self, propose: Callable[[bytes], Awaitable[Any]]) -> None:
         """Propose all setup commands, also those that wait for an operator.

@@ -78,6 +78,7 @@ class VersionService(Service):
             each.declared > 1 for each in self._router.versions.values()
         ):
             group.tasks.run_once("propose migrations", setup)
+            group.gate.listeners.append(group.admission.update_setup)
             group.admission.update_setup()
 
     def close(self) -> None:

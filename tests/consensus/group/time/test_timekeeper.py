@@ -170,5 +170,5 @@ async def test_a_jump_goes_to_the_median_and_is_logged_before_any_command(member
     )
     await wait_until(member.keeper.leading.is_set)
     resume = encode_command("resume", from_ms=saved_ms, offset_ms=0, group_id="")
-    assert member.logged == ([(resume, median_ms, True)] if has_durations else [])
+    assert member.logged == ([([resume], median_ms, True)] if has_durations else [])
     assert member.clock.now_ms() == median_ms and not member.is_held

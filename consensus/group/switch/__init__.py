@@ -1,0 +1,15 @@
+"""Changes the program of a group at one log index.
+
+A program has a *label*, and the label of the group is replicated state::
+
+    commands of v1 | Begin | members restart | Migrate | migrations | Finish | commands of v2
+
+| module | role |
+|---|---|
+| ``rules`` | the states, the steps and all decisions, without I/O |
+| ``entries`` | the formats in the log and in snapshots |
+| ``gate`` | applies the rules to the entries, calls and snapshots of one member |
+| ``coordinator`` | saves the state, proposes the steps, and moves the leadership |
+| ``requests`` | an operator's Begin and Abort |
+| ``messages`` | the texts of problems and refusals |
+"""

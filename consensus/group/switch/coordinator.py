@@ -1,0 +1,208 @@
+"""The background work of a member that is not settled.
+
+| the member | does |
+|---|---|
+| is current, and has applied Begin | saves its state |
+| is blocked, and has the group's label | requests the leader's state |
+| leads, and another voter is more suitable | transfers the leadership |
+| leads with the next label, like a majority | proposes Migrate |
+| leads after Migrate | proposes the scripts and migrations, and then Finish |
+
+All of it follows from the applied state and the members' reports, so it continues after a crash or
+with another leader.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final
+
+from consensus.errors import ConsensusError, ReadFailed, StateUnavailable
+from consensus.group.checks.exchange import Exchange
+from consensus.group.service import Service
+from consensus.group.switch import rules
+from consensus.group.switch.entries import encode_migration, encode_step
+from consensus.group.switch.gate import ProgramGate
+from consensus.group.switch.rules import Action, SwitchState, SwitchStep
+from consensus.group.versions.admission import Admission
+from consensus.node.parts import NodeParts
+from consensus.runtime.logs import get_logger
+from consensus.runtime.releases import RELEASE_0_5, is_at_least, release_name
+from consensus.runtime.supervisor import TaskSupervisor
+from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S
+
+log = get_logger(__name__)
+
+POLL_S: Final = 0.05
+EXCHANGE_S: Final = 0.25
+TRANSFER_TIMEOUT_S: Final = 2.0
+
+_TAKE_STATE: Final = "take the state of the next program"
+
+
+class Coordinator(Service):
+    """Moves a switch forward, as far as this member can.
+
+    Args:
+        admission: knows the pending scripts and migrations.
+        save_state: returns when a restart runs no command up to the given index.
+    """
+
+    def __init__(
+        self,
+        parts: NodeParts,
+        gate: ProgramGate,
+        exchange: Exchange,
+        admission: Admission,
+        tasks: TaskSupervisor,
+        save_state: Callable[[int], Awaitable[None]],
+    ) -> None:
+        self._parts = parts
+        self._engine = parts.engine
+        self._gate = gate
+        self._exchange = exchange
+        self._admission = admission
+        self._tasks = tasks
+        self._save_state = save_state
+
+    def start(self) -> None:
+        self._gate.listeners.append(self._exchange.request)
+        if self._gate.is_enforced:
+            self._tasks.run_once("switch", self._run)
+
+    def founding_entries(self) -> list[bytes]:
+        """Return the entries with which the leader of a new or restored group begins its log."""
+        releases = (self._engine.peer_releases() or {}).values()
+        can_activate = all(is_at_least(release, release_name(RELEASE_0_5)) for release in releases)
+        if self._gate.is_settled or not can_activate:
+            return []
+        step = SwitchStep(Action.ADOPT, self._gate.label, self._parts.applier.applied.index)
+        return [encode_step(step)]
+
+    async def propose_step(self, action: Action, label: str) -> None:
+        """Propose the step after the applied one, and return when this member has applied it."""
+        step = SwitchStep(action, label, self._gate.state.value.step_index)
+        await self._propose(encode_step(step))
+
+    def voters(self) -> list[str]:
+        """Return the names of the voters."""
+        return [member.id for member in self._engine.status().members if not member.learner]
+
+    async def awaits_other_members(self, timeout_s: float) -> bool:
+        """Wait until the member can answer queries (False), or only others must restart (True).
+
+        The member counts as ready in both cases, because a supervisor may wait for that before it
+        restarts the next member.
+
+        Raises:
+            ReadFailed: neither has happened in time.
+        """
+        gate = self._gate
+        applier = self._parts.applier
+        try:
+            async with asyncio.timeout(timeout_s):
+                while not gate.can_read and self._parts.state.is_running:
+                    await applier.wait_paused(await self._engine.read_index(timeout_s))
+                    await self._exchange.known.wait()
+                    members = gate.members()
+                    is_next = rules.latest_state(members).next_label == gate.label
+                    if is_next and rules.leading_label(members, self.voters()) != gate.label:
+                        return True
+                    if not gate.can_read:
+                        await gate.wait_changed(POLL_S)
+        except TimeoutError:
+            raise ReadFailed(gate.problem().text) from None
+        return False
+
+    async def _run(self) -> None:
+        gate = self._gate
+        exchanged_s = 0.0
+        while True:
+            progress = gate.progress
+            self._follow()
+            if gate.is_settled:
+                await gate.wait_changed()
+                continue
+            if time.monotonic() >= exchanged_s + EXCHANGE_S:
+                exchanged_s = time.monotonic()
+                self._exchange.request()
+            if self._engine.status().leader == self._engine.node_id:
+                with contextlib.suppress(ConsensusError):  # the next round tries again
+                    await self._lead()
+            if gate.progress == progress:
+                await gate.wait_changed(POLL_S)
+
+    def _follow(self) -> None:
+        """Begin the work that does not depend on the member's role."""
+        progress = self._gate.progress
+        if rules.takes_state(progress, self._gate.members()):
+            self._tasks.run_once(_TAKE_STATE, self._take_state)
+        elif progress.is_blocked:  # otherwise the request ends with the restore
+            self._tasks.cancel(_TAKE_STATE)
+        has_begun = progress.state.next_label is not None
+        if has_begun and not (progress.is_saved or progress.is_blocked or progress.error):
+            self._tasks.run_once("save the state of Begin", partial(self._save, progress.state))
+
+    async def _take_state(self) -> None:
+        with contextlib.suppress(ConsensusError):
+            await self._engine.request_state(rules.latest_state(self._gate.members()).step_index)
+
+    async def _save(self, begun: SwitchState) -> None:
+        try:
+            await self._parts.applier.wait_applied(begun.step_index)
+            await self._save_state(begun.step_index)
+        except StateUnavailable:
+            pass  # a query runs, for example; the next round tries again
+        except (ConsensusError, TypeError, OSError) as error:
+            self._gate.note_saved(begun, str(error) or type(error).__name__)
+        else:
+            self._gate.note_saved(begun)
+
+    async def _lead(self) -> None:
+        name = self._engine.node_id
+        members = self._gate.members()
+        voters = self.voters()
+        reachable = self._engine.match_indexes() or {}
+        better = rules.better_leaders(name, members, voters)
+        state = self._gate.state.value
+        if target := next(filter(reachable.__contains__, better), None):
+            await self._transfer_leadership(target)
+        elif rules.may_migrate(name, members, voters):
+            await self.propose_step(Action.MIGRATE, self._gate.label)
+        elif self._gate.is_current and state.is_migrating and state.next_label is None:
+            await self._migrate(state)
+
+    async def _transfer_leadership(self, target: str) -> None:
+        log.info("transferring the leadership because of this program's label", target=target)
+        # The transfer is then not an operator's, so priorities apply after the switch.
+        self._engine.set_machine_stalled(True)
+        asyncio.get_running_loop().call_soon(self._engine.set_machine_stalled, False)
+        timeout_s = self._engine.scaled_timeout_s(TRANSFER_TIMEOUT_S)
+        await self._engine.transfer_leadership(target, timeout_s)
+
+    async def _migrate(self, state: SwitchState) -> None:
+        """Propose the migrations until one has failed or has no effect; after the last, Finish."""
+        proposed = None
+        while True:
+            # A migration that is running looks like a migration that has succeeded.
+            await self._parts.applier.between_batches()
+            if self._gate.state.value != state:
+                return
+            command = self._admission.next_migration()
+            if command is None and not self._admission.needs_migration():
+                await self.propose_step(Action.FINISH, state.label)
+            if command is None or command == proposed:
+                return
+            await self._propose(encode_migration(state.label, command))
+            proposed = command
+
+    async def _propose(self, command: bytes) -> None:
+        timeout_s = self._engine.scaled_timeout_s(PROPOSE_TIMEOUT_S)
+        loop = asyncio.get_running_loop()
+        (outcome,) = await self._parts.proposals.propose_all([command], timeout_s, loop)
+        if isinstance(outcome, ConsensusError):
+            raise outcome

@@ -1,0 +1,353 @@
+"""Applies the ``rules`` to one member: which entries it passes, and which calls it takes.
+
+An entry passes the gate twice. ``passable`` looks ahead, so that the member pauses before an entry
+of another program, between two commands. ``take`` then changes the state as the entries are
+applied.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Iterable, Sequence
+from itertools import repeat
+from operator import attrgetter
+from typing import Any, Final
+
+from consensus.errors import ReadFailed, StateUnavailable, SwitchUnderWay
+from consensus.group.checks.reports import ReportTable
+from consensus.group.service import Service
+from consensus.group.snapshots import LinesSnapshot
+from consensus.group.switch import entries as formats
+from consensus.group.switch import messages, rules
+from consensus.group.switch.rules import Members, SwitchProgress, SwitchState, SwitchStep
+from consensus.group.versions.activation import HEADER_KIND
+from consensus.machines.results import refusal_result
+from consensus.node.parts import NodeParts
+from consensus.problems import Code, Problem
+from consensus.runtime.logs import get_logger
+from consensus.runtime.releases import RELEASE_0_5
+from consensus.statemachine import GroupTime, StateSnapshot, Steps
+from consensus.types import Committed, Entry
+
+log = get_logger(__name__)
+
+DROPPED: Final = "the command was not applied, because the group switches its program"
+
+_new: Final = tuple.__new__
+_command_of: Final = attrgetter("command")
+_HEADER_KINDS: Final = repeat((HEADER_KIND, formats.COMMAND_KIND, formats.MIGRATION_KIND))
+_LOGGED_STEPS: Final = repeat(formats.LOGGED_STEP)
+
+
+class OtherProgram(Exception):
+    """Ends the restore of a snapshot that a program with another label has written."""
+
+    def __init__(self, state: SwitchState) -> None:
+        self.state = state
+
+
+class SwitchSection:
+    """The section ``$switch``. It precedes all others, so ``check`` can end a restore early."""
+
+    def __init__(self, check: Callable[[SwitchState], None]) -> None:
+        self.value = SwitchState()
+        self._check = check
+
+    def __bool__(self) -> bool:
+        return self.value != SwitchState()
+
+    def snapshot(self) -> StateSnapshot:
+        value = self.value
+        return LinesSnapshot(lambda: [value])
+
+    def load_steps(self, chunks: Iterable[bytes]) -> Steps[None]:
+        self.value = formats.read_section(chunks)
+        self._check(self.value)
+        yield None
+
+
+class ProgramGate(Service):
+    """The label of one member's program, and the state of the switch that the member has applied.
+
+    Args:
+        parts: the node.
+        reports: has the progress of the other members.
+        group_time: has the active release.
+        program_label: returns the label that the machines declare.
+        needs_migration: returns whether a script or a migration of the program is pending.
+    """
+
+    section = formats.SWITCH
+    state: SwitchSection
+
+    def __init__(
+        self,
+        parts: NodeParts,
+        reports: ReportTable,
+        group_time: GroupTime,
+        program_label: Callable[[], str],
+        needs_migration: Callable[[], bool],
+    ) -> None:
+        self._parts = parts
+        self._reports = reports
+        self._time = group_time
+        self._program_label = program_label
+        self._needs_migration = needs_migration
+        self.state = self.new_state()
+        self.label = ""
+        self._header = b""
+        self.is_enforced = False
+        """False for a plain machine, another engine and a replay, which ignore their labels."""
+        self.is_current = True
+        """Whether the member's state belongs to its program."""
+        self.is_settled = True
+        """Whether the member is current and no switch is open, so that it takes commands."""
+        self.listeners: list[Callable[[], None]] = []
+        """Called when ``progress`` has changed."""
+        self._changed = asyncio.Event()
+        self._is_blocked = False
+        self._has_machines = True
+        """False after a snapshot of another program, whose machines were not loaded."""
+        self._saved_begin = 0
+        self._save_error = ""
+        self._has_started = False
+
+    def open(self) -> None:
+        label = self._program_label()
+        self.is_enforced = self._parts.engine.capabilities.state_transfer
+        self.label = label if self.is_enforced else ""
+        self._header = formats.command_header(self.label)
+        self._reports.own["label"] = self.label
+        self._parts.proposals.without_header += (formats.LOGGED_STEP, formats.MIGRATION_KIND)
+        self._parts.proposals.unapplied = self._certain_to_run
+        self._update()
+
+    def start(self) -> None:
+        self._has_started = True
+
+    def close(self) -> None:
+        self._wake()
+
+    def _update(self) -> None:
+        state = self.state.value
+        if self.is_enforced:
+            self.is_current = self._has_machines and rules.may_save(self.label, state)
+            self.is_settled = self.is_current and not (state.is_open or self._is_blocked)
+        self._reports.own["switch"] = self.progress
+        self._reports.own["version"] += 1
+        for listener in self.listeners.copy():
+            listener()
+        self._wake()
+
+    def _wake(self) -> None:
+        self._changed.set()
+        self._changed = asyncio.Event()
+
+    async def wait_changed(self, timeout_s: float | None = None) -> None:
+        """Return when ``progress`` changes or the member stops, or after ``timeout_s``."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await self._changed.wait()
+
+    # -- what the members know about each other ------------------------------------------------
+
+    @property
+    def progress(self) -> SwitchProgress:
+        """What this member tells the others."""
+        state = self.state.value
+        if state.next_label is None:
+            return SwitchProgress(self.label, state, self._is_blocked)
+        # A member that is not current has run no command since it has loaded its state.
+        is_saved = self._saved_begin == state.step_index or not self.is_current
+        return SwitchProgress(self.label, state, self._is_blocked, is_saved, self._save_error)
+
+    def members(self) -> Members:
+        """Return the progress of this member, and of those that have told it since its start."""
+        members = {self._reports.node_id: self.progress}
+        for name, report in self._reports.others.copy().items():
+            if "switch" in report:
+                label, state, is_blocked, is_saved, error = report["switch"][:5]
+                members[name] = SwitchProgress(
+                    label, SwitchState(*state), is_blocked, is_saved, error
+                )
+            elif "label" not in report:  # a member of release 0.4.0
+                members[name] = SwitchProgress()
+        return members
+
+    def note_saved(self, begun: SwitchState, error: str = "") -> None:
+        """Take the outcome of the attempt to save the state of a Begin."""
+        if begun == self.state.value:
+            self._saved_begin = 0 if error else begun.step_index
+            self._save_error = error
+            self._update()
+
+    def problem(self) -> Problem:
+        """Return why a member that is not settled takes no commands."""
+        problem = None if self.is_founding else messages.problem(self.progress, self.members())
+        return problem or Problem(Code.SWITCH_OPEN, "this member waits for the label of its group")
+
+    @property
+    def is_founding(self) -> bool:
+        """Whether the member has applied nothing of its group, which may still take its label."""
+        applied = self._parts.applier.applied
+        is_new = not applied.index or applied.term < self._parts.engine.forced_term
+        return is_new and not self._is_blocked
+
+    def problems(self) -> Iterable[Problem]:
+        is_paused = self._is_blocked and self._parts.applier.paused.is_set()  # that has the problem
+        return [] if self.is_settled or self.is_founding or is_paused else [self.problem()]
+
+    # -- calls ---------------------------------------------------------------------------------
+
+    def header(self) -> bytes:
+        """Return the header for the commands that are proposed now.
+
+        Before the activation, a member with a label is not current and proposes no commands.
+        """
+        return self._header if self._header and self._time.release >= RELEASE_0_5 else b""
+
+    @property
+    def can_read(self) -> bool:
+        """Whether the member's program may answer queries from its state."""
+        if self.is_settled:
+            return True
+        state = self.state.value
+        if self._is_blocked or self.label not in (state.label, state.next_label):
+            return False
+        return (self.is_current and not state.is_migrating) or not self._needs_migration()
+
+    async def wait_readable(self, timeout_s: float) -> None:
+        """Wait for the migrations of a current member. Other members let the caller move on."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while self._parts.state.is_running and self.is_current and not self.can_read:
+                    await self.wait_changed()
+
+    def check_readable(self) -> None:
+        """Raise ``ReadFailed`` unless the member ``can_read``."""
+        if not self.can_read:
+            raise ReadFailed(self.problem().text)
+
+    def check_savable(self) -> None:
+        """Raise ``StateUnavailable`` unless the member may save or send its state."""
+        if not self.is_current:
+            raise StateUnavailable(f"this member saves no state: {self.problem().text}")
+
+    def _certain_to_run(self) -> Sequence[Committed]:
+        """Return the commands that wait to be applied, or none if a switch may drop some.
+
+        The holder of a lock counts a renewal once that is reported as committed.
+        """
+        waiting = self._parts.applier.unapplied()
+        has_step = any(_has_step(run.commands) for run in waiting)
+        return waiting if self.is_settled and not has_step else ()
+
+    # -- entries -------------------------------------------------------------------------------
+
+    def may_block(self, entries: Sequence[Entry]) -> bool:
+        """Return False if the member can certainly pass all entries."""
+        return not self.is_settled or _has_step(map(_command_of, entries))
+
+    def passable(self, entries: Sequence[Entry]) -> int:
+        """Return how many of the next entries the member can pass; 0 blocks the member."""
+        if not (self.is_enforced and self.may_block(entries)):
+            return len(entries)
+        count = self._count_passable(entries) if self._has_machines else 0
+        if not count and not self._is_blocked:
+            self._is_blocked = True
+            self._update()
+        return count
+
+    def _count_passable(self, entries: Sequence[Entry]) -> int:
+        state = self.state.value
+        for count, entry in enumerate(entries):
+            content = formats.read_entry(entry.command)
+            if isinstance(content, SwitchStep):
+                before = state
+                state = before.after(content, entry.index)
+                may_pass = rules.may_pass_step(self.label, before, state)
+            else:
+                has_label = content.has_label(state.label)
+                may_pass = rules.may_apply(self.label, state, content.kind, has_label=has_label)
+            if not may_pass:
+                return count
+        return len(entries)
+
+    def needs_take(self, entries: Sequence[Entry]) -> bool:
+        """Return False if no entry has the header of a label or an activation, and all run."""
+        state = self.state.value
+        if state.label or state.is_open:
+            return True
+        return any(map(bytes.startswith, map(_command_of, entries), _HEADER_KINDS))
+
+    def take(self, entries: Sequence[Entry]) -> list[Entry]:
+        """Return the first entries that the machines apply, without the header of the label.
+
+        If there are none, the first entry goes to ``apply``.
+        """
+        state = self.state.value
+        header = formats.command_header(state.label)
+        commands = map(_command_of, entries)
+        if header and not state.is_open and all(map(bytes.startswith, commands, repeat(header))):
+            size = len(header)
+            return [
+                _new(Entry, (term, index, clock_ms, command[size:]))
+                for term, index, clock_ms, command in entries
+            ]
+        taken = []
+        for entry in entries:
+            content = formats.read_entry(entry.command)
+            if isinstance(content, SwitchStep):
+                break
+            if state.drops(content.kind, has_label=content.has_label(state.label)):
+                break
+            taken.append(entry._replace(command=content.command))
+        return taken
+
+    def apply(self, entry: Entry) -> Any:
+        """Apply a step, or drop a command without a record of its call."""
+        step = formats.read_entry(entry.command)
+        if not isinstance(step, SwitchStep):
+            if self.is_enforced:
+                self._parts.proposals.void(entry.index, SwitchUnderWay(DROPPED))
+            return refusal_result(DROPPED)
+        state = self.state.value.after(step, entry.index)
+        if state != self.state.value:
+            log.info("switch", step=step.action.value, label=step.label, index=entry.index)
+            self.state.value = state
+            self._save_error = ""
+            self._update()
+        return None
+
+    # -- snapshots -----------------------------------------------------------------------------
+
+    def new_state(self) -> SwitchSection:
+        return SwitchSection(self._check_snapshot)
+
+    def _check_snapshot(self, state: SwitchState) -> None:
+        """Load a snapshot of another program only at a start, which has checked the stored data.
+
+        The program may be unable to read a snapshot that arrives later, and must not halt then.
+        """
+        if self.is_enforced and self._has_started and state.label != self.label:
+            raise OtherProgram(state)
+
+    def replace_state(self, state: SwitchSection) -> None:
+        self._continue_with(state.value, has_machines=True)
+
+    def skip_snapshot(self, state: SwitchState) -> None:
+        """Block the member, because the log continues after a snapshot that was not loaded."""
+        self._continue_with(state, has_machines=False)
+
+    def _continue_with(self, state: SwitchState, *, has_machines: bool) -> None:
+        self.state.value = state
+        self._has_machines = has_machines
+        self._is_blocked = not has_machines
+        self._saved_begin = 0
+        self._save_error = ""
+        self._update()
+
+
+def _has_step(commands: Iterable[bytes]) -> bool:
+    return any(map(bytes.startswith, commands, _LOGGED_STEPS))

@@ -1,0 +1,74 @@
+"""What a member says during a switch, or if its program has another label than its group."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection
+
+from consensus.group.switch.rules import Members, SwitchProgress, SwitchState, latest_state
+from consensus.problems import Code, Problem
+
+
+def program(label: str) -> str:
+    """Return the words for the program with this label."""
+    return f"the program {label!r}" if label else "the program without a label"
+
+
+def problem(own: SwitchProgress, members: Members) -> Problem | None:
+    """Return why a member takes no commands, and how to continue."""
+    state = latest_state(members)
+    if own.label not in (state.label, state.next_label):
+        return _label_differs(own.label, state, members)
+    if own.is_blocked and not any(other.has_reached(state) for other in members.values()):
+        return _no_state(own.state.label)
+    if state.next_label is not None:
+        return _begun(state.next_label, members)
+    if state.is_migrating:
+        return Problem(
+            Code.SWITCH_OPEN,
+            f"commands wait for the migrations of {program(state.label)}. If a migration has "
+            "failed, switch to a corrected program with another label",
+        )
+    if not own.has_reached(state):
+        text = f"this member waits for the state of {program(state.label)} from the leader"
+        return Problem(Code.SWITCH_OPEN, text)
+    return None
+
+
+def _label_differs(own_label: str, state: SwitchState, members: Members) -> Problem:
+    if all(progress.is_blocked for progress in members.values()) and len(members) > 1:
+        return _no_state(state.label)
+    wanted = state.label if state.next_label is None else state.next_label
+    return Problem(
+        Code.LABEL_DIFFERS,
+        f"this member has {program(own_label)}, so it runs no commands. Its data are intact. "
+        f"Start it with {program(wanted)}, which the group needs. Or change the group's program "
+        f"with `raftyard switch {shlex.quote(own_label)}`",
+    )
+
+
+def _no_state(label: str) -> Problem:
+    return Problem(
+        Code.LABEL_DIFFERS,
+        f"no member that answers can apply the rest of the log. Nothing is lost. Start a voter "
+        f"with {program(label)}, and follow its status",
+    )
+
+
+def _begun(next_label: str, members: Members) -> Problem:
+    waiting = sorted(name for name, progress in members.items() if progress.label != next_label)
+    return Problem(
+        Code.SWITCH_OPEN,
+        f"commands wait for the switch to {program(next_label)}. Restart "
+        f"{', '.join(waiting) or 'a majority of the voters'} with that program, or run "
+        "`raftyard switch --abort`",
+        waiting,
+    )
+
+
+def not_saved(voters: Collection[str], timeout_s: float) -> str:
+    """Return why Begin has not succeeded in time."""
+    return (
+        f"{', '.join(voters)} did not save the state within {timeout_s:g} s. Start a member that "
+        "is down, or allow more time for a large state"
+    )

@@ -1,0 +1,189 @@
+"""An operator's Begin and Abort. Any member takes them, also a blocked one; the leader decides."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Iterable
+from typing import Any, Final, NoReturn
+
+from consensus.errors import (
+    ConsensusError,
+    OutcomeUnknown,
+    ProposalDropped,
+    ReadFailed,
+    SwitchRefused,
+    Unsupported,
+)
+from consensus.group.service import LeaderRequest, Service
+from consensus.group.switch import messages, rules
+from consensus.group.switch.coordinator import Coordinator
+from consensus.group.switch.gate import ProgramGate
+from consensus.group.switch.rules import Action
+from consensus.group.versions.activation import Activation
+from consensus.machines.labels import check_label
+from consensus.node.parts import NodeParts
+from consensus.problems import Code, Problem
+from consensus.runtime.releases import RELEASE_0_5, is_at_least, release_name
+
+REQUEST: Final = LeaderRequest(b"\xffRYs")
+ASK_TIMEOUT_S: Final = 2.0
+ABORT_TIMEOUT_S: Final = 5.0
+POLL_S: Final = 0.02
+
+
+class SwitchRequests(Service):
+    """Sends the requests of this member's operator, and answers all requests while it leads.
+
+    Each request can be repeated. ``known_problems`` returns what the member's checks have found.
+    """
+
+    request = REQUEST
+
+    def __init__(
+        self,
+        parts: NodeParts,
+        gate: ProgramGate,
+        coordinator: Coordinator,
+        activation: Activation,
+        known_problems: Callable[[], Iterable[Problem]],
+    ) -> None:
+        self._parts = parts
+        self._engine = parts.engine
+        self._gate = gate
+        self._coordinator = coordinator
+        self._activation = activation
+        self._known_problems = known_problems
+
+    async def begin(self, label: str, timeout_s: float) -> int:
+        """See ``Operations.begin_switch``."""
+        check_label(label)
+        ends_s = time.monotonic() + timeout_s
+        await self._ask("check", label, ends_s)
+        try:
+            index: int = await self._ask("begin", label, ends_s)
+            while voters := await self._ask("unsaved", label, ends_s):
+                if time.monotonic() >= ends_s:
+                    raise SwitchRefused(messages.not_saved(voters, timeout_s))
+                await asyncio.sleep(POLL_S)
+        except (SwitchRefused, ReadFailed) as error:
+            await self._withdraw(label, error)
+        return index
+
+    async def _withdraw(self, label: str, cause: ConsensusError) -> NoReturn:
+        """Abort a Begin that has failed, and raise the error for the operator."""
+        try:
+            await self._ask("withdraw", label, time.monotonic() + ABORT_TIMEOUT_S)
+        except ReadFailed:
+            raise OutcomeUnknown(
+                f"{cause}. If the status shows a switch, run `raftyard switch --abort`"
+            ) from None
+        raise SwitchRefused(f"the switch was aborted: {cause}") from None
+
+    async def abort(self, timeout_s: float) -> str:
+        """See ``Operations.abort_switch``."""
+        return str(await self._ask("abort", "", time.monotonic() + timeout_s))
+
+    async def _ask(self, action: str, label: str, ends_s: float) -> Any:
+        """Return the leader's result. Ask at least once, and again until ``ends_s``."""
+        if not self._gate.is_enforced:
+            raise Unsupported("a switch needs the native engine, and a MethodMachine or a set")
+        timeout_s = self._engine.scaled_timeout_s(ASK_TIMEOUT_S)
+        while True:
+            if not self._parts.state.is_running:
+                raise self._parts.state.error()
+            self._check_leaders_release()
+            try:
+                answer = await REQUEST.ask(self._engine, [action, label], timeout_s)
+            except (ProposalDropped, ReadFailed) as error:
+                answer = {"later": str(error)}
+            if "refused" in answer:
+                raise SwitchRefused(answer["refused"])
+            if "result" in answer:
+                return answer["result"]
+            if time.monotonic() >= ends_s:
+                raise ReadFailed(answer["later"])
+            await asyncio.sleep(POLL_S)
+
+    def _check_leaders_release(self) -> None:
+        leader = self._engine.status().leader or ""
+        release = (self._engine.peer_releases() or {}).get(leader)
+        if release and not is_at_least(release, release_name(RELEASE_0_5)):
+            raise SwitchRefused(_needs_release([leader]))
+
+    # -- as the leader -------------------------------------------------------------------------
+
+    async def answer(self, request: list[str]) -> dict[str, Any]:
+        action, label = request
+        if self._gate.progress.is_blocked:  # it hands over if another member is not
+            return {"later": self._gate.problem().text}
+        try:
+            await self._parts.reads.wait(self._engine.scaled_timeout_s(ASK_TIMEOUT_S) / 2)
+            return {"result": await self._decide(action, label)}
+        except SwitchRefused as error:
+            return {"refused": str(error)}
+        except ConsensusError as error:
+            return {"later": str(error)}
+
+    async def _decide(self, action: str, label: str) -> Any:
+        state = self._gate.state.value
+        match action:
+            case "check":
+                self._check_begin(label)
+            case "begin" if label not in (state.label, state.next_label):
+                await self._coordinator.propose_step(Action.BEGIN, label)
+            case "unsaved":
+                return self._unsaved_voters(label)
+            case "withdraw" if label == state.next_label:
+                await self._coordinator.propose_step(Action.ABORT, label)
+            case "abort":
+                return await self._abort()
+        return self._gate.state.value.step_index
+
+    def _check_begin(self, label: str) -> None:
+        if label == self._gate.state.value.label:
+            raise SwitchRefused(
+                f"the group has {messages.program(label)} already. Give a changed program "
+                "another label"
+            )
+        if awaited := self._activation.obstacles():
+            raise SwitchRefused(_needs_release(awaited))
+        if any(problem.code is Code.STATE_DIFFERS for problem in self._known_problems()):
+            raise SwitchRefused(
+                "the states of the members differ, and a switch would keep that difference. "
+                "Follow the remedy in the status first"
+            )
+
+    def _unsaved_voters(self, label: str) -> list[str]:
+        state = self._gate.state.value
+        if state.label == label:  # a majority had that program before Begin
+            return []
+        if state.next_label != label:
+            raise SwitchRefused("another request has ended or replaced it")
+        members = self._gate.members()
+        voters = self._coordinator.voters()
+        for name, progress in members.items():
+            if name in voters and progress.state == state and progress.error:
+                raise SwitchRefused(f"{name} cannot save its state: {progress.error}")
+        return rules.unsaved_voters(state, members, voters, self._engine.match_indexes() or {})
+
+    async def _abort(self) -> str:
+        before = self._gate.state.value
+        if before.next_label is not None:
+            await self._coordinator.propose_step(Action.ABORT, before.next_label)
+        state = self._gate.state.value
+        if state.next_label is not None:
+            raise ProposalDropped("another switch has begun meanwhile")
+        if state.label != before.label or (before.next_label is None and before.is_migrating):
+            raise SwitchRefused(
+                f"the group has taken {messages.program(state.label)}, which may have migrated "
+                "the data. Switch to a corrected program with another label"
+            )
+        return state.label
+
+
+def _needs_release(members: Iterable[str]) -> str:
+    return (
+        f"a switch needs Raftyard {release_name(RELEASE_0_5)} on all members. First start "
+        f"{', '.join(members)} with this release and the unchanged program"
+    )

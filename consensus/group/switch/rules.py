@@ -1,0 +1,213 @@
+"""The rules of a switch, as pure functions.
+
+A member is *current* if its program has the label of the state that it has applied. Invariants:
+
+1. Only a current member runs a command, also in a replay. So one program applies each entry.
+2. A command runs only under the label of the member that has checked it. From Begin to Finish, only
+   migrations run. All members drop every other command, so its caller can send it again.
+3. Only a current member saves or sends its state, because loading a state with another program can
+   lose fields. So the former program finds all its data after an Abort.
+4. Only a member with the next label passes Migrate. So the state of each member has been loaded by
+   the same programs, even if one of these programs has run no command.
+5. A step names the step before it, and has no effect after any other. So of Abort and Migrate the
+   first in the log wins, and a step that was delayed or repeated is harmless.
+
+These rules alone keep the states equal. The functions that take the members' progress only decide
+when a step is proposed. If the progress is out of date, a switch is delayed but loses nothing.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Collection, Mapping
+from typing import NamedTuple
+
+
+class Action(enum.StrEnum):
+    """The kinds of steps."""
+
+    BEGIN = "begin"
+    ABORT = "abort"
+    MIGRATE = "migrate"
+    FINISH = "finish"
+    ADOPT = "adopt"
+    """A new or restored group takes the label of its program, as with Begin and Migrate."""
+
+
+class SwitchStep(NamedTuple):
+    """An entry of the log that changes the ``SwitchState``.
+
+    Args:
+        label: the label to which the switch leads.
+        after: the index of the step before. For ``ADOPT``, it is the index of the entry before.
+    """
+
+    action: Action
+    label: str
+    after: int
+
+
+class Kind(enum.Enum):
+    """The kinds of entries other than steps."""
+
+    COMMAND = enum.auto()
+    """A call, the run of a timer, or an expiry."""
+    MIGRATION = enum.auto()
+    """A script or a migration that the leader has proposed after Migrate."""
+    FRAMEWORK = enum.auto()
+    """A vote or a correction of the clock. It runs no code of the program."""
+
+
+class SwitchState(NamedTuple):
+    """The replicated state.
+
+    Args:
+        label: the label of the program that may use the machines' states.
+        next_label: the label that Begin has named, until Migrate or Abort.
+        is_migrating: whether Finish has yet to follow the last Migrate.
+        step_index: the index of the last step that had an effect.
+    """
+
+    label: str = ""
+    next_label: str | None = None
+    is_migrating: bool = False
+    step_index: int = 0
+
+    @property
+    def is_open(self) -> bool:
+        """Whether commands wait."""
+        return self.next_label is not None or self.is_migrating
+
+    @property
+    def target(self) -> str | None:
+        """The label to which an open switch leads."""
+        return self.label if self.next_label is None and self.is_migrating else self.next_label
+
+    def after(self, step: SwitchStep, index: int) -> SwitchState:
+        """Return the state after a step at ``index``."""
+        expected = index - 1 if step.action is Action.ADOPT else self.step_index
+        if step.after != expected:
+            return self
+        match step.action:
+            case Action.BEGIN if step.label != self.label:
+                return self._replace(next_label=step.label, step_index=index)
+            case Action.ABORT if step.label == self.next_label:
+                return self._replace(next_label=None, step_index=index)
+            case Action.MIGRATE if step.label == self.next_label:
+                return SwitchState(step.label, None, True, index)
+            case Action.ADOPT:
+                return SwitchState(step.label, None, True, index)
+            case Action.FINISH if self.is_migrating and self.next_label is None:
+                return SwitchState(self.label, None, False, index)
+        return self
+
+    def drops(self, kind: Kind, *, has_label: bool) -> bool:
+        """Return whether an entry has no effect. ``has_label``: its proposer had ``label``."""
+        if kind is Kind.FRAMEWORK:
+            return False
+        if not has_label or self.next_label is not None:
+            return True
+        return self.is_migrating != (kind is Kind.MIGRATION)
+
+
+def may_apply(own_label: str, state: SwitchState, kind: Kind, *, has_label: bool) -> bool:
+    """Return whether a member may pass an entry that is not a step (invariant 1)."""
+    runs_no_code = kind is Kind.FRAMEWORK or state.drops(kind, has_label=has_label)
+    return runs_no_code or own_label == state.label
+
+
+def may_save(own_label: str, state: SwitchState) -> bool:
+    """Return whether a member may save or send its state (invariant 3)."""
+    return own_label == state.label
+
+
+def may_pass_step(own_label: str, before: SwitchState, after: SwitchState) -> bool:
+    """Return whether a member may pass the step between two states (invariant 4)."""
+    return after.label in (before.label, own_label)
+
+
+class SwitchProgress(NamedTuple):
+    """What a member tells the others.
+
+    Args:
+        label: the label of its program.
+        state: the state that it has applied.
+        is_blocked: it has met an entry or a snapshot of another program.
+        is_saved: a restart runs no command before the Begin of ``state``.
+        error: why the state of that Begin cannot be saved.
+    """
+
+    label: str = ""
+    state: SwitchState = SwitchState()
+    is_blocked: bool = False
+    is_saved: bool = False
+    error: str = ""
+
+    def has_reached(self, state: SwitchState) -> bool:
+        """Return whether the member has the machines' states that belong to ``state``."""
+        return self.state == state and not self.is_blocked
+
+
+Members = Mapping[str, SwitchProgress]
+
+
+def latest_state(members: Members) -> SwitchState:
+    """Return the newest state that any member has applied."""
+    states = [progress.state for progress in members.values()]
+    return max(states, key=lambda state: state.step_index)
+
+
+def leading_label(members: Members, voters: Collection[str]) -> str:
+    """Return the label with which the group continues: the next one once a majority has it."""
+    state = latest_state(members)
+    labels = [members[name].label for name in voters if name in members]
+    if state.next_label is not None and 2 * labels.count(state.next_label) > len(voters):
+        return state.next_label
+    return state.label
+
+
+def may_migrate(leader: str, members: Members, voters: Collection[str]) -> bool:
+    """Return whether a leader proposes Migrate."""
+    state = latest_state(members)
+    own = members[leader]
+    has_majority = leading_label(members, voters) == state.next_label
+    return has_majority and own.label == state.next_label and own.has_reached(state)
+
+
+def better_leaders(leader: str, members: Members, voters: Collection[str]) -> list[str]:
+    """Return the voters to which a leader hands over, the best first."""
+    state = latest_state(members)
+    wanted_labels = {leading_label(members, voters), state.next_label}
+
+    def rank(name: str) -> tuple[bool, bool]:
+        return not members[name].is_blocked, members[name].label in wanted_labels
+
+    candidates = [name for name in voters if name in members and members[name].has_reached(state)]
+    better = [name for name in candidates if rank(name) > rank(leader)]
+    return sorted(better, key=rank, reverse=True)
+
+
+def takes_state(own: SwitchProgress, members: Members) -> bool:
+    """Return whether a member requests the leader's state, which then has the member's label."""
+    state = latest_state(members)
+    has_source = any(
+        progress.label == own.label and progress.has_reached(state) for progress in members.values()
+    )
+    return own.is_blocked and state.label == own.label and has_source
+
+
+def unsaved_voters(
+    begun: SwitchState, members: Members, voters: Collection[str], reachable: Collection[str]
+) -> list[str]:
+    """Return the voters for which Begin waits. If there are none, the members can restart.
+
+    A member with another label cannot save the state, and need not: it takes the leader's later.
+    """
+    known = {name: members[name] for name in voters if name in members}
+    saved = {name for name in known if known[name].has_reached(begun) and known[name].is_saved}
+    exempt = {name for name in known if name in reachable and known[name].label != begun.label}
+    if not saved:
+        return sorted(voters)
+    missing = set(voters) - saved - exempt
+    has_majority = 2 * len(missing) < len(voters)
+    return sorted(missing.intersection(reachable) if has_majority else missing)

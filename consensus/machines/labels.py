@@ -1,0 +1,36 @@
+"""The label of a program, which its machines declare with the class argument ``label``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from consensus.errors import ConfigError
+from consensus.machines.adapter import Adapter
+
+LABEL_CHARACTERS_MAX: Final = 100
+
+
+def check_label(label: object) -> None:
+    """Raise ``ConfigError`` unless a value can be the label of a program."""
+    is_text = isinstance(label, str) and label.isprintable() and label == label.strip()
+    if not is_text or len(str(label)) > LABEL_CHARACTERS_MAX:
+        raise ConfigError(
+            f"a label is printable text of at most {LABEL_CHARACTERS_MAX} characters without "
+            f"spaces at its ends, such as 'v2', not {label!r:.120}"
+        )
+
+
+def label_of(adapters: Iterable[Adapter]) -> str:
+    """Return the label of the program with these machines; "" if no machine declares a label.
+
+    Raises:
+        ConfigError: the machines declare different labels.
+    """
+    labels = {type(adapter.machine)._raftyard_options.label for adapter in adapters} - {""}
+    if len(labels) > 1:
+        raise ConfigError(
+            f"the machines have the labels {', '.join(map(repr, sorted(labels)))}, but a program "
+            "has one label. Declare it in one machine, or use the same constant in each"
+        )
+    return str(next(iter(labels), ""))

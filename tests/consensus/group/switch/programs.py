@@ -1,0 +1,63 @@
+"""Programs whose commands differ only in a constant, in memory and on disk."""
+
+from consensus import MethodMachine, command, context, migration, query
+from statemachines.sqlite import SqliteMachine
+
+TABLE = "CREATE TABLE sales (id INTEGER PRIMARY KEY, price INTEGER)"
+
+
+def in_memory(label, price, convert=None):
+    """With `convert`, the program has a migration that multiplies each price by it."""
+
+    class Shop(MethodMachine, label=label, version=2 if convert else 1, auto_activate=False):
+        def __init__(self):
+            self.sales = []
+
+        @command
+        def sell(self):
+            self.sales.append(price)
+            return price
+
+        @command
+        def sell_later(self):
+            context.schedule(self.sell, after=60)
+
+        @command
+        def exhaust(self):
+            raise MemoryError
+
+        @query
+        def prices(self):
+            return self.sales
+
+        if convert:
+
+            @migration(2)
+            def convert_prices(self):
+                self.sales = [price * int(convert) for price in self.sales]
+
+    return Shop
+
+
+def on_disk(label, price, convert=None):
+    class Shop(SqliteMachine, label=label):
+        migrations = (TABLE, f"UPDATE sales SET price = price * {convert}") if convert else (TABLE,)
+
+        @command
+        def sell(self):
+            self.db.execute("INSERT INTO sales (price) VALUES (?)", [price])
+            return price
+
+        @command
+        def sell_later(self):
+            context.schedule(self.sell, after=60)
+
+        @command
+        def exhaust(self):
+            raise MemoryError
+
+        @query
+        def prices(self):
+            return [row[0] for row in self.db.execute("SELECT price FROM sales ORDER BY id")]
+
+    return Shop
