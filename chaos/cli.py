@@ -6,6 +6,7 @@ import click
 
 from chaos.calibrate.cli import calibrate_command
 from chaos.matrix.cli import matrix
+from chaos.mutants.checkout import has_checkout
 from chaos.mutants.cli import mutants
 from chaos.nemesis.cli import plan
 from chaos.report.cli import report
@@ -23,10 +24,11 @@ def main() -> None:
     """Inject faults into clusters and check whether they keep their guarantees.
 
     Exit status: 0 no violation, 1 violation, 2 inconclusive (too little load, too few faults,
-    an undecided check, or a run that could not start).
+    an untested method, an undecided check, or an error in the workload, the model or the run).
     """
 
 
+mutants.hidden = not has_checkout()
 for command in (
     *(run, check, plan, shrink, sim, explore, mutants),
     *(report, calibrate_command, matrix, toxid),

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import statistics
 from typing import Final
 
 import attrs
 
 from chaos.checkers.achieved import achieved_faults, achieved_load
 from chaos.checkers.verdict import CheckResult, Findings, Kind, Verdict
-from chaos.history.format import HEAL, LISTED, REMOVED, History, Outcome
+from chaos.history.counts import count_methods
+from chaos.history.format import HEAL, INTERRUPTED, LISTED, REMOVED, History, Outcome
 
 CHECKER: Final = "assumptions"
 
@@ -31,9 +33,10 @@ class LoadFloor:
 
 
 def check_assumptions(history: History, floor: LoadFloor) -> CheckResult:
-    """Return ``invalid`` if the history is malformed, or had too little load or no real faults."""
+    """Return ``invalid`` if the history is malformed, or the run has tested too little."""
     findings = Findings()
     _check_well_formed(history, findings)
+    _check_methods(history, findings)
     _check_load(history, floor, findings)
     _check_shares(history, findings)
     for fault in history.faults:
@@ -54,15 +57,21 @@ def check_recovery(history: History) -> CheckResult:
     findings = Findings()
     heals = [fault for fault in history.faults if fault.kind == HEAL]
     healed = max((fault.t for fault in heals), default=None)
-    if healed is not None and not any(
-        operation.start > healed and operation.outcome is Outcome.OK
-        for operation in history.operations
-    ):
+    if healed is None:
+        if history.faults and not history.footer:
+            findings.note(Kind.INTERRUPTED, "the history ends before the recovery from the faults")
+            return findings.result("recovery", Verdict.UNKNOWN)
+        return findings.result("recovery")
+    starts = [op.start for op in history.operations if op.outcome is Outcome.OK]
+    was_interrupted = any(op.error == INTERRUPTED for op in history.operations)
+    has_recovered = any(start > healed for start in starts)
+    # Calls that have never succeeded, even before the faults, say nothing about the recovery.
+    if starts and not has_recovered and not (was_interrupted and not history.footer):
         findings.add(Kind.NOT_RECOVERED, "no operation succeeded that started after the faults")
     for fault in heals:
         if not fault.effective:
             findings.add(Kind.NOT_RECOVERED, f"{', '.join(fault.target)}: {fault.evidence}")
-    return findings.result("recovery")
+    return findings.decided_if("recovery", has_recovered, "no operation shows that members serve")
 
 
 def was_changed(history: History) -> bool:
@@ -100,6 +109,16 @@ def _check_well_formed(history: History, findings: Findings) -> None:
                 text = f"the value {operation.value!r} is written twice"
                 findings.add(Kind.BROKEN_HISTORY, text, (operation.id,))
             written.add(operation.value)
+
+
+def _check_methods(history: History, findings: Findings) -> None:
+    """Require a result of each called method, in this cell or in an earlier cell of the run."""
+    for method, counts in count_methods(history).items():
+        if not counts.is_tested and method not in history.header.get("tested_before", ()):
+            calls = [operation for operation in history.operations if operation.method == method]
+            error = statistics.mode(call.error for call in calls) or "no answer"
+            text = f"no call of {method} had a result ({len(calls)} were made): {error}"
+            findings.add(Kind.UNTESTED_METHOD, text, (calls[-1].id,))
 
 
 def _check_shares(history: History, findings: Findings) -> None:

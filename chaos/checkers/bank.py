@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from chaos.checkers.verdict import CheckResult, Findings, Kind, Verdict
+from chaos.checkers.verdict import CheckResult, Findings, Kind
 from chaos.history.format import History, Outcome
 
 CHECKER: Final = "bank"
@@ -37,4 +37,4 @@ def check_bank(history: History) -> CheckResult:
         for kind, problem in problems:
             text = f"read {read.id} of {read.node} returned {problem}"
             findings.add(kind, text, (read.id,), read.revision)
-    return findings.result(CHECKER, Verdict.OK if reads else Verdict.UNKNOWN)
+    return findings.decided_if(CHECKER, reads, "no read of the accounts succeeded")

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from chaos.checkers.verdict import CheckResult, Findings, Kind
-from chaos.history.format import History, Operation, Outcome
+from chaos.history.format import INTERRUPTED, History, Operation, Outcome
 
 EVENTS: Final = "events"
 
@@ -18,6 +18,8 @@ EVENTS: Final = "events"
 def check_answered(history: History) -> CheckResult:
     findings = Findings()
     for call in history.operations:
+        if call.error == INTERRUPTED:
+            continue
         if call.outcome is not Outcome.OK or call.error:
             what = "has an unknown outcome" if call.outcome is Outcome.UNKNOWN else "failed"
             text = f"{call.key or call.f} {call.id} {what}: {call.error}"

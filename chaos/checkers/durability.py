@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from chaos.checkers.statediff import differing_members
-from chaos.checkers.verdict import CheckResult, Findings, Kind, Verdict
+from chaos.checkers.verdict import CheckResult, Findings, Kind
 from chaos.history.format import REFERENCE, History, MemberState, WatchEvent
 
 
@@ -36,13 +36,13 @@ def check_durability(history: History) -> CheckResult:
                 f"{write.node or 'a member'} at revision {write.revision}, is missing on {where}"
             )
             findings.add(Kind.LOST_WRITE, text, (write.id,), write.revision)
-    return findings.result("durability", Verdict.OK if logs else Verdict.UNKNOWN)
+    return findings.decided_if("durability", logs, "no member returned its log")
 
 
 def check_convergence(history: History) -> CheckResult:
     """Compare the logs of all members and the reference, and the hashes of the members' states.
 
-    ``unknown`` if no two members can be compared.
+    ``unknown`` if no two members can be compared, or if there are only hashes of several indexes.
     """
     findings = Findings()
     compacted = _compacted(history)
@@ -55,7 +55,11 @@ def check_convergence(history: History) -> CheckResult:
         ]
         _compare_logs(names[0], logs[0], name, logs[1], findings)
     compared = _compare_states(history.states, findings) or len(history.member_logs) > 1
-    return findings.result("convergence", Verdict.OK if compared else Verdict.UNKNOWN)
+    if not history.member_logs and len({state.position for state in history.states}) > 1:
+        compared = False
+    hashes = ", ".join(f"{state.member} at {state.position}" for state in history.states)
+    reason = f"the members returned no hashes of one applied index ({hashes or 'no answer'})"
+    return findings.decided_if("convergence", compared, reason)
 
 
 def check_problems(history: History) -> CheckResult:
@@ -84,7 +88,7 @@ def check_explained(history: History) -> CheckResult:
                     "which no client wrote"
                 )
                 findings.add(Kind.UNEXPLAINED_EVENT, text, (), event.revision)
-    return findings.result("explained", Verdict.OK if history.watches else Verdict.UNKNOWN)
+    return findings.decided_if("explained", history.watches, "no member returned its log")
 
 
 def _compacted(history: History) -> dict[str, int]:

@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from chaos.checkers.realtime import latest_before
-from chaos.checkers.verdict import CheckResult, Findings, Kind, Verdict
+from chaos.checkers.verdict import CheckResult, Findings, Kind
 from chaos.history.format import History, Operation, Outcome
 
 CHECKER: Final = "exactly-once"
@@ -47,7 +47,7 @@ def check_exactly_once(history: History) -> CheckResult:
             )
     unknown = [op for op in adds if op.outcome is Outcome.UNKNOWN]
     _check_numbers(by_number, reads, unknown, findings)
-    return findings.result(CHECKER, Verdict.OK if reads else Verdict.UNKNOWN)
+    return findings.decided_if(CHECKER, reads, "no read of the counter succeeded")
 
 
 def _check_numbers(

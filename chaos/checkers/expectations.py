@@ -29,10 +29,6 @@ ETCD: Final = Capabilities(
     learners=True,
     read_index=True,
     leadership_transfer=True,
-    notes=(
-        "Release 3.4.23 has known defects that other workloads find: watches that go back in time "
-        "(etcd #15271, #15220, #20221), leases revoked by a deposed leader (#15247).",
-    ),
 )
 """According to etcd's documentation."""
 

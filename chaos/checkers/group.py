@@ -59,7 +59,7 @@ def check_group(history: History, steps_max: int = STEPS_MAX) -> CheckResult:
     if ordered.verdict is Verdict.VIOLATED:
         return attrs.evolve(ordered, checker=CHECKER)
     tested = lists and any(one.outcome is Outcome.OK for one in changes)
-    return findings.result(CHECKER, Verdict.OK if tested else Verdict.UNKNOWN)
+    return findings.decided_if(CHECKER, tested, "the member list was not both changed and read")
 
 
 def _learners(read: Operation) -> set[str]:

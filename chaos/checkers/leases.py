@@ -24,7 +24,7 @@ from typing import Final
 
 import attrs
 
-from chaos.checkers.verdict import CheckResult, Findings, Kind, Verdict
+from chaos.checkers.verdict import CheckResult, Findings, Kind
 from chaos.history.format import HEAL, History, Operation, Outcome
 
 CHECKER: Final = "lease"
@@ -62,7 +62,7 @@ def check_leases(history: History) -> CheckResult:
             puts = [put.id for put in lease.keys.values()]
             findings.add(Kind.LEASE_PARTIAL, text, puts, revisions[0])
     _check_late(history, leases, findings)
-    return findings.result(CHECKER, Verdict.OK if leases else Verdict.UNKNOWN)
+    return findings.decided_if(CHECKER, leases, "no lease was granted")
 
 
 def _gather(history: History) -> Mapping[int, _Lease]:

@@ -25,7 +25,7 @@ from operator import attrgetter
 import attrs
 
 from chaos.checkers.realtime import check_real_time
-from chaos.checkers.verdict import CheckResult, Findings, Kind, Verdict
+from chaos.checkers.verdict import CheckResult, Findings, Kind
 from chaos.history.format import History, Operation, Outcome, WatchEvent
 
 CHECKER = "linearizability"
@@ -107,7 +107,8 @@ def check_linearizability(
     effective = known + resolved
     _check_results(effective, table.logs(), missing, findings)
     check_real_time(effective, findings)
-    return findings.result(CHECKER, Verdict.UNKNOWN if missing else Verdict.OK)
+    reason = f"there is no log, and {len(missing)} revisions may be writes of unknown outcome"
+    return findings.decided_if(CHECKER, not missing, reason)
 
 
 def check_revisions(history: History) -> CheckResult:

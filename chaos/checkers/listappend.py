@@ -33,7 +33,7 @@ from typing import Any, Final
 import attrs
 
 from chaos.checkers.graphs import components, short_cycle, shortest_path
-from chaos.checkers.verdict import CheckResult, Findings, Kind, Verdict
+from chaos.checkers.verdict import CheckResult, Findings, Kind
 from chaos.history.format import History, Operation, Outcome
 
 CHECKER: Final = "list-append"
@@ -71,7 +71,7 @@ def check_list_append(history: History) -> CheckResult:
     _check_orders(lists, findings)
     _check_reads(lists, findings)
     _find_cycles(_build_graph(transactions, lists), findings)
-    return findings.result(CHECKER, Verdict.OK if lists.reads else Verdict.UNKNOWN)
+    return findings.decided_if(CHECKER, lists.reads, "no read of a list succeeded")
 
 
 def _gather(transactions: Sequence[Operation], findings: Findings) -> _Lists:

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+import re
+from collections.abc import Callable, Hashable
 from typing import Any, Final, Protocol
 
 import attrs
 
-from chaos.checkers.verdict import CheckResult, Finding, Kind, Verdict
+from chaos.checkers.answers import RecordedCall
+from chaos.checkers.verdict import CheckResult, Finding, Kind, Verdict, mistake
 from chaos.checkers.wgl import STEPS_MAX, check_wgl
 from chaos.history.format import History, Operation, Outcome
+from chaos.history.values import MachineTypes, as_json, as_python
+from chaos.mistakes import describe_error
+from consensus import Refused
 
 CHECKER: Final = "model"
 
@@ -28,50 +33,94 @@ class SequentialModel(Protocol):
         """Return the state before the first call (of one key, with ``per_key``)."""
 
     def step(self, state: Any, method: str, arguments: dict[str, Any]) -> tuple[Hashable, Any]:
-        """Return the state after a call, and the call's answer as a JSON value."""
+        """Return the state after a call, and the call's result.
+
+        A refusal is the result ``{"refused": "reason"}``; raising ``Refused`` means the same. An
+        exception is the result ``{"failed": {"error": "KeyError", "message": "..."}}``.
+        """
 
 
-def _as_json(answer: Any) -> Any:
-    """Return an answer as it comes back from JSON, with lists in place of tuples."""
-    if isinstance(answer, list | tuple):
-        return [_as_json(each) for each in answer]
-    if isinstance(answer, dict):
-        return {key: _as_json(each) for key, each in answer.items()}
-    return answer
+class _ModelMistake(Exception):
+    """The model cannot be used; the text names the user's line."""
 
 
-def check_against(history: History, model: SequentialModel) -> CheckResult:
-    """Search for an order of the calls that explains all answers."""
-    operations = [
-        operation
-        for operation in history.operations
-        if isinstance(operation.input, dict) and "method" in operation.input
-    ]
+def check_against(history: History, model: SequentialModel, machine: str = "") -> CheckResult:
+    """Search for an order of the calls that explains all answers.
+
+    Args:
+        machine: "module:Machine" with the classes of the values, if the history names no machine.
+    """
+    operations = [operation for operation in history.operations if operation.is_call]
+    types = MachineTypes(history.header.get("machine") or machine)
+    calls = {operation.id: RecordedCall(operation, types) for operation in operations}
 
     # States are wrapped in tuples: for the search, None means that an answer is impossible.
     def step(state: tuple[Hashable], operation: Operation) -> tuple[Hashable] | None:
-        call = operation.input
-        following, answer = model.step(state[0], call["method"], call["args"])
-        if operation.outcome is Outcome.OK and _as_json(answer) != operation.output:
+        call = calls[operation.id]
+        following, expected = _run_model(model, state[0], operation, call)
+        if operation.outcome is Outcome.OK and not call.returned(expected):
             return None
         return (following,)
 
     def describe(state: tuple[Hashable], operation: Operation) -> str:
-        call = operation.input
-        _, expected = model.step(state[0], call["method"], call["args"])
+        _, expected = _run_model(model, state[0], operation, calls[operation.id])
         return (
-            f"{describe_call(call)}, which was answered with {operation.output!r}; "
-            f"the model expects {expected!r}"
+            f"{describe_call(operation.input)}, which was answered with "
+            f"{as_python(operation.output)}{_raised_at(operation)}; "
+            f"the model expects {as_python(as_json(expected))}"
         )
 
-    result = check_wgl(operations, (model.initial(),), step, model.per_key, STEPS_MAX, describe)
+    try:
+        initial = _hashable(model.initial(), model.initial)
+        result = check_wgl(operations, (initial,), step, model.per_key, STEPS_MAX, describe)
+    except _ModelMistake as error:
+        return mistake(CHECKER, str(error))
     findings = list(result.findings)
     if result.verdict is Verdict.UNKNOWN:
         findings.append(Finding(Kind.UNDECIDED, "the search for an order exceeded its limit"))
     return attrs.evolve(result, checker=CHECKER, findings=tuple(findings))
 
 
+def _run_model(
+    model: SequentialModel, state: Hashable, operation: Operation, call: RecordedCall
+) -> tuple[Hashable, Any]:
+    try:
+        pair: Any = model.step(state, operation.input["method"], dict(call.arguments))
+    except Refused as error:
+        return state, {"refused": str(error)}
+    except Exception as error:
+        text = f"for {describe_call(operation.input)} the model raised {describe_error(error)}"
+        raise _ModelMistake(text) from error
+    if not isinstance(pair, tuple | list) or len(pair) != 2:
+        raise _ModelMistake(
+            f"for {describe_call(operation.input)} the model returned {pair!r:.100} instead of "
+            f"(state, result){_defined_at(model.step)}"
+        )
+    return _hashable(pair[0], model.step), pair[1]
+
+
+def _hashable(state: Hashable, source: Callable[..., Any]) -> Hashable:
+    try:
+        hash(state)
+    except TypeError as error:
+        raise _ModelMistake(
+            f"the model's state must be hashable, such as a tuple or a frozenset: {error}"
+            f"{_defined_at(source)}"
+        ) from None
+    return state
+
+
+def _defined_at(function: Callable[..., Any]) -> str:
+    code = getattr(function, "__code__", None)
+    return f" (at {code.co_filename}:{code.co_firstlineno})" if code else ""
+
+
+def _raised_at(operation: Operation) -> str:
+    places = re.findall(r'File "(.+)", line (\d+)', operation.traceback)
+    return f" (at {':'.join(places[-1])})" if places else ""
+
+
 def describe_call(call: dict[str, Any]) -> str:
     """Return the ``input`` of an operation as a Python call."""
-    arguments = ", ".join(f"{name}={value!r}" for name, value in call["args"].items())
+    arguments = ", ".join(f"{name}={as_python(value)}" for name, value in call["args"].items())
     return f"{call['method']}({arguments})"

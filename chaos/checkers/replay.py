@@ -18,7 +18,7 @@ from typing import Any, Final
 import attrs
 
 from chaos.checkers.realtime import check_real_time
-from chaos.checkers.verdict import CheckResult, Findings, Kind, Verdict
+from chaos.checkers.verdict import CheckResult, Findings, Kind
 from chaos.history.format import Compaction, History, Operation, Outcome, WatchEvent
 
 CHECKER: Final = "replay"
@@ -70,7 +70,7 @@ def check_replay(history: History) -> CheckResult:
     findings = Findings()
     log = history.log
     if log is None:
-        return findings.result(CHECKER, Verdict.UNKNOWN)
+        return findings.undecided(CHECKER, "no member returned a complete log")
     replay = Replay(log)
     compactions = history.compactions
     ordered = []

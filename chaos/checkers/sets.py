@@ -13,7 +13,7 @@ from bisect import bisect_right
 from collections import Counter
 from typing import Any, Final
 
-from chaos.checkers.verdict import CheckResult, Findings, Kind, Verdict
+from chaos.checkers.verdict import CheckResult, Findings, Kind
 from chaos.history.format import History, Operation, Outcome
 
 CHECKER: Final = "set"
@@ -48,7 +48,7 @@ def check_set(history: History) -> CheckResult:
     if never_read and not findings.counts:
         reason = f"no later read covers {never_read} acknowledged elements"
         return findings.undecided(CHECKER, reason)
-    return findings.result(CHECKER, Verdict.OK if reads else Verdict.UNKNOWN)
+    return findings.decided_if(CHECKER, reads, "no read of the set succeeded")
 
 
 def _check_reads(

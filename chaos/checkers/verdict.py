@@ -182,6 +182,12 @@ class Kind(enum.Enum):
     """Less than ``min_share`` of the planned faults were started. The run is invalid."""
     FAULT_WITHOUT_EFFECT = "a fault had no visible effect"
     """No effect of a fault was observed, or no fault started at all. The run is invalid."""
+    UNTESTED_METHOD = "a method was never tested"
+    """The workload called a method, and no call of it had a result. The run is invalid."""
+    MISTAKE = "a model or checker failed"
+    """A model or checker raised an exception, or returned no result. The run is invalid."""
+    INTERRUPTED = "the run was interrupted"
+    """The history ends before the members could recover. It is not a violation."""
     BROKEN_HISTORY = "the history is not well formed"
     """A process had two operations at once, or a value was written twice. The run is invalid."""
 
@@ -218,6 +224,11 @@ class CheckResult:
     counts: dict[Kind, int] = attrs.field(factory=dict)
 
 
+def mistake(checker: str, text: str) -> CheckResult:
+    """Return the result of a check whose own code has failed."""
+    return CheckResult(checker, Verdict.INVALID, (Finding(Kind.MISTAKE, text),), {Kind.MISTAKE: 1})
+
+
 class Findings:
     """Collects the findings of one check."""
 
@@ -243,6 +254,12 @@ class Findings:
         """Return ``violated`` if there are violations, else ``otherwise``."""
         verdict = Verdict.VIOLATED if self.counts else otherwise
         return CheckResult(checker, verdict, tuple(self._kept), dict(self.counts))
+
+    def decided_if(self, checker: str, has_evidence: object, reason: str) -> CheckResult:
+        """Return ``result`` if there is evidence or a violation, and otherwise ``undecided``."""
+        if has_evidence or self.counts:
+            return self.result(checker)
+        return self.undecided(checker, reason)
 
     def undecided(self, checker: str, reason: str) -> CheckResult:
         """Return ``unknown`` with a reason, or ``violated`` if there are violations."""

@@ -21,7 +21,8 @@ monotonic time in nanoseconds:
 ============== =====================================================================================
 
 Operations on registers use their own fields (``value``, ``seen`` ...). All other workloads store
-the request in ``input`` and the answer in ``output``, as JSON values.
+the request in ``input`` and the answer in ``output``, as JSON values. Version 2 has the types of
+these values (``chaos.history.values``), and distinguishes refusals from other failures.
 """
 
 from __future__ import annotations
@@ -31,7 +32,10 @@ from typing import Any, Final
 
 import attrs
 
-FORMAT_VERSION: Final = 1
+FORMAT_VERSION: Final = 2
+
+INTERRUPTED: Final = "the run was interrupted"
+"""The error of an operation whose answer the harness did not wait for."""
 
 REFERENCE: Final = "reference"
 """Name in ``watch`` lines of the events that were watched during the run, without proxies."""
@@ -83,6 +87,9 @@ class Operation:
         error: text of the error that the client got; empty if there was none.
         input: request, as a JSON value.
         output: answer, as a JSON value.
+        encoded_output: the answer as a text of the library's codec, if JSON loses its types.
+        refused: whether a failed operation was examined and refused by the system.
+        traceback: where the called method raised an exception on the member.
     """
 
     id: int
@@ -103,6 +110,19 @@ class Operation:
     error: str = ""
     input: Any = None
     output: Any = None
+    encoded_output: str = ""
+    refused: bool = False
+    traceback: str = ""
+
+    @property
+    def is_call(self) -> bool:
+        """Whether ``input`` has the ``method`` and the ``args`` of a method call."""
+        return isinstance(self.input, dict) and self.input.keys() >= {"method", "args"}
+
+    @property
+    def method(self) -> str:
+        """The name of the called method, or else ``f``."""
+        return str(self.input["method"]) if self.is_call else self.f
 
     @property
     def wrote(self) -> bool:

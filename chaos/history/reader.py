@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import attrs
 
 from chaos.history.format import (
     FORMAT_VERSION,
+    INTERRUPTED,
     AvailabilityEvent,
     Compaction,
     FaultEvent,
@@ -26,6 +27,9 @@ from chaos.history.format import (
     Watcher,
     WatchEvent,
 )
+
+_REFUSABLE: Final = ("promote", "compact", "revoke")
+"""Version 1 does not mark refusals. A correct store may refuse all operations of these kinds."""
 
 
 def read_history(path: Path) -> History:
@@ -45,18 +49,21 @@ def parse_history(lines: Iterable[str], source: str = "history") -> History:
     """Build a history from its lines."""
     history = History()
     pending: dict[int, Operation] = {}
-    number = 0
     for number, text in enumerate(lines, start=1):
+        if not text.strip():
+            continue
         try:
-            _add_line(history, pending, json.loads(text), first=number == 1)
+            _add_line(history, pending, json.loads(text), first=not history.header)
         except HistoryError as error:
             raise HistoryError(f"{source}, line {number}: {error}") from error
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             raise HistoryError(
                 f"{source}, line {number}: not a history line ({type(error).__name__}: {error})"
             ) from error
-    if number == 0:
+    if not history.header:
         raise HistoryError(f"{source} is empty: the first line should be a header")
+    for operation in pending.values():
+        operation.error = INTERRUPTED
     return history
 
 
@@ -68,9 +75,9 @@ def _add_line(
         raise HistoryError("the header should be the first line, and only that")
     match e:
         case "header":
-            if line["version"] != FORMAT_VERSION:
+            if line["version"] not in range(1, FORMAT_VERSION + 1):
                 raise HistoryError(
-                    f"format version {line['version']}; this program reads {FORMAT_VERSION}"
+                    f"format version {line['version']!r}; this program reads 1 to {FORMAT_VERSION}"
                 )
             history.header = line
         case "invoke":
@@ -82,7 +89,7 @@ def _add_line(
             pending[operation.id] = operation
             history.operations.append(operation)
         case "ok" | "fail" | "info":
-            _complete(pending, line)
+            _complete(pending, line, history.header["version"])
         case "watch":
             events = history.watches.setdefault(line["w"], [])
             events.extend(WatchEvent(line["rev"], key, value) for key, value in line["events"])
@@ -139,7 +146,7 @@ def _add_response(history: History, line: dict[str, Any]) -> None:
     )
 
 
-def _complete(pending: dict[int, Operation], line: dict[str, Any]) -> None:
+def _complete(pending: dict[int, Operation], line: dict[str, Any], version: int) -> None:
     operation = pending.pop(line["op"], None)
     if operation is None:
         raise HistoryError(f"operation {line['op']} was not invoked, or is already completed")
@@ -154,3 +161,8 @@ def _complete(pending: dict[int, Operation], line: dict[str, Any]) -> None:
         operation.seen_revision = line.get("mod", 0)
         operation.applied = line.get("applied", False)
     operation.output = line.get("out")
+    operation.encoded_output = line.get("encoded", "")
+    operation.traceback = line.get("traceback", "")
+    operation.refused = line.get("refused", False)
+    if version == 1 and operation.outcome is Outcome.FAIL and not operation.is_call:
+        operation.refused = operation.f in _REFUSABLE

@@ -5,12 +5,14 @@ from __future__ import annotations
 import itertools
 import json
 import time
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 import attrs
 
+from chaos.history.counts import MethodCounts
 from chaos.history.format import (
     FORMAT_VERSION,
     AvailabilityEvent,
@@ -38,10 +40,15 @@ class Recorder:
         path.parent.mkdir(parents=True, exist_ok=True)
         self.outcomes = dict.fromkeys(Outcome, 0)
         """Number of completed operations by outcome."""
+        self.methods: defaultdict[str, MethodCounts] = defaultdict(MethodCounts)
+        """The same for each method."""
+        self.writes = 0
+        """Number of answered operations that are not reads."""
         self.fault_events: list[FaultEvent] = []
         self._clock = clock
         self._next = 0
-        self._file = path.open("w", encoding="utf-8")
+        # Python and JSON have the same escape for a lone surrogate.
+        self._file = path.open("w", encoding="utf-8", errors="backslashreplace")
         self._write("header", {"version": FORMAT_VERSION, **header})
 
     def invoke(
@@ -67,8 +74,10 @@ class Recorder:
         """Record the outcome of an operation, whose other fields are already set."""
         operation.outcome = outcome
         self.outcomes[outcome] += 1
+        self.methods[operation.method].add(operation)
         fields: dict[str, Any] = {"op": operation.id, "node": operation.node}
         if outcome is Outcome.OK:
+            self.writes += operation.may_write
             fields["rev"] = operation.revision
             if operation.f == "cas":
                 fields["applied"] = operation.applied
@@ -76,8 +85,13 @@ class Recorder:
                 fields |= {"v": operation.seen, "mod": operation.seen_revision}
         if operation.output is not None:
             fields["out"] = operation.output
-        if operation.error:
-            fields["err"] = operation.error
+        optional = {
+            "err": operation.error,
+            "encoded": operation.encoded_output,
+            "refused": operation.refused,
+            "traceback": operation.traceback,
+        }
+        fields.update((name, field) for name, field in optional.items() if field)
         now = self._write(outcome.value, fields)
         operation.end = None if outcome is Outcome.UNKNOWN else now
 

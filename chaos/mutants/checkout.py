@@ -14,6 +14,12 @@ MUTANTS_MODULE: Final = "tests.consensus.raft.mutants"
 """The table of known bugs."""
 
 
+def has_checkout() -> bool:
+    """Return whether the tests are in the working directory or beside this package."""
+    table = Path(*MUTANTS_MODULE.split(".")).with_suffix(".py")
+    return table.exists() or (Path(__file__).parents[2] / table).exists()
+
+
 def module_of_tests(name: str) -> ModuleType:
     """Import a module from the tests of the checkout in the working directory.
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import Any
+from typing import Any, Final
 
 import attrs
 
@@ -16,10 +16,16 @@ from chaos.checkers.assumptions import (
 )
 from chaos.checkers.availability import check_availability
 from chaos.checkers.durability import check_problems
-from chaos.checkers.verdict import CheckResult, Finding, Kind, Verdict, worst
+from chaos.checkers.verdict import CheckResult, Finding, Kind, Verdict, mistake, worst
+from chaos.history.counts import MethodCounts, count_methods
 from chaos.history.format import History
+from chaos.mistakes import describe_error
+from chaos.report.guide import CAUSES, guarantee_of
+from chaos.workloads.base import Check, WorkloadFailed, workload_errors
 from chaos.workloads.register import RegisterWorkload
 from chaos.workloads.registry import find_workload
+
+FINDINGS_SHOWN_MAX: Final = 5
 
 
 @attrs.frozen(slots=True)
@@ -30,10 +36,12 @@ class Report:
         verdict: the most severe verdict of ``results``, in the order violated, invalid, unknown,
             ok.
         results: one result for each checker that ran.
+        methods: the outcomes of the calls of each method.
     """
 
     verdict: Verdict
     results: tuple[CheckResult, ...]
+    methods: dict[str, MethodCounts] = attrs.field(factory=dict)
 
     @property
     def counts(self) -> Counter[Kind]:
@@ -59,6 +67,27 @@ class Report:
         """The number of acknowledged writes that at least one member does not have."""
         return self.counts[Kind.LOST_WRITE]
 
+    @property
+    def remedies(self) -> list[str]:
+        """What to do about an inconclusive run; empty for another verdict."""
+        if self.verdict in (Verdict.OK, Verdict.VIOLATED):
+            return []
+        kinds = dict.fromkeys(finding.kind for finding in self.findings)
+        return [text for kind in kinds for text in CAUSES[kind]]
+
+    def explanation(self) -> list[str]:
+        """Return lines with the first findings, and the broken guarantees or the remedies."""
+        violated = [result for result in self.results if result.verdict is Verdict.VIOLATED]
+        findings = [finding for result in violated or self.results for finding in result.findings]
+        lines = [f"{found.kind.value}: {found.text}" for found in findings[:FINDINGS_SHOWN_MAX]]
+        more = max(sum(self.counts.values()), len(findings)) - len(lines)
+        if more > 0:
+            lines.append(f"and {more} more")
+        lines += [f"broken guarantee: {guarantee_of(result.checker)}" for result in violated]
+        if violated and findings:
+            lines += [f"usual cause: {cause}" for cause in CAUSES[findings[0].kind]]
+        return lines + [f"remedy: {remedy}" for remedy in self.remedies]
+
     def as_json(self) -> dict[str, Any]:
         """Return the verdicts, counts and findings as JSON values; enums become their values."""
         return {
@@ -66,6 +95,8 @@ class Report:
             "lost_writes": self.lost_writes,
             "checks": {result.checker: result.verdict.value for result in self.results},
             "counts": {kind.value: count for kind, count in self.counts.items()},
+            "methods": {name: attrs.asdict(counts) for name, counts in self.methods.items()},
+            "remedies": self.remedies,
             "findings": [
                 {**attrs.asdict(finding), "kind": finding.kind.value} for finding in self.findings
             ],
@@ -90,7 +121,27 @@ def check_history(history: History, floor: LoadFloor | None = None) -> Report:
         results.append(check_membership(history))
     if any(state.problems for state in history.states):
         results.append(check_problems(history))
-    results += [check(history) for check in workload.checks()]
+    if Kind.BROKEN_HISTORY not in results[0].counts:  # the checkers rely on a well-formed history
+        with workload_errors():
+            results += [_run_check(check, history) for check in workload.checks()]
     if history.availability:
         results.append(check_availability(history))
-    return Report(worst(result.verdict for result in results), tuple(results))
+    verdict = worst(result.verdict for result in results)
+    return Report(verdict, tuple(results), count_methods(history))
+
+
+def _run_check(check: Check, history: History) -> CheckResult:
+    """Run a checker that may be the user's. An inconclusive result always has a finding."""
+    name = getattr(check, "__name__", "checker").removeprefix("check_")
+    try:
+        result: object = check(history)
+    except WorkloadFailed:
+        raise
+    except Exception as error:
+        return mistake(name, f"the check “{name}” raised {describe_error(error)}")
+    if not isinstance(result, CheckResult):
+        return mistake(name, f"the check “{name}” returned {result!r:.100}, not a CheckResult")
+    if result.verdict in (Verdict.UNKNOWN, Verdict.INVALID) and not result.findings:
+        text = f"the history has too little evidence for the check “{result.checker}”"
+        return attrs.evolve(result, findings=(Finding(Kind.UNDECIDED, text),))
+    return result

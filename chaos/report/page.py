@@ -15,6 +15,7 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from chaos.checkers.achieved import achieved_faults, achieved_load
 from chaos.checkers.statediff import differing_members
 from chaos.checkers.verdict import Verdict
+from chaos.history.counts import count_methods
 from chaos.history.format import History
 from chaos.history.reader import read_history
 from chaos.nemesis.faults import FAULT_TYPES
@@ -68,7 +69,7 @@ def write_report(history_path: Path, report: Report | None = None) -> Path:
     history = read_history(history_path)
     path = history_path.with_name(REPORT_NAME)
     text = page(history, report or check_history(history), str(history_path))
-    path.write_text(text, encoding="utf-8")
+    path.write_text(text, encoding="utf-8", errors="backslashreplace")
     return path
 
 
@@ -100,6 +101,7 @@ def page(history: History, report: Report, source: str) -> str:
         verdict_text=_VERDICT_TEXTS[report.verdict],
         facts=facts_of(history),
         counts=counts,
+        methods=count_methods(history),
         violation=violation,
         diagram=diagram,
         results=report.results,

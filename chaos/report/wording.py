@@ -20,13 +20,15 @@ def shorten(text: str, characters: int) -> str:
 def _value(value: object) -> str:
     if value is None:
         return "nothing"
+    if isinstance(value, dict) and value.keys() == {"text"}:
+        value = value["text"]
     text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
     return shorten(text, VALUE_CHARACTERS_MAX)
 
 
 def describe_request(operation: Operation) -> str:
     """Return the request, such as ``put a=3-7``."""
-    if isinstance(operation.input, dict) and operation.input.keys() == {"method", "args"}:
+    if operation.is_call:
         return shorten(describe_call(operation.input), VALUE_CHARACTERS_MAX)
     text = f"{operation.f} {operation.key}".strip()
     if operation.input is not None:

@@ -6,20 +6,20 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final
 
+import attrs
 import rich.box
 import rich.console
 from rich.markup import escape
 from rich.table import Table
 
-from chaos.checkers.expectations import DECLARATIONS, flag_names, not_survived
+from chaos.checkers.expectations import declaration_of, flag_names, not_survived
 from chaos.checkers.verdict import Verdict
+from chaos.history.counts import MethodCounts
 from chaos.history.format import Outcome
 from chaos.report.checks import Report
-from chaos.report.guide import CAUSES, guarantee_of
 from chaos.report.page import REPORT_NAME
 from chaos.runner.cell import CellResult
 
-FINDINGS_SHOWN_MAX: Final = 5
 CELL_WIDTH_MAX: Final = 24
 _COLOURS: Final = {
     Verdict.OK: "green",
@@ -41,7 +41,7 @@ class Console:
 
     def say(self, text: str) -> None:
         """Print one line without markup."""
-        self._console.print(escape(text), soft_wrap=True)
+        self._console.print(escape(text), soft_wrap=True, emoji=False)
 
     @contextmanager
     def cell(self, name: str) -> Iterator[Callable[[str], None]]:
@@ -61,6 +61,7 @@ class Console:
     def report(self, report: Report) -> None:
         for result in report.results:
             self._console.print(f"{result.checker:<18} {_coloured(result.verdict)}")
+        self._methods([report])
         self._findings(report)
         self._console.print(f"{'verdict':<18} {_coloured(report.verdict)}")
 
@@ -83,29 +84,38 @@ class Console:
                 str(sum(result.unexpected.values())),
             )
         self._console.print(table)
-        declared = DECLARATIONS[engine]
-        survives, not_claimed = flag_names(declared.survives), flag_names(not_survived(engine))
-        self.say(f"{engine} claims that acknowledged writes survive: {', '.join(survives)}")
-        if not_claimed:
-            self.say(f"it does not claim (losses count as expected): {', '.join(not_claimed)}")
-        for note in declared.notes:
-            self.say(f"  {note}")
+        self._methods([result.report for result in results])
+        self._claims(engine)
         self._console.print(f"verdict {_coloured(verdict)}")
-        self.say(f"repeat: {replay}")
+        if replay:
+            self.say(f"repeat: {replay}")
         for result in results:
             self.say(f"report: {result.history_path.with_name(REPORT_NAME)}")
         for result in results:
             self.say(f"check again: chaos check {result.history_path}")
 
+    def _claims(self, engine: str) -> None:
+        declared = declaration_of(engine)
+        if declared is None:
+            return
+        survives = flag_names(declared.survives)
+        self.say(f"{engine} claims that acknowledged writes survive: {', '.join(survives)}")
+        if not_claimed := flag_names(not_survived(engine)):
+            self.say(f"it does not claim (losses count as expected): {', '.join(not_claimed)}")
+        for note in declared.notes:
+            self.say(f"  {note}")
+
+    def _methods(self, reports: Sequence[Report]) -> None:
+        """Print the outcomes of each method, summed over all reports."""
+        table = Table(box=rich.box.SIMPLE_HEAD, pad_edge=False)
+        table.add_column("method", overflow="fold", max_width=CELL_WIDTH_MAX)
+        for outcome in attrs.fields_dict(MethodCounts):
+            table.add_column(outcome, justify="right", no_wrap=True)
+        for name in sorted({name for report in reports for name in report.methods}):
+            rows = [attrs.astuple(report.methods.get(name, MethodCounts())) for report in reports]
+            table.add_row(escape(name), *(str(sum(column)) for column in zip(*rows, strict=True)))
+        self._console.print(table)
+
     def _findings(self, report: Report) -> None:
-        for finding in report.findings[:FINDINGS_SHOWN_MAX]:
-            self.say(f"  {finding.kind.value}: {finding.text}")
-        more = sum(report.counts.values()) - FINDINGS_SHOWN_MAX
-        if more > 0:
-            self.say(f"  and {more} more")
-        violated = [one for one in report.results if one.verdict is Verdict.VIOLATED]
-        for result in violated:
-            self.say(f"  broken guarantee: {guarantee_of(result.checker)}")
-        for finding in (violated[0].findings if violated else report.findings)[:1]:
-            for cause in CAUSES[finding.kind]:
-                self.say(f"  usual cause: {cause}")
+        for line in report.explanation():
+            self.say(f"  {line}")

@@ -19,8 +19,9 @@ from __future__ import annotations
 
 import abc
 import asyncio
+import contextlib
 import itertools
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from random import Random
 from typing import Any, ClassVar, Final, Generic, TypeVar
 
@@ -29,8 +30,10 @@ import attrs
 from chaos.checkers.assumptions import LoadFloor
 from chaos.checkers.verdict import CheckResult
 from chaos.cluster.targets.base import Api, Feature
-from chaos.history.format import READS, History, Operation, Outcome
+from chaos.history.format import INTERRUPTED, READS, History, Operation, Outcome
 from chaos.history.recorder import Recorder
+from chaos.history.values import MachineTypes
+from chaos.mistakes import describe_error
 
 FAILURE_PAUSE_S: Final = 0.05
 """Pause of a client after a failure, so that it does not flood a dead member."""
@@ -40,7 +43,22 @@ FINAL_TIMEOUT_S: Final = 10.0
 
 
 class WorkloadFailed(Exception):
-    """A workload cannot start or be found; the text says why."""
+    """A workload cannot be found, start or continue; the text says why."""
+
+
+@contextlib.contextmanager
+def workload_errors() -> Iterator[None]:
+    """Raise ``WorkloadFailed``, with the user's line, for an exception in a workload's code."""
+    try:
+        yield
+    except Exception as error:
+        first = error.exceptions[0] if isinstance(error, ExceptionGroup) else error
+        if isinstance(first, WorkloadFailed):
+            raise first from None
+        raise WorkloadFailed(
+            f"the workload raised {describe_error(first)}. Correct it; if a fault can cause this "
+            "error in a request, return its outcome from outcome_of"
+        ) from first
 
 
 class NotApplied(Exception):
@@ -113,6 +131,8 @@ class Process(Generic[C]):
         """Whether the last operation did not succeed."""
         self.number = workload.new_process()
         """The ``Operation.process`` of its operations. It changes after an unknown outcome."""
+        self.types = workload._machine_types
+        """The classes with which arguments and results are recorded."""
         self._workload = workload
         self._clients: dict[str, C] = {}
         self._written = itertools.count(1)
@@ -163,7 +183,7 @@ class Process(Generic[C]):
         try:
             await send(operation)
         except asyncio.CancelledError:
-            operation.error = "the run was interrupted"
+            operation.error = INTERRUPTED
             recorder.complete(operation, Outcome.UNKNOWN)
             raise
         except Exception as error:
@@ -174,6 +194,7 @@ class Process(Generic[C]):
                 recorder.complete(operation, Outcome.UNKNOWN)
                 raise
             operation.error = str(error)
+            operation.refused = outcome is Outcome.FAIL and self._workload.is_refusal(error)
             recorder.complete(operation, Outcome.FAIL if f in READS else outcome)
         else:
             recorder.complete(operation, Outcome.OK)
@@ -224,6 +245,7 @@ class Workload(abc.ABC, Generic[C]):
         """The load of this run: ``defaults``, unless the run sets another."""
         self.stopping = asyncio.Event()
         """Set by ``stop``. A helper must end when it is set."""
+        self._machine_types = MachineTypes(setting.header.get("machine") or self.machine)
         self._processes = itertools.count()
         self._seeds = [setting.rng.randrange(2**63) for _ in range(setting.options.clients)]
 
@@ -243,6 +265,10 @@ class Workload(abc.ABC, Generic[C]):
 
         ``Outcome.FAIL`` is allowed only if the write certainly had no effect.
         """
+
+    def is_refusal(self, error: Exception) -> bool:
+        """Return whether the system has examined a failed request, so that it counts as tested."""
+        return False
 
     @classmethod
     async def prepare(cls, direct: Mapping[str, str]) -> dict[str, Any]:
@@ -282,6 +308,12 @@ class Workload(abc.ABC, Generic[C]):
     def new_process(self) -> int:
         """Return a process number that this run has not used yet."""
         return next(self._processes)
+
+    def untested_methods(self) -> set[str]:
+        """Return the methods that were called, but have had no result in the whole run so far."""
+        methods = self.setting.recorder.methods
+        untested = {method for method, counts in methods.items() if not counts.is_tested}
+        return untested.difference(self.setting.header.get("tested_before", ()))
 
     def stop(self) -> None:
         """Let each client end after its current operation."""

@@ -21,7 +21,7 @@ from chaos.history.format import REFERENCE, MemberState, Operation, Outcome, Wat
 from chaos.workloads.base import Process, Setting, Workload, WorkloadFailed
 from kvstore.client import AsyncClient, Compacted, EtcdError, Event, EventType, OutcomeUnknown
 from kvstore.errors import COMPACTED as COMPACTED_STATUS
-from kvstore.errors import FUTURE_REVISION
+from kvstore.errors import FUTURE_REVISION, Code
 
 DIAL_TIMEOUT_S: Final = 0.5
 EVIDENCE_TIMEOUT_S: Final = 30.0
@@ -58,6 +58,10 @@ class KvWorkload(Workload[AsyncClient]):
         if isinstance(error, OutcomeUnknown):
             return Outcome.UNKNOWN
         return Outcome.FAIL if isinstance(error, EtcdError) else None
+
+    def is_refusal(self, error: Exception) -> bool:
+        refusals = (Code.FAILED_PRECONDITION, Code.OUT_OF_RANGE, Code.NOT_FOUND)
+        return isinstance(error, EtcdError) and error.status.code in refusals
 
     def decode(self, value: bytes) -> str:
         """Return the value that the history records for a stored value."""

@@ -7,8 +7,10 @@ name ``f`` is the method of a command, or ``read`` for a query.
 from __future__ import annotations
 
 import asyncio
-import json
+import contextlib
 import time
+from collections import defaultdict
+from collections.abc import Mapping
 from typing import Any, Final
 
 from chaos.checkers.assumptions import LoadFloor
@@ -17,16 +19,18 @@ from chaos.cluster.rpc import CallFailed
 from chaos.cluster.targets.base import Api
 from chaos.cluster.targets.machine import machine_hash, machine_problems, machine_snapshot
 from chaos.history.format import MemberState, Operation, Outcome
-from chaos.workloads.base import Process, Workload
-from consensus import CommandFailed, ConsensusError, OutcomeUnknown
+from chaos.history.recorder import Recorder
+from chaos.workloads.base import Process, Setting, Workload
+from chaos.workloads.recording import Call, record_call
+from chaos.workloads.sending import CallSender
+from consensus import ConsensusError, OutcomeUnknown
 from consensus.client import Client
-from consensus.methods import encode_call
-from consensus.remote.wire import UnsupportedResult
 
 HASH_TIMEOUT_S: Final = 20.0
 """How long the members may take to reach the same applied index after the run."""
 
 HASH_CALL_S: Final = 5.0
+HASH_POLL_S: Final = 0.01
 POLL_S: Final = 0.05
 
 MachineProcess = Process[Client]
@@ -38,6 +42,10 @@ class MachineWorkload(Workload[Client]):
 
     api = Api.MACHINE
     floor = LoadFloor(ok_per_s=1.0, reads=1)
+
+    def __init__(self, setting: Setting) -> None:
+        super().__init__(setting)
+        self._call_sender = CallSender(self._machine_types)
 
     def connect(self, address: str, timeout_s: float) -> Client:
         return Client([address])
@@ -62,68 +70,62 @@ class MachineWorkload(Workload[Client]):
         Args:
             key: that the command uses, for models with ``per_key``.
         """
-
-        async def send(operation: Operation) -> None:
-            command = encode_call(method, arguments)
-            try:
-                applied = await process.client.propose(command, process.timeout_s)
-            except UnsupportedResult as error:
-                operation.output = {"text": error.text}
-            except CommandFailed as error:  # the command was applied, and raised an error
-                operation.output = {"failed": {"error": error.error, "message": error.message}}
-            else:
-                operation.output, operation.revision = _as_json(applied.result), applied.index
-
-        call = {"method": method, "args": arguments}
-        return await process.attempt(method, key, send, input=call)
+        return await self.make_call(process, Call(method, arguments, key))
 
     async def query(
         self, process: MachineProcess, method: str, key: str = "", **arguments: Any
     ) -> Operation:
         """Run and record a linearizable query; see ``propose``."""
+        return await self.make_call(process, Call(method, arguments, key, reads=True))
 
-        async def send(operation: Operation) -> None:
-            request = encode_call(method, arguments)
-            try:
-                result = await process.client.query(request, timeout_s=process.timeout_s)
-            except UnsupportedResult as error:
-                result = {"text": error.text}
-            operation.output = _as_json(result)
-
-        call = {"method": method, "args": arguments}
-        return await process.attempt("read", key, send, input=call)
+    async def make_call(self, process: MachineProcess, call: Call) -> Operation:
+        """Run and record a command or query, whose arguments can have any names."""
+        sender = self._call_sender
+        call = sender.accepted_form(call)
+        return await record_call(
+            process, call, lambda: sender.send(process.client, call, process.timeout_s)
+        )
 
     async def collect(self) -> None:
         """Record the hash of every member, at the same applied index if they reach one."""
-        direct = self.setting.direct
-        deadline = time.monotonic() + HASH_TIMEOUT_S
-        while True:
-            found: dict[str, tuple[int, str]] = {}
-            for member, address in direct.items():
-                try:
-                    found[member] = await machine_hash(address, HASH_CALL_S)
-                except CallFailed:
-                    continue
-            same_index = len({index for index, _ in found.values()}) == 1
-            if (same_index and len(found) == len(direct)) or time.monotonic() > deadline:
-                break
-            await asyncio.sleep(POLL_S)
-        snapshots = {}
-        if same_index and len(set(found.values())) > 1:
-            for member, (index, _) in found.items():
-                snapshot = await machine_snapshot(direct[member], index, HASH_CALL_S)
-                if snapshot is not None:
-                    snapshots[member] = snapshot
-        parts = differing_parts(snapshots)
-        for member, (index, digest) in found.items():
-            problems = await machine_problems(direct[member], HASH_CALL_S)
-            state = MemberState(member, index, digest, 0, parts.get(member, {}), problems)
-            self.setting.recorder.state(state)
+        await collect_states(self.setting.direct, self.setting.recorder)
 
 
-def _as_json(result: Any) -> Any:
-    """Return a result as the history stores it: as text if it is not JSON."""
-    try:
-        return json.loads(json.dumps(result))
-    except (TypeError, ValueError):
-        return {"text": repr(result)}
+async def collect_states(direct: Mapping[str, str], recorder: Recorder) -> None:
+    """Record the hash and the problems of the members at these client addresses."""
+    found = await _comparable_hashes(direct)
+    same_index = len({index for index, _ in found.values()}) == 1
+    snapshots = {}
+    if same_index and len(set(found.values())) > 1:
+        for member, (index, _) in found.items():
+            snapshot = await machine_snapshot(direct[member], index, HASH_CALL_S)
+            if snapshot is not None:
+                snapshots[member] = snapshot
+    parts = differing_parts(snapshots) if len(snapshots) == len(found) else {}
+    for member, (index, digest) in sorted(found.items()):
+        problems = await machine_problems(direct[member], HASH_CALL_S)
+        recorder.state(MemberState(member, index, digest, 0, parts.get(member, {}), problems))
+
+
+async def _comparable_hashes(direct: Mapping[str, str]) -> dict[str, tuple[int, str]]:
+    """Return an applied index and its hash for each member that answers.
+
+    Timers keep the members applying commands, so they are rarely at one index at the same time.
+    All answers are kept until one index has a hash of every member. After the timeout, the index
+    with the most hashes is used, and the other members have their last answer.
+    """
+    latest: dict[str, tuple[int, str]] = {}
+    by_index: defaultdict[int, dict[str, tuple[int, str]]] = defaultdict(dict)
+
+    async def ask(member: str) -> None:
+        with contextlib.suppress(CallFailed):
+            index, digest = await machine_hash(direct[member], HASH_CALL_S)
+            latest[member] = by_index[index][member] = (index, digest)
+
+    deadline = time.monotonic() + HASH_TIMEOUT_S
+    while True:
+        await asyncio.gather(*map(ask, direct))
+        common = max(reversed(by_index.values()), key=len, default={})
+        if len(common) == len(direct) or time.monotonic() > deadline:
+            return latest | common
+        await asyncio.sleep(HASH_POLL_S)

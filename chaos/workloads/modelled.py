@@ -3,36 +3,18 @@
 from __future__ import annotations
 
 import abc
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Any, ClassVar
-
-import attrs
 
 from chaos.checkers.assumptions import LoadFloor
 from chaos.checkers.durability import check_convergence
 from chaos.checkers.modelled import SequentialModel, check_against
 from chaos.checkers.verdict import CheckResult
 from chaos.history.format import History
-from chaos.workloads.base import Check, WorkloadFailed
+from chaos.workloads.base import Check, Workload, WorkloadFailed
 from chaos.workloads.machine import MachineProcess, MachineWorkload
+from chaos.workloads.recording import Call as Call
 from chaos.workloads.registry import load
-
-
-@attrs.frozen(slots=True)
-class Call:
-    """A call of a machine's method.
-
-    Args:
-        method: its name.
-        arguments: JSON values by name.
-        key: that the call uses, for models with ``per_key``.
-        reads: True for a query.
-    """
-
-    method: str
-    arguments: Mapping[str, Any] = attrs.field(factory=dict)
-    key: str = ""
-    reads: bool = False
 
 
 class ModelWorkload(MachineWorkload):
@@ -57,10 +39,7 @@ class ModelWorkload(MachineWorkload):
 
     @classmethod
     def checks(cls) -> Sequence[Check]:
-        def check_model(history: History) -> CheckResult:
-            return check_against(history, _load_model(history.header.get("model") or cls.model))
-
-        return (check_model, check_convergence)
+        return (model_check(cls), check_convergence)
 
     async def step(self, process: MachineProcess) -> None:
         await self._make(process, self.draw(process))
@@ -70,8 +49,21 @@ class ModelWorkload(MachineWorkload):
             await self._make(process, call)
 
     async def _make(self, process: MachineProcess, call: Call) -> None:
-        make = self.query if call.reads else self.propose
-        await make(process, call.method, call.key, **call.arguments)
+        if not isinstance(call, Call):
+            raise WorkloadFailed(
+                f"draw and last_calls of {type(self).__name__} must give Call objects, not {call!r}"
+            )
+        await self.make_call(process, call)
+
+
+def model_check(workload: type[Workload[Any]]) -> Check:
+    """Return the check against the model that the history names, or else the workload."""
+
+    def check_model(history: History) -> CheckResult:
+        model = _load_model(history.header.get("model") or getattr(workload, "model", ""))
+        return check_against(history, model, workload.machine)
+
+    return check_model
 
 
 def _load_model(name: str) -> SequentialModel:

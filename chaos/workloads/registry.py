@@ -8,6 +8,7 @@ import sys
 from collections.abc import Mapping
 from typing import Any, Final
 
+from chaos.mistakes import describe_error
 from chaos.workloads.base import Workload, WorkloadFailed
 from chaos.workloads.calls import CallsWorkload, SqliteWorkload
 from chaos.workloads.compaction import CompactionWorkload
@@ -87,7 +88,7 @@ def load(name: str) -> Any:
             found = getattr(found, part)
     except Exception as error:
         raise WorkloadFailed(
-            f"cannot load {name!r}: {type(error).__name__}: {error}. It should be module:Name, and "
+            f"cannot load {name!r}: {describe_error(error)}. It should be module:Name, and "
             f"the module must be installed or in {os.getcwd()}"
         ) from None
     return found

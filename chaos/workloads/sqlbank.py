@@ -61,6 +61,8 @@ def check_sql_bank(history: History) -> CheckResult:
     for read in history.operations:
         if read.f != "read" or read.outcome is not Outcome.OK:
             continue
+        if "failed" in read.output:  # a member without a complete audit leaves the check undecided
+            continue
         balances = read.output["balances"]
         if sum(balances) != ACCOUNTS * BALANCE or min(balances) < 0:
             findings.add(Kind.WRONG_TOTAL, f"the balances are {balances}", [read.id])

@@ -1,0 +1,96 @@
+"""Sends a call to a machine as a proxy does, but never twice."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+from typing import Any, Final
+
+import attrs
+
+from chaos.history.values import MachineTypes
+from chaos.workloads.recording import Call
+from consensus import CommandFailed, InvalidCommand, OutcomeUnknown, ReadFailed
+from consensus.client import Client
+from consensus.machines import calls
+from consensus.machines.errors import EXCEPTION_KEY
+from consensus.machines.results import decode_result, is_failure, raise_error
+from consensus.remote.wire import BadRequest
+
+_UNSUPPORTED_RESULT: Final = "the method ran, but its result is not supported"
+_DISK_ERROR: Final = re.compile("disk I/O error|disk is full|disk image is|Input/output error")
+"""An injected fault causes these exceptions in a query of a correct machine."""
+
+
+class CallSender:
+    """Encodes the calls of one workload, and decodes their results."""
+
+    def __init__(self, types: MachineTypes) -> None:
+        self._types = types
+        self._unsupported: set[str] = set()
+        """The methods with results that the codec lacks. A member sends their ``repr`` instead."""
+
+    def accepted_form(self, call: Call) -> Call:
+        """Return the call, with JSON values if the machine may accept only those.
+
+        For example, a tuple becomes a list if the parameter is annotated as a list.
+        """
+        if table := self._types.table_of(call.method):
+            request = calls.Call(call.method.rpartition(".")[2], dict(call.arguments))
+            with contextlib.suppress(TypeError):
+                table.resolve(calls.decode_call(request.encode(table.codec)))
+                return call
+        with contextlib.suppress(TypeError, ValueError):
+            return attrs.evolve(call, arguments=json.loads(json.dumps(dict(call.arguments))))
+        return call
+
+    async def send(self, client: Client, call: Call, timeout_s: float) -> Any:
+        """Make a call; see the argument ``send`` of ``record_call``."""
+        try:
+            if call.reads:
+                return self._decode(call, await self._query(client, call, timeout_s))
+            # ``Client.propose`` would drop the member's traceback.
+            applied = await client._get_dispatcher().propose(self._encode(call), timeout_s)
+            return applied._replace(result=self._decode(call, applied.result))
+        except CommandFailed as error:
+            if error.message.startswith(_UNSUPPORTED_RESULT):
+                self._unsupported.add(call.method)
+                raise OutcomeUnknown(error.message) from None
+            if call.reads and _DISK_ERROR.search(error.message):
+                raise ReadFailed(str(error)) from None
+            raise
+
+    async def _query(self, client: Client, call: Call, timeout_s: float) -> Any:
+        try:
+            result = await client.query(self._encode(call), timeout_s=timeout_s)
+        except BadRequest as error:  # without ``encode_result``, an exception arrives as a text
+            name, colon, message = str(error).partition(": ")
+            if type(error) is BadRequest and colon and name.isidentifier():
+                raise CommandFailed(name, message) from None
+            raise
+        # Only the text distinguishes a query that matches no method from a refusal by the method.
+        reason = str(result.get("refused")) if isinstance(result, dict) else ""
+        method = re.escape(call.method.rpartition(".")[2])
+        if re.match(rf"\w+ has no method '|\w+\.{method}: |'{method}' is a command, not", reason):
+            raise InvalidCommand(reason)
+        return result
+
+    def _encode(self, call: Call) -> bytes:
+        table = self._types.table_of(call.method)
+        if table is None:
+            with contextlib.suppress(TypeError, ValueError):
+                return calls.encode_call(call.method, call.arguments)
+        machine, _, method = call.method.rpartition(".")
+        request = calls.Call(method, dict(call.arguments))
+        request.encode_result = table is not None and call.method not in self._unsupported
+        prefix = calls.prefix_of(machine) if machine else b""
+        return prefix + request.encode(self._types.codec_of(call.method))
+
+    def _decode(self, call: Call, result: Any) -> Any:
+        if is_failure(result):
+            raise_error(result)
+        if isinstance(result, dict) and result.keys() - {EXCEPTION_KEY} == {"refused"}:
+            return {"refused": result["refused"]}
+        table = self._types.table_of(call.method)
+        return result if table is None else decode_result(result, table)
