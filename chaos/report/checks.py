@@ -15,10 +15,12 @@ from chaos.checkers.assumptions import (
     was_changed,
 )
 from chaos.checkers.availability import check_availability
-from chaos.checkers.durability import check_problems
+from chaos.checkers.durability import check_convergence, check_problems
 from chaos.checkers.verdict import CheckResult, Finding, Kind, Verdict, mistake, worst
+from chaos.cluster.targets.base import Api
 from chaos.history.counts import MethodCounts, count_methods
 from chaos.history.format import History
+from chaos.imports import extend_import_path
 from chaos.mistakes import describe_error
 from chaos.report.guide import CAUSES, guarantee_of
 from chaos.workloads.base import Check, WorkloadFailed, workload_errors
@@ -112,6 +114,7 @@ def check_history(history: History, floor: LoadFloor | None = None) -> Report:
     Raises:
         WorkloadFailed: the header names an unknown workload.
     """
+    extend_import_path(history.header)
     workload = find_workload(history.header.get("workload", RegisterWorkload.name))
     if floor is None:
         recorded = history.header.get("floor")
@@ -124,6 +127,8 @@ def check_history(history: History, floor: LoadFloor | None = None) -> Report:
     if Kind.BROKEN_HISTORY not in results[0].counts:  # the checkers rely on a well-formed history
         with workload_errors():
             results += [_run_check(check, history) for check in workload.checks()]
+    if workload.api is Api.OWN and history.header.get("target_api") == Api.MACHINE.value:
+        results.append(check_convergence(history))
     if history.availability:
         results.append(check_availability(history))
     verdict = worst(result.verdict for result in results)

@@ -84,6 +84,7 @@ def page(history: History, report: Report, source: str) -> str:
     counts = dict.fromkeys(("ok", "fail", "info"), 0)
     for operation in history.operations:
         counts[operation.outcome.value] += 1
+    can_repeat = not history.header.get("origin", {}).get("obstacle")
     return render(
         "report.html.j2",
         title=title_of(history),
@@ -97,7 +98,7 @@ def page(history: History, report: Report, source: str) -> str:
         states=[state for state in history.states if state.parts],
         differing=differing_members(history.states),
         logs=Path(source).parent / "logs",
-        can_shrink=violation is not None and achieved_faults(history).requested > 1,
+        can_shrink=violation is not None and can_repeat and achieved_faults(history).requested > 1,
         verdict_text=_VERDICT_TEXTS[report.verdict],
         facts=facts_of(history),
         counts=counts,

@@ -23,6 +23,7 @@ from chaos.cluster.observer import observe_members
 from chaos.cluster.process import ProcessFailed
 from chaos.cluster.proxies import ProxyServerError
 from chaos.cluster.targets.base import Api, Feature, Target, TargetUnavailable
+from chaos.cluster.targets.machine import SNAPSHOT_COUNT_MAX
 from chaos.history.format import HEAL, Outcome
 from chaos.history.reader import read_history
 from chaos.history.recorder import Recorder
@@ -33,7 +34,7 @@ from chaos.nemesis.runner import Nemesis
 from chaos.report.checks import Report, check_history
 from chaos.report.page import write_report
 from chaos.runner.origin import Origin, origin_of
-from chaos.workloads.base import Setting, Workload, WorkloadFailed, WorkloadOptions
+from chaos.workloads.base import Setting, Workload, WorkloadFailed, WorkloadOptions, workload_errors
 from chaos.workloads.register import RegisterWorkload
 from chaos.workloads.registry import find_workload
 
@@ -42,8 +43,11 @@ RECOVERY_TIMEOUT_S: Final = 30.0
 LIVENESS_TIMEOUT_S: Final = 15.0
 """How long the clients may take to complete operations after the recovery."""
 
+WARM_UP_TIMEOUT_S: Final = 10.0
+"""How long the first fault waits for the commands that cause a machine's first snapshot."""
+
 SETTLE_TIME_S: Final = 0.5
-"""How long the load continues after that."""
+"""How long the load continues after the first operations that follow the recovery."""
 
 
 class NoNamespaces(TargetUnavailable):
@@ -69,6 +73,7 @@ class CellOptions:
         min_share: share of the requested load and faults below which the cell is inconclusive.
         available_within_s: time in which members must serve during and after a fault; 0: unchecked.
         script: injects the faults instead of a plan. ``check_cell`` runs a scenario with it.
+        tested_before: the methods that had a result in an earlier cell of the same run.
     """
 
     target: Target
@@ -85,6 +90,7 @@ class CellOptions:
     min_share: float = 0.0
     available_within_s: float = AVAILABLE_WITHIN_S
     script: Callable[[Cluster, Recorder], Awaitable[None]] | None = None
+    tested_before: frozenset[str] = frozenset()
     origin: Origin = attrs.field(init=False, eq=False)
     """What another process needs to test the same program."""
 
@@ -299,7 +305,8 @@ async def _record(
     load = options.load or kind.defaults
     progress(f"starting {options.cluster.nodes} members")
     async with cluster:
-        prepared = await kind.prepare(cluster.direct_addresses)
+        with workload_errors():
+            prepared = await kind.prepare(cluster.direct_addresses)
         header = {
             "target": options.target.name,
             "target_version": options.target.version(),
@@ -321,6 +328,7 @@ async def _record(
             "model": options.model,
             "floor": attrs.asdict(options.floor or kind.floor),
             "min_share": options.min_share,
+            "tested_before": sorted(options.tested_before),
             "replay": options.replay,
             "peers": cluster.peer_urls,
             **prepared,
@@ -334,17 +342,18 @@ async def _record(
                 load,
                 header,
             )
-            workload = kind(setting)
+            with workload_errors():
+                workload = kind(setting)
             monitor = None
             if plan.faults and options.available_within_s:
                 monitor = AvailabilityMonitor(cluster, recorder, options.available_within_s)
             try:
                 if monitor is not None:
                     await monitor.start()
-                await workload.setup()
+                await _guarded(workload.setup)
                 await _run_load(cluster, workload, options, plan, progress, monitor)
                 progress("reading the data of all members")
-                await workload.collect()
+                await _guarded(workload.collect)
             finally:
                 await workload.close()
                 if monitor is not None:
@@ -352,6 +361,11 @@ async def _record(
             outcomes = {outcome.value: n for outcome, n in recorder.outcomes.items()}
             recorder.close({"outcomes": outcomes})
     return outcomes
+
+
+async def _guarded(step: Callable[[], Awaitable[None]]) -> None:
+    with workload_errors():
+        await step()
 
 
 async def _run_load(
@@ -366,12 +380,19 @@ async def _run_load(
     recorder = workload.setting.recorder
     complete = options.given_plan is not None
     nemesis = Nemesis(cluster, plan, recorder, None if complete else options.seconds, monitor)
-    clients = asyncio.create_task(workload.run())
-    script = options.script
-    faults = asyncio.ensure_future(script(cluster, recorder) if script else nemesis.run())
+    clients = asyncio.create_task(_guarded(workload.run))
     observer = asyncio.create_task(observe_members(cluster, recorder))
-    ends = time.monotonic() + max(options.seconds, plan.seconds if complete else 0.0)
+    tasks: list[asyncio.Future[Any]] = [clients, observer]
     try:
+        if plan.faults and options.target.api is Api.MACHINE:
+            # Without a snapshot, a restart would not test how the machine restores its state.
+            await _continue_until(
+                lambda: recorder.writes > SNAPSHOT_COUNT_MAX, clients, WARM_UP_TIMEOUT_S
+            )
+        script = options.script
+        faults = asyncio.ensure_future(script(cluster, recorder) if script else nemesis.run())
+        tasks.append(faults)
+        ends = time.monotonic() + max(options.seconds, plan.seconds if complete else 0.0)
         while time.monotonic() < ends or not faults.done():
             await asyncio.wait({clients, faults}, timeout=0.25)
             if clients.done():
@@ -387,11 +408,12 @@ async def _run_load(
         await _wait_for_progress(workload, clients)
         await check_removed_members(cluster, recorder)
         await asyncio.sleep(SETTLE_TIME_S)
+        # A fault may have hit the only calls of a rare method.
+        await _continue_until(lambda: not workload.untested_methods(), clients, LIVENESS_TIMEOUT_S)
         workload.stop()
         await clients
-        await workload.final_reads()
+        await _guarded(workload.final_reads)
     finally:
-        tasks = (clients, faults, observer)
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -417,6 +439,13 @@ async def _wait_for_progress(workload: Workload[Any], clients: asyncio.Task[None
     """
     outcomes = workload.setting.recorder.outcomes
     enough = outcomes[Outcome.OK] + workload.options.clients + 1
-    deadline = time.monotonic() + LIVENESS_TIMEOUT_S
-    while outcomes[Outcome.OK] < enough and time.monotonic() < deadline and not clients.done():
+    await _continue_until(lambda: outcomes[Outcome.OK] >= enough, clients, LIVENESS_TIMEOUT_S)
+
+
+async def _continue_until(
+    condition: Callable[[], bool], clients: asyncio.Task[None], timeout_s: float
+) -> None:
+    """Let the clients work until a condition holds, they fail, or the time is over."""
+    deadline = time.monotonic() + timeout_s
+    while not condition() and time.monotonic() < deadline and not clients.done():
         await asyncio.wait({clients}, timeout=0.05)

@@ -25,7 +25,7 @@ from chaos.cluster.targets import TARGETS, target_of
 from chaos.cluster.targets.base import Api, Target, TargetUnavailable
 from chaos.history.format import HistoryError
 from chaos.history.reader import read_history
-from chaos.imports import extend_import_path
+from chaos.mistakes import describe_error
 from chaos.nemesis.availability import AVAILABLE_WITHIN_S
 from chaos.nemesis.packages import PACKAGES
 from chaos.nemesis.plan import PlanError, read_plan
@@ -333,6 +333,8 @@ def run(
         _fail(str(error), as_json)
     except KeyboardInterrupt:
         _fail("interrupted", as_json)
+    except Exception as error:  # Python would exit with the code for a violation
+        _fail(f"the run failed with {describe_error(error)}", as_json)
     verdict = worst(result.verdict for result in results)
     if as_json:
         document = {
@@ -369,9 +371,12 @@ def _possible_cells(cells: list[CellOptions]) -> tuple[list[CellOptions], list[s
 async def _run_cells(cells: list[CellOptions], out: Path, console: Console) -> list[CellResult]:
     """Run the cells in order; stop if the control cell, which comes first, fails."""
     results = []
+    tested: frozenset[str] = frozenset()
     for cell in cells:
         with console.cell(cell.name) as progress:
-            result = await run_cell(cell, out / cell.name, progress)
+            options = attrs.evolve(cell, tested_before=tested)
+            result = await run_cell(options, out / cell.name, progress)
+        tested |= {name for name, counts in result.report.methods.items() if counts.is_tested}
         console.finished(result)
         results.append(result)
         only_slow = result.report.counts.keys() == {Kind.TOO_LITTLE_LOAD}
@@ -385,7 +390,7 @@ def _fail(message: str, as_json: bool) -> NoReturn:
     if as_json:
         click.echo(json.dumps({"verdict": Verdict.INVALID.value, "error": message}))
     else:
-        click.echo(f"chaos: {message}", err=True)
+        click.echo(f"chaos: inconclusive: {message}", err=True)
     sys.exit(EXIT_CODES[Verdict.INVALID])
 
 
@@ -395,11 +400,11 @@ def _fail(message: str, as_json: bool) -> NoReturn:
 def check(history: Path, as_json: bool) -> None:
     """Check a recorded HISTORY again."""
     try:
-        recorded = read_history(history)
-        extend_import_path(recorded.header)
-        result = check_history(recorded)
+        result = check_history(read_history(history))
     except (HistoryError, WorkloadFailed) as error:
         _fail(str(error), as_json)
+    except Exception as error:
+        _fail(f"{history} cannot be checked: {describe_error(error)}", as_json)
     if as_json:
         click.echo(json.dumps(result.as_json(), ensure_ascii=False, indent=2))
     else:

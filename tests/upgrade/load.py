@@ -34,6 +34,7 @@ from chaos.workloads.watching import WatchWorkload
 from examples.faults.inventory import Customers
 from kvstore.client import AsyncClient
 from tests.upgrade.cluster import PASSWORD, USER
+from tests.waiting import wait_until
 
 PROCESSES_APART: Final = 1_000_000
 """Written values contain the number of their process: each workload counts from another one."""
@@ -138,6 +139,11 @@ class Load:
         try:
             self._running = [asyncio.create_task(each.run()) for each in self._workloads]
             yield
+            await wait_until(
+                lambda: not any(workload.untested_methods() for workload in self._workloads),
+                60.0,
+                "a result of each method",
+            )
             for workload in self._workloads:
                 workload.stop()
             await asyncio.gather(*self._running)

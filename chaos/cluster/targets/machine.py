@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import ssl
 import sys
 import tempfile
 import zlib
@@ -37,6 +38,16 @@ REPLICA_MODULE = "chaos.cluster.replica"
 SNAPSHOT_COUNT_MAX: Final = 20
 """Maximum number of commands between snapshots: so small that a killed member restores a snapshot
 even in a short run with little load, which tests the machine's ``restore``."""
+
+_CAUSED_BY_THE_RUN: Final = (
+    Code.RELEASE_WAITS,
+    Code.CLOCK_DIFFERS,
+    Code.GROUP_TIME_AHEAD,
+    Code.MEMBER_UNREACHABLE,
+    Code.REDUNDANCY_LOST,
+    Code.NO_LEADER,
+)
+"""Faults, upgrades or a busy host cause these problems. Other checks find a lasting outage."""
 
 
 class MachineControl(Control):
@@ -72,9 +83,14 @@ class MachineControl(Control):
         await self._client.close()
 
 
+def _http_client() -> httpx.AsyncClient:
+    """Return a client for plain HTTP. It does not spend time on loading the system's CAs."""
+    return httpx.AsyncClient(trust_env=False, verify=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+
+
 async def machine_hash(address: str, timeout_s: float) -> tuple[int, str]:
     """Return the applied index of one member and the hash of its state."""
-    async with httpx.AsyncClient(trust_env=False) as http:
+    async with _http_client() as http:
         try:
             found: dict[str, Any] = (
                 await http.get(f"http://{address}/hash", timeout=timeout_s)
@@ -88,7 +104,7 @@ async def machine_hash(address: str, timeout_s: float) -> tuple[int, str]:
 
 async def machine_snapshot(address: str, index: int, timeout_s: float) -> bytes | None:
     """Return a member's snapshot; None if it sends none, or is not at this applied index."""
-    async with httpx.AsyncClient(trust_env=False) as http:
+    async with _http_client() as http:
         try:
             found = (await http.get(f"http://{address}/state", timeout=timeout_s)).json()
         except (httpx.HTTPError, ValueError):
@@ -97,7 +113,7 @@ async def machine_snapshot(address: str, index: int, timeout_s: float) -> bytes 
 
 
 async def machine_problems(address: str, timeout_s: float) -> tuple[str, ...]:
-    """Return the problems in a member's status. A group of mixed releases is no problem."""
+    """Return the problems in a member's status that concern its machine."""
     async with Client([address]) as client:
         try:
             report = await client.report(timeout_s)
@@ -105,7 +121,7 @@ async def machine_problems(address: str, timeout_s: float) -> tuple[str, ...]:
             return ()
     own = report.details.get(report.reporter)
     problems = own.problems if own else ()
-    return tuple(str(each) for each in problems if each.code is not Code.RELEASE_WAITS)
+    return tuple(str(problem) for problem in problems if problem.code not in _CAUSED_BY_THE_RUN)
 
 
 class MachineTarget(Target):

@@ -32,7 +32,8 @@ def test_loss_is_expected_only_under_unclaimed_faults(
 def test_every_engine_declares_what_it_survives() -> None:
     targets = [KvstoreTarget("native"), KvstoreTarget("pysyncobj"), EtcdTarget()]
     assert {target.engine for target in targets} == set(DECLARATIONS)
-    assert all(declared.notes for declared in DECLARATIONS.values())
+    assert all(DECLARATIONS[engine].notes for engine in ("native", "pysyncobj"))
+    assert not DECLARATIONS["etcd"].notes, "they would be printed for every release of etcd"
     for engine, survives in (("native", True), ("pysyncobj", False), ("etcd", False)):
         assert ("disk corruption" not in flag_names(not_survived(engine))) is survives
 

@@ -75,8 +75,9 @@ async def run_workload(
 
 
 def has_enough(workload: Workload[Any]) -> bool:
-    """Whether enough operations have been answered."""
-    return workload.setting.recorder.outcomes[Outcome.OK] >= ENOUGH
+    """Whether enough operations have been answered, and one of each kind."""
+    answered = workload.setting.recorder.outcomes[Outcome.OK]
+    return answered >= ENOUGH and not workload.untested_methods()
 
 
 @pytest.mark.timeout(300)
