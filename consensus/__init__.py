@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from consensus.backup.file import BackupInfo
     from consensus.backup.replay import Replay
     from consensus.backup.restore import restore_backup
+    from consensus.backup.scrub import ScrubReport, scrub_backup
     from consensus.backup.show import write_backup_json
     from consensus.calls.callers import MachineCaller
     from consensus.calls.handle import Handle
@@ -161,6 +162,7 @@ __all__ = [
     "Replay",
     "Replica",
     "Role",
+    "ScrubReport",
     "SnapshotFailed",
     "StateMachine",
     "StateSnapshot",
@@ -185,6 +187,7 @@ __all__ = [
     "read_log",
     "register_type",
     "restore_backup",
+    "scrub_backup",
     "with_options",
     "write_backup_json",
 ]
@@ -196,6 +199,7 @@ export_lazily(
         "consensus.backup.file": ("BackupInfo",),
         "consensus.backup.replay": ("Replay",),
         "consensus.backup.restore": ("restore_backup",),
+        "consensus.backup.scrub": ("ScrubReport", "scrub_backup"),
         "consensus.backup.show": ("write_backup_json",),
         "consensus.calls.callers": ("MachineCaller",),
         "consensus.calls.handle": ("Handle",),

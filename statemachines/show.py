@@ -10,7 +10,7 @@ from typing import Final
 
 from consensus.backup.show import plain_json, state_json
 
-_FIRST_LINE: Final = re.compile(rb'\["[^"]+",[12],\d+,')
+FIRST_LINE: Final = re.compile(rb'\["[^"]+",[12],\d+,')
 
 
 def rows_json(start: bytes, chunks: Iterable[bytes]) -> Iterable[str] | None:
@@ -19,7 +19,7 @@ def rows_json(start: bytes, chunks: Iterable[bytes]) -> Iterable[str] | None:
     What follows the rows is shown as ``state``: the attributes of a subclass, or the machine
     inside a ``SessionMachine``.
     """
-    if not _FIRST_LINE.match(start):
+    if not FIRST_LINE.match(start):
         return None
     data = b"".join(chunks)
     lines = io.BytesIO(data)

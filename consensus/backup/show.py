@@ -14,8 +14,10 @@ from typing import Final, TextIO, cast
 import attrs
 
 from consensus.backup.file import open_backup
+from consensus.backup.remnants import Remnants, described
 from consensus.backup.untagged import loads_untagged
 from consensus.group.snapshots import machine_states
+from consensus.machines.frames import read_sections
 
 STATES_GROUP: Final = "raftyard.states"
 """The group of entry points by which a package shows the snapshots of its machines.
@@ -24,6 +26,7 @@ Each is a function of a snapshot's first ``START_BYTES`` or more, and of all its
 the parts of a JSON text, or None, without reading a chunk, if the snapshot has another format.
 """
 START_BYTES: Final = 1024
+_SQLITE: Final = b"SQLite format 3\0"
 
 
 def write_backup_json(path: Path | str, output: TextIO) -> None:
@@ -31,6 +34,7 @@ def write_backup_json(path: Path | str, output: TextIO) -> None:
 
     A state that is not JSON is written by the package of its machine: a database, for example, as
     ``{"tables": {name: rows}}``. Any other state is written as ``{"base64": text}``.
+    ``not_shown`` lists the further data in the file, such as results of calls and events.
 
     Raises:
         StorageError: the backup is damaged or cannot be read.
@@ -38,12 +42,26 @@ def write_backup_json(path: Path | str, output: TextIO) -> None:
     with open_backup(path) as backup:
         fields = attrs.asdict(backup.info)
         only_name = (fields.pop("machine") or {}).get("machine", "")
+        fields["not_shown"] = _not_shown(backup.chunks(), only_name)
         states = (
             (name or only_name, state_json(each)) for name, each in machine_states(backup.chunks())
         )
-        described = ((name, [json.dumps(value)]) for name, value in fields.items())
-        output.writelines(_object([*described, ("machines", _object(states))]))
+        heading = ((name, [json.dumps(value)]) for name, value in fields.items())
+        output.writelines(_object([*heading, ("machines", _object(states))]))
         output.write("\n")
+
+
+def _not_shown(chunks: Iterable[bytes], only_name: str) -> list[str]:
+    remnants = Remnants()
+    databases = []
+    for section in read_sections(chunks):
+        if not section.is_machine:
+            for _ in remnants.scrubbed(section):
+                pass
+        elif next(section.chunks, b"").startswith(_SQLITE):
+            name = section.name or only_name
+            databases.append(f"deleted rows of {name}, unless the backup was scrubbed")
+    return described(remnants.removed + remnants.kept) + databases
 
 
 def _object(items: Iterable[tuple[str, Iterable[str]]]) -> Iterator[str]:

@@ -9,7 +9,7 @@ from typing import Any, Final, cast
 import click
 
 from consensus import __version__
-from consensus.cli import inspection, operations, status
+from consensus.cli import inspection, operations, scrub, status
 from consensus.cli.calls import call, query
 from consensus.cli.check import check
 from consensus.cli.common import EXIT_UNKNOWN, fail
@@ -67,6 +67,7 @@ def main() -> None:
 
 
 operations.backup.add_command(inspection.extract)
+operations.backup.add_command(scrub.scrub)
 for command in (
     serve,
     dev,
