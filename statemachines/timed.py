@@ -169,6 +169,6 @@ async def tick_while_leading(
         machine: the machine's class.
         interval_s: seconds between two checks, and so the longest delay of an expiry.
     """
-    from consensus.group.time.timers import propose_due_commands  # a client needs only the classes
+    from consensus.group.expiries import propose_due_commands  # a client needs only the classes
 
     await propose_due_commands(node, interval_s)

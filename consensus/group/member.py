@@ -16,6 +16,7 @@ from consensus.group.attachment import Attachment, attach_to, takes_calls
 from consensus.group.calls.service import CallService
 from consensus.group.checks.monitor import Monitor
 from consensus.group.checks.problems import Problems
+from consensus.group.checks.reports import ReportTable
 from consensus.group.events.history import Event
 from consensus.group.events.service import EventService
 from consensus.group.failures.service import FailureService
@@ -70,6 +71,10 @@ class GroupMember(Layer):
     failures: FailureService
     admission: Admission
     attachment: Attachment
+    monitor: Monitor
+    call_service: CallService
+    schedule_service: ScheduleService
+    deduplicates: bool
 
     def __init__(
         self,
@@ -103,36 +108,7 @@ class GroupMember(Layer):
         self.reported = Problems()
 
         self.failures = FailureService(parts, pause_at)
-        self.timekeeper = Timekeeper(self)
-        self.monitor = Monitor(self, checking)
-        self.activation = Activation(parts.engine, self.monitor.exchange.table, self.time)
-        self.gate = ProgramGate(
-            parts,
-            self.monitor.exchange.table,
-            self.time,
-            lambda: label_of(self.router.adapters.values()),
-            lambda: self.admission.needs_migration(),
-        )
-        self.call_service = CallService(self.router)
-        self.event_service = EventService(self.router, self.time)
-        self.schedule_service = ScheduleService(self)
-        self.version_service = VersionService(self)
-
-        self.timers = TimerRunner(self)
-        self.admission = Admission(
-            parts.engine, self.router, self.monitor.exchange, self.activation, self.gate
-        )
-        self.coordinator = Coordinator(
-            parts,
-            self.gate,
-            self.monitor.exchange,
-            self.admission,
-            self.tasks,
-            lambda index: self.attachment.save_up_to(index),
-        )
-        self.switch_requests = SwitchRequests(
-            parts, self.gate, self.coordinator, self.activation, self.reported.texts
-        )
+        self._create_services(checking)
         self.admit = self.admission.admit  # type: ignore[method-assign]
         parts.proposals.header = lambda: self.activation.header() + self.gate.header()
         self._stores = durable_adapters(self.router.adapters)
@@ -142,6 +118,83 @@ class GroupMember(Layer):
         """The machines from ``start`` until the member stops or halts."""
         self._resources = contextlib.ExitStack()
         self._use(attach_to(self, MachineRecord(None)))  # until ``open`` reads the data directory
+
+    def _create_services(self, checking: bool) -> None:
+        """Create the services. Functions lead to ``machine`` and ``attachment``, which follow."""
+        parts = self.parts
+        router = self.router
+        tasks = self.tasks
+        reports = ReportTable(parts.engine.node_id)
+
+        def applied() -> GroupMachine:
+            return self.machine
+
+        self.activation = Activation(parts.engine, reports, self.time)
+        self.gate = ProgramGate(
+            parts,
+            reports,
+            self.time,
+            program_label=lambda: label_of(router.adapters.values()),
+            needs_migration=lambda: self.admission.needs_migration(),
+        )
+        self.monitor = Monitor(
+            parts,
+            router,
+            reports,
+            self.gate,
+            applied=applied,
+            tasks=tasks,
+            files=self.files,
+            reported=self.reported,
+            checking=checking,
+        )
+        exchange = self.monitor.exchange
+        self.admission = Admission(parts.engine, router, exchange, self.activation, self.gate)
+        self.call_service = CallService(router)
+        self.event_service = EventService(router, self.time)
+        self.schedule_service = ScheduleService(
+            router, self.time, self.monitor, applied=applied, tasks=tasks
+        )
+        self.version_service = VersionService(
+            parts, router, self.admission, self.gate, tasks=tasks, save_state=self._save_if_allowed
+        )
+        self.coordinator = Coordinator(
+            parts,
+            self.gate,
+            exchange,
+            self.admission,
+            tasks,
+            save_state=lambda index: self.attachment.save_up_to(index),
+        )
+        self.switch_requests = SwitchRequests(
+            parts, self.gate, self.coordinator, self.activation, self.reported.texts
+        )
+        self.timers = TimerRunner(
+            parts,
+            self.adapter,
+            self.schedule_service.state,
+            self.admission,
+            self.gate,
+            applied=applied,
+            reported=self.reported,
+            logged_name=self.logged_name,
+        )
+        self.timekeeper = Timekeeper(
+            parts,
+            self.time,
+            self.timers,
+            applied=applied,
+            tasks=tasks,
+            files=self.files,
+            reported=self.reported,
+            can_log=lambda: self.deduplicates,
+            founding_entries=self.coordinator.founding_entries,
+            on_set_back=self.monitor.hasher.schedule,
+        )
+
+    async def _save_if_allowed(self) -> None:
+        if self.attachment.may_save():
+            await self.attachment.save_state()
 
     def _use(self, attachment: Attachment) -> None:
         self.attachment = attachment

@@ -1,10 +1,12 @@
 """The interface of a group's services, and the way in which a service asks the leader.
 
 A service is a feature of the framework around the user's machines, with a folder of its own:
-``calls``, ``events``, ``time``, ``versions``, ``failures`` and ``checks``. ``GroupMember`` and
-``GroupMachine`` loop over the services that ``attachment`` lists for the kind of machine. A
+``calls``, ``events``, ``time``, ``versions``, ``failures``, ``checks`` and ``switch``.
+``GroupMember`` and ``GroupMachine`` loop over the services that ``attachment`` lists. A
 folder has two ``Service`` classes if a member can run one without the other (``time``), or if
 snapshots have two sections for it (``versions``).
+
+A service names what it needs in its arguments, and does not know its ``GroupMember``.
 
 | a service that has | declares |
 |---|---|
@@ -20,6 +22,7 @@ snapshots have two sections for it (``versions``).
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Iterable
 from typing import Any, Final, NamedTuple, Protocol
@@ -43,6 +46,23 @@ class ServiceState(Protocol):
 
     def load_steps(self, chunks: Iterable[bytes]) -> Steps[None]:
         """Fill a new state from its section of a snapshot."""
+
+
+class AppliedState(Protocol):
+    """What a service may use of the member's ``GroupMachine``, which documents these names.
+
+    That machine is built from the services, so a service receives a function that returns it.
+    """
+
+    applied_index: int
+    restored_index: int
+    due_changed: asyncio.Event
+
+    def begin_hashing(self) -> Steps[None]: ...
+
+    def depends_on_clock(self) -> bool: ...
+
+    def postpone(self, by_ms: int) -> None: ...
 
 
 class LeaderRequest(NamedTuple):

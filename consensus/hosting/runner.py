@@ -19,9 +19,9 @@ from consensus.errors import ConfigError, ConsensusError, Halted, ReadFailed, St
 from consensus.group import discarded
 from consensus.group.checks.findings import Findings
 from consensus.group.durable import MACHINES_DIRECTORY
+from consensus.group.expiries import propose_due_commands
 from consensus.group.failures import messages
 from consensus.group.time.pending_calls import PENDING_TIMERS, PendingCallWatch
-from consensus.group.time.timers import propose_due_commands
 from consensus.hosting.backups import BackupSchedule
 from consensus.hosting.compatibility import check_backup, check_start
 from consensus.hosting.leader import POLL_S, LeaderService
@@ -321,7 +321,10 @@ class Runner:
                 self._node_tasks.start("report", self.reporter.run)
                 if (backups := self.backups) is not None:
                     self._node_tasks.start("backups", partial(backups.run, node, self.wait_ready))
-                watch = PendingCallWatch(node.group.machine, node.group.monitor)
+                group = node.group
+                watch = PendingCallWatch(
+                    group.router, group.machine.schedule, group.machine, group.monitor
+                )
                 self._node_tasks.start("pending calls", watch.run)
                 self._node_tasks.start("leadership", partial(leave_leadership_when_stuck, node))
         except BaseException:

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from consensus.errors import InvalidCommand, SnapshotFailed
 from consensus.group.checks import reports
@@ -26,6 +26,7 @@ from consensus.group.checks.observer import (
     new_observer,
     unstorable_problem,
 )
+from consensus.group.checks.problems import Problems
 from consensus.group.checks.programs import (
     Program,
     changed_attributes,
@@ -36,18 +37,20 @@ from consensus.group.checks.programs import (
 )
 from consensus.group.checks.replay import ReplayCheck
 from consensus.group.checks.reports import REPORTED_HASHES, MemberReport, ReportTable, StateHashes
-from consensus.group.service import Service
+from consensus.group.gate import Gate
+from consensus.group.service import AppliedState, Service
 from consensus.machines.adapter import Adapter
 from consensus.machines.calls import decode_call
 from consensus.machines.durable import durable_adapters
 from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.router import Router
+from consensus.node.parts import NodeParts
 from consensus.problems import Code, Problem
 from consensus.runtime.logs import get_logger
+from consensus.runtime.supervisor import TaskSupervisor
+from consensus.runtime.threadpool import ThreadPool
 from consensus.statemachine import Hashes, Steps
 from consensus.types import Entry
-
-if TYPE_CHECKING:
-    from consensus.group.member import GroupMember
 
 log = get_logger(__name__)
 
@@ -62,18 +65,35 @@ class Monitor(Service):
 
     request = reports.REQUEST
 
-    def __init__(self, group: GroupMember, checking: bool) -> None:
-        self._group = group
-        self._adapters = group.router.adapters
-        self._engine = engine = group.parts.engine
+    def __init__(
+        self,
+        parts: NodeParts,
+        router: Router,
+        table: ReportTable,
+        gate: Gate,
+        *,
+        applied: Callable[[], AppliedState],
+        tasks: TaskSupervisor,
+        files: ThreadPool,
+        reported: Problems,
+        checking: bool,
+    ) -> None:
+        self._parts = parts
+        self._router = router
+        self._gate = gate
+        self._applied = applied
+        self._tasks = tasks
+        self._files = files
+        self._adapters = router.adapters
+        self._engine = engine = parts.engine
         self._checking = checking
-        self.reported = group.reported
+        self.reported = reported
         self._observers: dict[Adapter, MachineObserver] = {}
-        self._table = ReportTable(engine.node_id)
+        self._table = table
         self.exchange = Exchange(engine, self._table)
         self.exchange.listeners += [self._compare, self._save_table]
         self.hasher = StateHasher(
-            group.router, group.context.clock_ms, self._hash_steps, self._set_storable
+            self._router, self._parts.clock.now_ms, self._hash_steps, self._set_storable
         )
         self.differences = StateDifferences()
         self.replay = ReplayCheck(self.reported)
@@ -87,7 +107,7 @@ class Monitor(Service):
 
     def open(self) -> None:
         """Describe this member's program, and compare it with the program of its last run."""
-        program = self._table.own["program"] = describe_program(self._group.router)
+        program = self._table.own["program"] = describe_program(self._router)
         if (directory := self._engine.data_directory) is not None:
             self._previous = self._table.load(directory)
             self.replay.load(directory, program)
@@ -101,7 +121,7 @@ class Monitor(Service):
         self.reported.warn("class", {change: str(change) for _, change in changes})
         for warning in (
             *changed_attributes(self._previous, program),
-            *unreadable_attributes(self._previous, self._group.router.with_methods),
+            *unreadable_attributes(self._previous, self._router.with_methods),
         ):
             log.warning(warning)
 
@@ -114,9 +134,9 @@ class Monitor(Service):
     def start(self) -> None:
         self.replay.started(self._engine.status().log_index)
         self.exchange.update()
-        self._group.tasks.run_once("exchange reports", self.exchange.run)
-        self._group.tasks.run_once("report to new leaders", self.exchange.follow_leader)
-        self._group.tasks.run_once("hash the state", self._hash)
+        self._tasks.run_once("exchange reports", self.exchange.run)
+        self._tasks.run_once("report to new leaders", self.exchange.follow_leader)
+        self._tasks.run_once("hash the state", self._hash)
 
     async def answer(self, request: dict[str, Any]) -> dict[str, Any]:
         """Take the reports that a member knows, and return those that the leader knows."""
@@ -131,7 +151,7 @@ class Monitor(Service):
 
     def state_replaced(self) -> None:
         """Forget the hashes of the former state, so that they are compared with no later ones."""
-        if self._group.machine.restored_index >= self.replay.index:
+        if self._applied().restored_index >= self.replay.index:
             self.replay.cancel()
         self.hasher.is_stale = True
         self._table.own["hashes"] = []
@@ -160,7 +180,7 @@ class Monitor(Service):
         """Tell the next run that this member has acknowledged no command after that index."""
         if (directory := self._engine.data_directory) is not None:
             content = self._table.file_content(stopped_at=max(applied_index, self._former_index()))
-            self._group.files.submit(reports.FILE.write, directory, content)
+            self._files.submit(reports.FILE.write, directory, content)
 
     def check_replay(self, machine: str, entries: Sequence[Entry]) -> None:
         """Report commands that an earlier run may have applied with other code."""
@@ -188,24 +208,24 @@ class Monitor(Service):
 
     async def _hash(self) -> None:
         """Finish hashes and report them, until cancelled. An idle member also begins them here."""
-        hasher, group = self.hasher, self._group
+        hasher = self.hasher
         hasher.schedule()
         saving: Future[None] | None = None
         unsaved: Callable[[], None] | None = None
         while True:
             await asyncio.sleep(TICK_S)
-            if self._group.context.clock_ms() >= hasher.due_ms + IDLE_HASH_DELAY_MS:
+            if self._parts.clock.now_ms() >= hasher.due_ms + IDLE_HASH_DELAY_MS:
                 with contextlib.suppress(SnapshotFailed):
-                    await group.parts.applier.run_between_batches(group.machine.begin_hashing())
+                    await self._parts.applier.run_between_batches(self._applied().begin_hashing())
             finished = await hasher.finish()
             if self._update_report(finished):
                 self.exchange.request()
                 if finished and self._engine.data_directory:
                     index, hashes = finished
-                    if kept := {k: hashes[k] for k in group.router.in_memory if k in hashes}:
+                    if kept := {k: hashes[k] for k in self._router.in_memory if k in hashes}:
                         unsaved = partial(self.replay.save, index, hasher.hashed_clock_ms, kept)
             if unsaved is not None and (saving is None or saving.done()):
-                saving, unsaved = self._group.files.submit(unsaved), None
+                saving, unsaved = self._files.submit(unsaved), None
 
     def _hash_steps(self, machine: str) -> Steps[Hashes]:
         adapter = self._adapters[machine]
@@ -248,14 +268,14 @@ class Monitor(Service):
             problems.report(topic, problem)
 
     def _save_table(self) -> None:
-        if not self._group.gate.is_current:  # the former program may return
+        if not self._gate.is_current:  # the former program may return
             return
         table = self._table
         content = table.programs(), table.original, sorted(table.with_own_label())
         directory = self._engine.data_directory
         if content != self._saved_table and directory is not None and not self._is_closed:
             self._saved_table = content  # if the write fails, the members report again later
-            self._group.files.submit(reports.FILE.write, directory, self._table.file_content())
+            self._files.submit(reports.FILE.write, directory, self._table.file_content())
 
     def ask_machines(self) -> None:
         """Update the problems that the machines report themselves."""
@@ -266,7 +286,7 @@ class Monitor(Service):
 
     def _report_changes(self, before: StateHashes, after: StateHashes) -> None:
         """Report the differences between two hashes at the same index."""
-        for machine in before.keys() & after.keys() & self._group.router.in_memory.keys():
+        for machine in before.keys() & after.keys() & self._router.in_memory.keys():
             for part in {part for part, _ in before[machine].items() ^ after[machine].items()}:
                 problem = Problem(
                     Code.STATE_CHANGED_OUTSIDE,

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Collection
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import attrs
 
@@ -16,12 +16,12 @@ from consensus.errors import InvalidCommand
 from consensus.group.checks.findings import Change, Findings, or_drop
 from consensus.group.checks.monitor import Monitor
 from consensus.group.checks.programs import Program, changed_classes, missing_part
+from consensus.group.service import AppliedState
+from consensus.group.time.schedule import Schedule
 from consensus.machines.calls import Call, decode_call
 from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.router import Router
 from consensus.types import NodeId
-
-if TYPE_CHECKING:
-    from consensus.group.machine import GroupMachine
 
 PENDING_TIMERS: Final = "pending timers"
 """Their name as a place of stored data, in ``Findings``."""
@@ -68,8 +68,11 @@ def unresolved_call(adapter: MethodAdapter, call: Call, skipped: Collection[str]
 class PendingCallWatch:
     """Resolves the calls of pending timers with the program of each member."""
 
-    def __init__(self, machine: GroupMachine, monitor: Monitor) -> None:
-        self._router = machine._router
+    def __init__(
+        self, router: Router, schedule: Schedule, machine: AppliedState, monitor: Monitor
+    ) -> None:
+        self._router = router
+        self._schedule = schedule
         self._machine = machine
         self._monitor = monitor
         self._table = monitor.exchange.table
@@ -90,7 +93,11 @@ class PendingCallWatch:
                 changes = changed_classes(self._router.restored_program, own)
                 texts = {each: f"in a snapshot of another member, {each}" for _, each in changes}
                 problems.warn("snapshot", texts)
-            differing = {k: each for k, each in self._table.programs().items() if each != own}
+            differing = {
+                member: report["program"]
+                for member, report in self._table.with_own_label().items()
+                if report["program"] != own
+            }
             may_change = warnings or others or searched_index < self._monitor.replay.log_index
             if differing != others or (may_change and machine.applied_index != searched_index):
                 searched_index, others = machine.applied_index, differing
@@ -100,7 +107,7 @@ class PendingCallWatch:
 
     async def _search(self, others: dict[NodeId, Program]) -> dict[Change, str]:
         findings, adapters = Findings(), self._router.with_methods
-        for number, (name, command) in enumerate(list(self._machine.schedule.pending_calls()), 1):
+        for number, (name, command) in enumerate(list(self._schedule.pending_calls()), 1):
             if not number % STEP_CALLS:
                 await asyncio.sleep(PAUSE_S)
             adapter, call = adapters.get(name), decode_call(command)

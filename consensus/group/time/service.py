@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
-from consensus.group.service import Service
+from consensus.group.checks.monitor import Monitor
+from consensus.group.service import AppliedState, Service
 from consensus.group.time.comparison import TimerComparison
 from consensus.group.time.schedule import TIME, Schedule
 from consensus.machines.calls import decode_call
+from consensus.machines.router import Router
 from consensus.machines.unknown_calls import UnknownCall
+from consensus.runtime.supervisor import TaskSupervisor
 from consensus.statemachine import GroupTime
 from consensus.types import Entry
-
-if TYPE_CHECKING:
-    from consensus.group.member import GroupMember
 
 
 class ScheduleService(Service):
@@ -22,23 +22,35 @@ class ScheduleService(Service):
     section = commands = TIME
     state: Schedule
 
-    def __init__(self, group: GroupMember) -> None:
-        self._group = group
-        self.state = Schedule(group.router, group.time)
+    def __init__(
+        self,
+        router: Router,
+        time: GroupTime,
+        monitor: Monitor,
+        *,
+        applied: Callable[[], AppliedState],
+        tasks: TaskSupervisor,
+    ) -> None:
+        self._router = router
+        self._monitor = monitor
+        self._applied = applied
+        self._tasks = tasks
+        self.state = Schedule(router, time)
 
     def start(self) -> None:
-        comparison = TimerComparison(self._group.monitor, self.state.take_frozen)
-        self._group.tasks.run_once("compare timers", comparison.run)
+        comparison = TimerComparison(self._monitor, self.state.take_frozen)
+        self._tasks.run_once("compare timers", comparison.run)
 
     def new_state(self) -> Schedule:
-        return Schedule(self._group.router, GroupTime())
+        return Schedule(self._router, GroupTime())
 
     def replace_state(self, state: Schedule) -> None:
         self.state.replace(state)
 
     def apply(self, entry: Entry) -> None:
         """Apply a call of ``$time``. A ``run`` arrives here only if it has found no timer."""
-        call, machine = decode_call(entry.command), self._group.machine
+        call = decode_call(entry.command)
+        machine = self._applied()
         if call.method == "set_offset":
             self.state.set_offset(entry.clock_ms, **call.arguments)
         elif call.method == "resume":

@@ -34,8 +34,9 @@ import asyncio
 import contextlib
 import math
 import secrets
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from consensus.errors import (
     ConsensusError,
@@ -44,7 +45,8 @@ from consensus.errors import (
     ReadFailed,
     Unsupported,
 )
-from consensus.group.service import CLOCK_REQUEST, Service
+from consensus.group.checks.problems import Problems
+from consensus.group.service import CLOCK_REQUEST, AppliedState, Service
 from consensus.group.time.clock_file import FILE, SavedClock, boot_id, parse_clock
 from consensus.group.time.readings import (
     Reading,
@@ -54,13 +56,15 @@ from consensus.group.time.readings import (
     running_clock_ms,
 )
 from consensus.group.time.schedule import encode_command
+from consensus.group.time.timers import TimerRunner
+from consensus.node.parts import NodeParts
 from consensus.problems import Code, Problem
 from consensus.runtime.clock import UNSET_BEFORE_MS
 from consensus.runtime.logs import get_logger
+from consensus.runtime.supervisor import TaskSupervisor
+from consensus.runtime.threadpool import ThreadPool
+from consensus.statemachine import GroupTime
 from consensus.types import EngineStatus, NodeId
-
-if TYPE_CHECKING:
-    from consensus.group.member import GroupMember
 
 log = get_logger(__name__)
 
@@ -90,16 +94,44 @@ class Timekeeper(Service):
     """The clock of one member, from ``start`` to ``close``.
 
     Without ``start`` the member follows its own wall clock, and its commands never wait.
+
+    Args:
+        timers: run while this member leads.
+        can_log: returns False for a plain machine, whose log has no entries of ``$time``.
+        founding_entries: returns the entries with which a new or restored group begins.
+        on_set_back: called when the clock was set back by more than a step.
     """
 
     request = CLOCK_REQUEST
 
-    def __init__(self, group: GroupMember) -> None:
-        self._engine = group.parts.engine
-        self._clock = group.parts.clock
-        self._proposals = group.parts.proposals
-        self._applier = group.parts.applier
-        self._group = group
+    def __init__(
+        self,
+        parts: NodeParts,
+        time: GroupTime,
+        timers: TimerRunner,
+        *,
+        applied: Callable[[], AppliedState],
+        tasks: TaskSupervisor,
+        files: ThreadPool,
+        reported: Problems,
+        can_log: Callable[[], bool],
+        founding_entries: Callable[[], list[bytes]],
+        on_set_back: Callable[[], None],
+    ) -> None:
+        self._engine = parts.engine
+        self._clock = parts.clock
+        self._proposals = parts.proposals
+        self._applier = parts.applier
+        self._leader_retry = parts.leader_retry
+        self._time = time
+        self._timers = timers
+        self._applied = applied
+        self._tasks = tasks
+        self._files = files
+        self._reported = reported
+        self._can_log = can_log
+        self._founding_entries = founding_entries
+        self._on_set_back = on_set_back
         self.leading = asyncio.Event()
         """Set while this member leads and has decided the time."""
         self.is_starting = False
@@ -139,8 +171,8 @@ class Timekeeper(Service):
 
     def start(self) -> None:
         self._has_tasks = True
-        self._group.tasks.run_once("watch the leadership", self._watch_leadership)
-        self._group.tasks.run_once("timers", partial(self._group.timers.run, self.leading))
+        self._tasks.run_once("watch the leadership", self._watch_leadership)
+        self._tasks.run_once("timers", partial(self._timers.run, self.leading))
 
     def close(self) -> None:
         if self._has_tasks and self._is_running:
@@ -172,10 +204,10 @@ class Timekeeper(Service):
         self._leadership = status.term, status.leader
         self.leading.clear()
         self._proposals.hold(self._command_waits)
-        self._group.tasks.cancel(_TERM_TASK)
+        self._tasks.cancel(_TERM_TASK)
         if status.leader is not None:
             work = self._lead if status.leader == status.node_id else self._follow
-            self._group.tasks.run_once(_TERM_TASK, partial(work, status))
+            self._tasks.run_once(_TERM_TASK, partial(work, status))
 
     async def _sleep(self, duration_s: float) -> None:
         self._wake.clear()
@@ -192,7 +224,7 @@ class Timekeeper(Service):
             is_set_back = clock_ms < self._clock.now_ms() - STEP_MS
             self._clock.set(max(clock_ms, self._applier.applied.clock_ms))
             if is_set_back:
-                self._group.monitor.hasher.schedule()
+                self._on_set_back()
 
     def _agree(self, term: int, valid_s: float) -> None:
         """Note that the clock has the time of ``term``, and send the commands that wait."""
@@ -210,10 +242,10 @@ class Timekeeper(Service):
         self._saved = SavedClock(self._agreed_term, clock.now_ms(), clock.steady_ms(), self._boot)
         if directory is not None and not clock.is_shared:
             # Nobody awaits the write: the engine reports a disk that fails.
-            self._group.files.submit(FILE.write, directory, {"format": 1, **self._saved._asdict()})
+            self._files.submit(FILE.write, directory, {"format": 1, **self._saved._asdict()})
 
     def _date_ms(self) -> int:
-        return self._clock.now_ms() + self._group.time.offset_ms
+        return self._clock.now_ms() + self._time.offset_ms
 
     def _report(self) -> None:
         self.deviation_ms = deviation_ms = self._clock.wall_ms() - self._date_ms()
@@ -233,7 +265,7 @@ class Timekeeper(Service):
                 f"{'ahead of' if deviation_ms > 0 else 'behind'} the time of the group. Check the "
                 "time synchronization of its host",
             )
-        self._group.reported.report("clock", problem)
+        self._reported.report("clock", problem)
 
     # -- as a follower -------------------------------------------------------------------------
 
@@ -295,7 +327,7 @@ class Timekeeper(Service):
         try:
             return await ask(timeout_s)
         except (NotLeader, ReadFailed) as error:
-            return await self._group.parts.leader_retry.run(ask, error, ends_s, ends_s)
+            return await self._leader_retry.run(ask, error, ends_s, ends_s)
 
     async def _ask_to_correct(self, timeout_s: float) -> int:
         answer = await self._ask(timeout_s, correct=True)
@@ -382,7 +414,7 @@ class Timekeeper(Service):
             from_ms = max(applier.applied.clock_ms, passed_ms) if now_ms is None else clock.now_ms()
             await self._resume(from_ms, is_new=is_new, jumps=now_ms is None)
         if not applier.delivered_index and not index:
-            entries = self._group.coordinator.founding_entries()
+            entries = self._founding_entries()
             await self._proposals.propose_at(entries, clock.now_ms())
         if not clock.is_shared:
             clock.gap_ms = 0
@@ -408,8 +440,9 @@ class Timekeeper(Service):
             from_ms: the time that the clock has certainly reached; 0 if it is unknown.
             is_new: whether the group needs a new identity.
         """
-        group, began_ms = self._group, self._clock.steady_ms()
-        time, readings = group.time, self._current()
+        began_ms = self._clock.steady_ms()
+        time = self._time
+        readings = self._current()
         walls = majority_range(readings, len(self._voters()))
         own_ms = self._clock.wall_ms()
         wall_ms = walls[0] if walls else min((each.wall_ms for each in readings), default=own_ms)
@@ -418,18 +451,14 @@ class Timekeeper(Service):
         else:
             clock_ms = max(from_ms, wall_ms - min(time.offset_ms, 0))
             offset_ms = max(from_ms + time.offset_ms - clock_ms, min(time.offset_ms, 0))
-        if self._can_log() and (is_new or group.machine.depends_on_clock()):
+        if self._can_log() and (is_new or self._applied().depends_on_clock()):
             group_id = secrets.token_hex(8) if is_new else time.group_id
             command = encode_command(
                 "resume", from_ms=from_ms or clock_ms, offset_ms=offset_ms, group_id=group_id
             )
-            entries = group.coordinator.founding_entries() if is_new else []
+            entries = self._founding_entries() if is_new else []
             await self._proposals.propose_at([*entries, command], clock_ms)
         self._set_clock(clock_ms + self._clock.steady_ms() - began_ms)
-
-    def _can_log(self) -> bool:
-        """Return False for a plain machine, whose log has no entries of ``$time``."""
-        return self._group.deduplicates
 
     async def _follow_wall_clocks(self) -> None:
         """Step the dates forward, or change the clock's rate, towards a majority of wall clocks."""

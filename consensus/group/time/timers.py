@@ -10,19 +10,19 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
-from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from consensus.errors import ConsensusError, ProposalDropped
+from consensus.group.checks.problems import Problems
+from consensus.group.gate import Gate
+from consensus.group.service import AppliedState
+from consensus.group.time.schedule import Schedule
+from consensus.group.versions.admission import Admission
+from consensus.machines.adapter import Adapter
+from consensus.node.parts import NodeParts
 from consensus.problems import Code, Problem
 from consensus.runtime.clock import SLEW
-from consensus.types import Role
 
-if TYPE_CHECKING:
-    from consensus.group.member import GroupMember
-    from consensus.group.node import Node
-
-INTERVAL_S: Final = 0.25
 SLEEP_MAX_S: Final = 1.0
 """The clock is read this often while something is pending, because the host may be suspended."""
 PAUSE_S: Final = 0.01
@@ -33,11 +33,34 @@ BATCH_TIMERS: Final = 256
 
 
 class TimerRunner:
-    """Sleeps until the first timer or expiry is due, while its member leads."""
+    """Sleeps until the first timer or expiry is due, while its member leads.
 
-    def __init__(self, group: GroupMember) -> None:
-        self._group = group
-        self._clock = group.parts.clock
+    Args:
+        adapter: the user's machine, which knows its expiries.
+        logged_name: returns the name by which all members know a machine.
+    """
+
+    def __init__(
+        self,
+        parts: NodeParts,
+        adapter: Adapter,
+        schedule: Schedule,
+        admission: Admission,
+        gate: Gate,
+        *,
+        applied: Callable[[], AppliedState],
+        reported: Problems,
+        logged_name: Callable[[str], str],
+    ) -> None:
+        self._parts = parts
+        self._adapter = adapter
+        self._schedule = schedule
+        self._admission = admission
+        self._gate = gate
+        self._applied = applied
+        self._reported = reported
+        self._logged_name = logged_name
+        self._clock = parts.clock
         self.has_task = False
         """Whether ``run`` was called. A bare node with a plain machine does not call it."""
         self.propose_expiry: Callable[[bytes], Awaitable[object]] | None = None
@@ -45,7 +68,7 @@ class TimerRunner:
 
     def next_timer_ms(self) -> int | None:
         """Return the timestamp at which the first timer is due, or None."""
-        return self._group.machine.schedule.next_ms()
+        return self._schedule.next_ms()
 
     async def propose_due(self) -> bool:
         """Propose the first commands that are due, and wait for them; return whether any was.
@@ -53,20 +76,20 @@ class TimerRunner:
         Raises:
             ConsensusError: a proposal has failed, so its command may still be due.
         """
-        group, timeout_s = self._group, self._group.parts.engine.scaled_timeout_s(TIMEOUT_S)
-        if not group.gate.is_settled:
+        timeout_s = self._parts.engine.scaled_timeout_s(TIMEOUT_S)
+        if not self._gate.is_settled:
             return False
-        if group.admission.needs_setup and self.next_timer_ms() is not None:
-            await group.admission.wait_for_setup(timeout_s, ProposalDropped)
+        if self._admission.needs_setup and self.next_timer_ms() is not None:
+            await self._admission.wait_for_setup(timeout_s, ProposalDropped)
         now_ms = self._clock.now_ms()
-        timers = group.machine.schedule.due_commands(now_ms, BATCH_TIMERS, group.logged_name)
+        timers = self._schedule.due_commands(now_ms, BATCH_TIMERS, self._logged_name)
         loop = asyncio.get_running_loop()
-        for outcome in await group.parts.proposals.propose_all(timers, timeout_s, loop):
+        for outcome in await self._parts.proposals.propose_all(timers, timeout_s, loop):
             if isinstance(outcome, ConsensusError):
                 raise outcome
         if (propose := self.propose_expiry) is None:
             return bool(timers)
-        expiries = self._group.adapter.due_commands(now_ms)
+        expiries = self._adapter.due_commands(now_ms)
         for command in expiries:
             await propose(command)
         return bool(timers or expiries)
@@ -74,13 +97,13 @@ class TimerRunner:
     async def run(self, leading: asyncio.Event) -> None:
         """Propose what is due while ``leading`` is set, until cancelled."""
         self.has_task = True
-        changed = self._group.machine.due_changed
+        changed = self._applied().due_changed
         while True:
             if not leading.is_set():
-                self._group.reported.report("time zones", "")
+                self._reported.report("time zones", "")
                 await leading.wait()
-            if not self._group.gate.is_settled:
-                await self._group.gate.wait_changed()
+            if not self._gate.is_settled:
+                await self._gate.wait_changed()
                 continue
             changed.clear()
             self._report_unknown_zones()
@@ -96,7 +119,7 @@ class TimerRunner:
                     await asyncio.sleep(PAUSE_S)
 
     def _report_unknown_zones(self) -> None:
-        machines = self._group.machine.schedule.timers.values()
+        machines = self._schedule.timers.values()
         zone = next((zone for each in machines for zone in each.unknown_zones.values()), "")
         problem = Problem(
             Code.TIME_ZONE_UNKNOWN,
@@ -104,31 +127,13 @@ class TimerRunner:
             "know that zone. Install or update the package tzdata, and restart this member",
             [zone],
         )
-        self._group.reported.report("time zones", problem if zone else "")
+        self._reported.report("time zones", problem if zone else "")
 
     def _sleep_s(self) -> float | None:
         timer_ms = self.next_timer_ms()
-        expiry_ms = self._group.adapter.next_due_ms() if self.propose_expiry else None
+        expiry_ms = self._adapter.next_due_ms() if self.propose_expiry else None
         times = [each for each in (timer_ms, expiry_ms) if each is not None]
         if not times:
             return None
         left_s = (min(times) - self._clock.now_ms()) / 1000 * (1 - SLEW)
         return min(max(left_s, PAUSE_S / 2), SLEEP_MAX_S)
-
-
-async def propose_due_commands(node: Node, interval_s: float = INTERVAL_S) -> None:
-    """Let ``node`` also propose the expiries of its machines while it leads, until it halts.
-
-    ``interval_s`` is the time between two checks on a bare node whose machine is a plain one.
-    """
-    node.timers.propose_expiry = partial(node.propose, leader_timeout_s=0)
-    node.group.machine.due_changed.set()
-    try:
-        while not (node.timers.has_task or node.is_halted()):
-            await asyncio.sleep(interval_s)
-            with contextlib.suppress(ConsensusError):  # it is still due in the next round
-                if node.status().engine.role is Role.LEADER:
-                    await node.timers.propose_due()
-        await node.wait_halted()
-    finally:
-        node.timers.propose_expiry = None

@@ -4,22 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from consensus.errors import SnapshotFailed
+from consensus.group.gate import Gate
 from consensus.group.service import Service
 from consensus.group.snapshots import VERSIONS, LinesSnapshot, read_lines
+from consensus.group.versions.admission import Admission
 from consensus.machines.router import Router
 from consensus.machines.versions import Versions
+from consensus.node.parts import NodeParts
 from consensus.node.proposals import too_large
 from consensus.problems import Problem
+from consensus.runtime.supervisor import TaskSupervisor
 from consensus.runtime.timeouts import PROPOSE_TIMEOUT_S, READ_TIMEOUT_S
 from consensus.statemachine import StateSnapshot, Steps
-
-if TYPE_CHECKING:
-    from consensus.group.member import GroupMember
 
 
 class ActiveVersions:
@@ -52,14 +52,27 @@ class VersionService(Service):
 
     section = VERSIONS
 
-    def __init__(self, group: GroupMember) -> None:
-        self._group = group
-        self._router = group.router
+    def __init__(
+        self,
+        parts: NodeParts,
+        router: Router,
+        admission: Admission,
+        gate: Gate,
+        *,
+        tasks: TaskSupervisor,
+        save_state: Callable[[], Awaitable[None]],
+    ) -> None:
+        self._parts = parts
+        self._router = router
+        self._admission = admission
+        self._gate = gate
+        self._tasks = tasks
+        self._save_state = save_state
         self._migrated = asyncio.Event()
         self.state = self.new_state()
 
     def open(self) -> None:
-        self._group.admission.open()
+        self._admission.open()
 
     def attach(self) -> None:
         """Let the method machines begin at version 1, once they belong to this member."""
@@ -71,22 +84,21 @@ class VersionService(Service):
             router.versions[name].attempted = self._migrated.set
 
     def start(self) -> None:
-        group = self._group
-        group.tasks.run_once("save migrations", self._save_migrations)
-        setup = partial(group.admission.propose_setup, self._propose, self._catch_up)
+        self._tasks.run_once("save migrations", self._save_migrations)
+        setup = partial(self._admission.propose_setup, self._propose, self._catch_up)
         if self._router.on_disk or any(
             each.declared > 1 for each in self._router.versions.values()
         ):
-            group.tasks.run_once("propose migrations", setup)
-            group.gate.listeners.append(group.admission.update_setup)
-            group.admission.update_setup()
+            self._tasks.run_once("propose migrations", setup)
+            self._gate.listeners.append(self._admission.update_setup)
+            self._admission.update_setup()
 
     def close(self) -> None:
-        self._group.admission.close()
+        self._admission.close()
 
     def problems(self) -> Iterable[Problem]:
         failures = [each.problem() for each in self._router.versions.values()]
-        return filter(None, [*failures, self._group.admission.problem()])
+        return filter(None, [*failures, self._admission.problem()])
 
     def new_state(self) -> ActiveVersions:
         return ActiveVersions(self._router)
@@ -98,30 +110,28 @@ class VersionService(Service):
                 versions.check(versions.active)
 
     def state_replaced(self) -> None:
-        self._group.admission.update_setup()
+        self._admission.update_setup()
 
     async def _propose(self, command: bytes) -> None:
         """Propose a command for which other calls wait."""
-        parts = self._group.parts
+        parts = self._parts
         if len(command) > (bytes_max := parts.engine.command_bytes_max):
             raise ValueError(f"a migration is too large: {too_large(command, bytes_max)}")
         timeout_s = parts.engine.scaled_timeout_s(PROPOSE_TIMEOUT_S)
         await parts.proposals.propose_all([command], timeout_s, asyncio.get_running_loop())
 
     async def _catch_up(self) -> None:
-        parts = self._group.parts
+        parts = self._parts
         await parts.reads.wait(parts.engine.scaled_timeout_s(READ_TIMEOUT_S))
 
     async def _save_migrations(self) -> None:
         """Save the state after a migration, so that no later release has to run it again."""
-        group = self._group
         while await self._migrated.wait():
             self._migrated.clear()
-            group.admission.update_setup()
+            self._admission.update_setup()
             with contextlib.suppress(SnapshotFailed, TypeError):  # the monitor reports the cause
-                await group.parts.applier.run_between_batches(_no_steps())
-                if group.attachment.may_save():
-                    await group.attachment.save_state()
+                await self._parts.applier.run_between_batches(_no_steps())
+                await self._save_state()
 
 
 def _no_steps() -> Steps[None]:

@@ -37,14 +37,22 @@ class Member:
         self.clock, self.read_index = SteadyClock(self), AsyncMock(return_value=1)
         applied = Position(1, 1, LAST_COMMAND_MS)
         applier = AsyncMock(applied=applied, delivered_index=1, unapplied=list)
-        self.group = Mock(
-            parts=SimpleNamespace(engine=self, clock=self.clock, proposals=self, applier=applier),
-            tasks=TaskSupervisor(self.errors.append),
-            time=GroupTime(),
-            timers=AsyncMock(),
-            reported=Problems(),
+        self.tasks = TaskSupervisor(self.errors.append)
+        self.time = GroupTime()
+        self.reported = Problems()
+        self.machine = Mock()
+        self.keeper = Timekeeper(
+            Mock(engine=self, clock=self.clock, proposals=self, applier=applier),
+            self.time,
+            AsyncMock(),
+            applied=lambda: self.machine,
+            tasks=self.tasks,
+            files=Mock(),
+            reported=self.reported,
+            can_log=lambda: True,
+            founding_entries=list,
+            on_set_back=Mock(),
         )
-        self.keeper = Timekeeper(self.group)
 
     def elect(self, leader, term):
         members = [SimpleNamespace(id=name, learner=False) for name in "abc"]
@@ -107,7 +115,7 @@ async def member(monkeypatch):
     member.keeper.start()
     yield member
     member.keeper.close()
-    await member.group.tasks.stop()
+    await member.tasks.stop()
     assert member.errors == []
 
 
@@ -118,7 +126,7 @@ async def test_proposals_are_held_until_the_leader_of_the_current_term_has_answe
     await member.answer(NOW_MS - HOUR_MS)
     assert not member.is_held and member.valid_until_s < math.inf
     assert member.clock.now_ms() == NOW_MS - HOUR_MS
-    assert [each.code for each in member.group.reported.texts()] == [Code.CLOCK_DIFFERS]
+    assert [each.code for each in member.reported.texts()] == [Code.CLOCK_DIFFERS]
     member.elect("c", 3)
     await wait_until(lambda: member.is_held)
 
@@ -157,12 +165,12 @@ async def test_a_new_leader_continues_a_running_clock_and_logs_the_step_of_dates
     await member.tell(b=Reading(1, NOW_MS - HOUR_MS, True, NOW_MS))
     await wait_until(lambda: bool(member.logged))
     assert member.logged[0] == encode_command("set_offset", offset_ms=HOUR_MS, back=False)
-    assert (member.clock.now_ms(), member.group.time.offset_ms) == (NOW_MS - HOUR_MS, 0)
+    assert (member.clock.now_ms(), member.time.offset_ms) == (NOW_MS - HOUR_MS, 0)
 
 
 @pytest.mark.parametrize("has_durations", [False, True])
 async def test_a_jump_goes_to_the_median_and_is_logged_before_any_command(member, has_durations):
-    member.group.machine.depends_on_clock.return_value = has_durations
+    member.machine.depends_on_clock.return_value = has_durations
     member.elect("a", 2)
     saved_ms, median_ms = NOW_MS - HOUR_MS, NOW_MS + HOUR_MS
     await member.tell(
