@@ -147,6 +147,7 @@ nav:
   - chaos:
       - Guide: chaos/CHAOS.md
       - Reference:
+          - chaos/FAULTS.md
           - reference/chaos.md
   - Project:
       - project/PERFORMANCE.md

@@ -27,7 +27,7 @@ def import_roots(names: Iterable[str]) -> list[str]:
     "module:Name" whose module is imported count.
     """
     installed = {*site.getsitepackages(), str(Path(__file__).parents[1]), os.getcwd()}
-    roots = set()
+    roots: set[str] = set()
     for name in names:
         module, colon, _ = name.partition(":")
         file = getattr(sys.modules.get(module), "__file__", None)

@@ -109,6 +109,7 @@ class Cluster:
         self.disks: dict[str, LossyDisk] = {}
         self.clocks: dict[str, Path] = {}
         self.hosts: Hosts | None = None
+        self.is_stopped = False
         self.start_s = 0.0
         """How long the members took to start and serve."""
         self.port_conflicts: list[str] = []
@@ -156,6 +157,7 @@ class Cluster:
 
     async def stop(self) -> None:
         """Stop all processes and the proxy server, and unmount the disks."""
+        self.is_stopped = True
         closing = [control.close() for control in self._control.values()]
         await asyncio.gather(*closing, return_exceptions=True)
         self._control.clear()

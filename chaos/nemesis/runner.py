@@ -15,7 +15,7 @@ from typing import Final
 
 from chaos.cluster.cluster import Cluster, ClusterFailed
 from chaos.history.recorder import Recorder
-from chaos.nemesis.availability import AvailabilityMonitor
+from chaos.nemesis.availability import STARTS_ALLOWED, AvailabilityMonitor
 from chaos.nemesis.injectors import INJECTORS
 from chaos.nemesis.injectors.base import Injector
 from chaos.nemesis.packages import PAUSE_S
@@ -106,8 +106,8 @@ class Nemesis:
             record(fault.kind, "start", targets, fault.label, number=number)
             try:
                 await injector.start()
-                evidence = await _wait_for_evidence(injector, began)
-                text = f"{fault.target}: {evidence or 'no effect was observed'}"
+                evidence = await wait_for_evidence(injector, began)
+                text = f"{fault.target}: {evidence or injector.why_no_effect}"
                 record(fault.kind, "effect", targets, text, bool(evidence), number)
                 if self._availability is not None:
                     await self._availability.check_during(fault, targets)
@@ -149,9 +149,10 @@ class Nemesis:
             return rng.choice(self._cluster.members)
 
 
-async def _wait_for_evidence(injector: Injector, began: float) -> str:
+async def wait_for_evidence(injector: Injector, began: float) -> str:
     """Return the evidence of an effect, "" if there is none until the fault's end."""
-    deadline = began + max(injector.fault.for_s, injector.evidence_timeout_s)
+    restart_s = STARTS_ALLOWED * injector.cluster.start_s  # A user's program may start slowly.
+    deadline = began + max(injector.fault.for_s, injector.evidence_timeout_s + restart_s)
     while True:
         evidence = await injector.evidence()
         if evidence or time.monotonic() > deadline:

@@ -98,7 +98,7 @@ TOPICS = {
     ),
     "syncobj": Topic("PySyncObj's interface", "consensus.syncobj", "SyncObj SyncObjConf"),
     "kvstore": Topic("The Python client of kvstore", "kvstore", "Client AsyncClient"),
-    "chaos": Topic("The Python interface of chaos", "chaos", "run_cell"),
+    "chaos": Topic("The Python interface of chaos", "chaos", "check_cell Scenario run_cell"),
 }
 
 

@@ -14,6 +14,7 @@ from typing import Any, Final
 from chaos.cluster.control import Control
 from chaos.cluster.targets.base import Api, Launch, Layout, Target, TargetUnavailable
 from chaos.cluster.targets.machine import MachineControl, engine_options
+from consensus.client import Client
 from consensus.hosting.application import SERVE_STATE_VARIABLE
 from consensus.hosting.fault_test import FaultTest
 from consensus.runtime.addresses import split_address
@@ -125,3 +126,10 @@ class ProgramTarget(Target):
         if program is None:
             raise TargetUnavailable(f"{words[0]} is not an executable file, or not on PATH")
         return Launch([program, *words[1:]], environment)
+
+
+async def halt_reason(address: str, timeout_s: float = 1.0) -> str:
+    """Return why the ``Replica`` with this control address has halted, or an empty string."""
+    async with Client([address]) as client:
+        (status,) = (await client.status(timeout_s)).values()
+    return str(status.get("halted") or "")

@@ -52,6 +52,10 @@ class Injector(abc.ABC):
         await self.end_loop()
 
     @property
+    def why_no_effect(self) -> str:
+        return "no effect was observed"
+
+    @property
     def others(self) -> list[str]:
         """The members that are not targets."""
         return [member for member in self.cluster.members if member not in self.targets]

@@ -15,6 +15,7 @@ from typing import Any, ClassVar, Final
 
 import attrs
 
+from chaos.cluster.targets.program import ProgramTarget, halt_reason
 from chaos.lossyfs.volatile import CrashMode
 from chaos.nemesis.injectors.base import Injector
 from chaos.nemesis.injectors.processes import RestartAtEnd
@@ -122,6 +123,9 @@ class FailingDisk(_ServingInjector):
 class Damage(_ServingInjector):
     """disk.bit_flip and disk.truncate."""
 
+    evidence_timeout_s: ClassVar[float] = 30.0
+    """The member must start, and the others must repair it."""
+
     _change: str = ""
     _file: Path | None = None
 
@@ -145,7 +149,12 @@ class Damage(_ServingInjector):
             lines = [line for line in process.log_tail().splitlines() if '"info"' not in line]
             last = "".join(lines[-1:])
             return f"{self._change}; it ended with exit code {process.exit_code}: {last}"
-        return f"{self._change}; it serves" if await self.cluster.serves(target) else ""
+        if await self.cluster.serves(target):
+            return f"{self._change}; it serves"
+        if isinstance(self.cluster.target, ProgramTarget):  # It may outlive its halted Replica.
+            reason = await halt_reason(self.cluster.direct_addresses[target])
+            return reason and f"{self._change}; it has halted: {reason}"
+        return ""
 
     async def stop(self) -> None:
         target = self.targets[0]

@@ -50,6 +50,12 @@ class LinkInjector(Injector):
             addresses = [self.cluster.link_addresses[link] for link in links]
             self._links_are_used = has_connections(addresses)
 
+    @property
+    def why_no_effect(self) -> str:
+        if self._links_are_used:
+            return super().why_no_effect
+        return "the members do not use the links; let them connect to the addresses in layout.dial"
+
     async def stop(self) -> None:
         await self.end_loop()
         await self.cluster.heal(self)

@@ -1,0 +1,1 @@
+"""Fault tests in pytest: one call for a cell, and scripted scenarios."""

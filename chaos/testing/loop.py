@@ -1,0 +1,29 @@
+"""An event loop beside the test, so that a cluster works while the test's own code blocks."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import threading
+from collections.abc import Iterator
+from concurrent.futures import Future
+
+
+@contextlib.contextmanager
+def background_loop() -> Iterator[asyncio.AbstractEventLoop]:
+    """Run a loop in a thread. At the end its tasks are cancelled, and can finish their cleanup."""
+    started: Future[asyncio.AbstractEventLoop] = Future()
+    ending = asyncio.Event()
+
+    async def serve() -> None:
+        started.set_result(asyncio.get_running_loop())
+        await ending.wait()
+
+    thread = threading.Thread(target=asyncio.run, args=[serve()], name="chaos", daemon=True)
+    thread.start()
+    loop = started.result()
+    try:
+        yield loop
+    finally:
+        loop.call_soon_threadsafe(ending.set)
+        thread.join()
