@@ -1,0 +1,123 @@
+"""Measures the longest wait of a client's commands while three members are restarted at once."""
+
+from __future__ import annotations
+
+import statistics
+import tempfile
+import threading
+import time
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Final
+
+import attrs
+import click
+
+from benchmarks.common.counts import counts
+from benchmarks.common.interrupts import end_on_signals
+from benchmarks.common.tables import Sheet
+from benchmarks.library.switch.shop import Shop
+from consensus import SyncClient, proxy
+from consensus.launcher.cluster import Cluster, Program
+
+RESTART: Final = "stop and start"
+SWITCH: Final = "switch"
+CHANGED_RECORD: Final = "switch with a further field"
+KINDS: Final = (RESTART, SWITCH, CHANGED_RECORD)
+TIMEOUT_S: Final = 900.0
+FILL_ROWS: Final = 2000
+PAUSE_S: Final = 0.01
+
+
+class Deployment:
+    """A running group, and the program that its members have."""
+
+    def __init__(self, cluster: Cluster, client: SyncClient) -> None:
+        self._cluster = cluster
+        self._client = client
+        self.shop = proxy(client, Shop, timeout_s=TIMEOUT_S)
+        self._label = ""
+        self._switches = 0
+        self._further_fields = 0
+
+    def measure(self, kind: str) -> float:
+        """Return the seconds of the slowest command during one restart of this kind."""
+        ended = threading.Event()
+        self.shop.fill(0, 1)  # so that the members have a new state to save
+        with ThreadPoolExecutor(1) as pool:
+            longest_s = pool.submit(self._call_until, ended)
+            try:
+                self._restart(kind)
+                if self.shop.fill(0, 1) != self._label:
+                    raise click.ClickException("the group runs another program than the new one")
+            except BaseException:
+                self._client.close()  # ends the call that waits
+                raise
+            finally:
+                ended.set()
+        self._cluster.wait_ready(TIMEOUT_S)
+        return longest_s.result()
+
+    def _call_until(self, ended: threading.Event) -> float:
+        longest_s = 0.0
+        while not ended.wait(PAUSE_S):
+            began_s = time.monotonic()
+            self.shop.fill(0, 1)
+            longest_s = max(longest_s, time.monotonic() - began_s)
+        return longest_s
+
+    def _restart(self, kind: str) -> None:
+        cluster = self._cluster
+        if kind == CHANGED_RECORD:
+            self._further_fields += 1
+        if kind != RESTART:
+            self._switches += 1
+            self._label = f"v{self._switches}"
+            self._client.begin_switch(self._label, TIMEOUT_S)
+        processes = [member.process for member in cluster.members if member.process]
+        for process in processes:
+            process.terminate()
+        for process in processes:
+            process.wait(TIMEOUT_S)
+        environment = {"SHOP_LABEL": self._label, "SHOP_FURTHER_FIELDS": str(self._further_fields)}
+        cluster.program = attrs.evolve(cluster.program, environment=environment)
+        for member in cluster.members:
+            cluster.launch(member)
+
+
+def measure(rows: int, rounds: int) -> dict[str, float]:
+    """Return the median wait of each kind of restart, for a group with so many rows."""
+    program = attrs.evolve(Program.serve(f"{Shop.__module__}:Shop"), ready_path="/readyz")
+    waits_s: dict[str, list[float]] = {kind: [] for kind in KINDS}
+    with (
+        tempfile.TemporaryDirectory(prefix="raftyard-") as directory,
+        Cluster(program, Path(directory)) as cluster,
+        SyncClient(cluster.endpoints) as client,
+    ):
+        deployment = Deployment(cluster, client)
+        for first in range(0, rows, FILL_ROWS):
+            deployment.shop.fill(first, min(first + FILL_ROWS, rows))
+        for kind in KINDS * rounds:
+            waits_s[kind].append(deployment.measure(kind))
+            click.echo(f"{rows:,} rows, {kind}: {waits_s[kind][-1]:.2f} s", err=True)
+    return {kind: statistics.median(waits_s[kind]) for kind in KINDS}
+
+
+@click.command(context_settings={"help_option_names": ["-h", "--help"], "show_default": True})
+@click.option("--rows", callback=counts, default="1000,100000,1000000", help="Rows of the table.")
+@click.option("--rounds", type=click.IntRange(min=1), default=3)
+@click.option("--markdown", is_flag=True, help="Print Markdown.")
+def main(rows: Sequence[int], rounds: int, markdown: bool) -> None:
+    """Measure how long commands wait during a switch, and during a clean stop and start."""
+    end_on_signals()
+    lines = []
+    for count in rows:
+        waits_s = measure(count, rounds)
+        lines.append((f"{count:,}", *(f"{waits_s[kind]:.1f} s" for kind in KINDS)))
+    about = f"The longest wait of a command; medians of {rounds} rounds with three members"
+    Sheet(("rows", *KINDS), tuple(lines), 1).show(about, markdown=markdown)
+
+
+if __name__ == "__main__":
+    main()

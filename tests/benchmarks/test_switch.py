@@ -1,0 +1,17 @@
+"""The benchmark of switches."""
+
+import subprocess
+import sys
+
+import pytest
+
+from tests.examples.running import ROOT
+
+
+@pytest.mark.slow
+def test_it_reports_a_wait_for_each_kind_of_restart():
+    command = [sys.executable, "-m", "benchmarks.switch", "--rows=10", "--rounds=1", "--markdown"]
+    output = subprocess.check_output(command, cwd=ROOT, text=True, timeout=110)
+    rows, *waits = output.strip().splitlines()[-1].strip("| ").split(" | ")
+    assert rows == "10"
+    assert [float(wait.removesuffix(" s")) > 0 for wait in waits] == [True] * 3
