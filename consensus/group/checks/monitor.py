@@ -298,5 +298,7 @@ class Monitor(Service):
 
     def _set_storable(self, machine: str, reason: str) -> None:
         if observer := self._observers.get(self._adapters[machine]):
+            if observer.snapshot_has_failed and not reason:  # the hash began before that snapshot
+                return
             observer.set_unstorable(reason)
         self._report(machine, UNSTORABLE, reason and unstorable_problem(machine, reason))

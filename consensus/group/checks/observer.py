@@ -79,7 +79,7 @@ class MachineObserver(AdapterObserver):
         """Why the state cannot be stored, according to the status."""
         self._untold = ""
         """The same reason, until a caller has received it."""
-        self._snapshot_has_failed = False
+        self.snapshot_has_failed = False
         if trace is not None:
             self.run_command = partial(
                 checking.run_command, adapter, report, trace, self._result_of_mistake
@@ -136,7 +136,7 @@ class MachineObserver(AdapterObserver):
 
     def _snapshot_failed(self, error: Exception) -> None:
         if not isinstance(error.__cause__ or error, NeedsUpgrade):
-            self._snapshot_has_failed = True
+            self.snapshot_has_failed = True
             self.set_unstorable(reason := str(self._as_snapshot_error(error)))
             self._report(UNSTORABLE, unstorable_problem(self._name, reason))
 
@@ -146,12 +146,12 @@ class MachineObserver(AdapterObserver):
     def hash_steps(self) -> Steps[Hashes]:
         """Return the machine's hashes; raise if its last snapshot failed and would fail again."""
         self._check_outside_variables()
-        if self._snapshot_has_failed:  # a state may have a hash although it has no snapshot
+        if self.snapshot_has_failed:  # a state may have a hash although it has no snapshot
             try:
                 yield from digest_steps(self._adapter.trial_snapshot())
             except Exception as error:
                 raise self._as_snapshot_error(error) from None
-            self._snapshot_has_failed = False
+            self.snapshot_has_failed = False
         return (yield from self._adapter.hash_steps())
 
     @contextlib.contextmanager

@@ -202,6 +202,8 @@ async def test_what_only_a_snapshot_refuses_is_a_problem_until_it_is_removed(
     if needs_snapshot:
         with pytest.raises(SnapshotFailed):
             list((await node.take_snapshot())[1].chunks())
+        hasher._storable("Shop", "")  # as a hash does that has begun before the snapshot
+        assert has_problem("at 'items'", node)()
     await wait_until(has_problem("at 'items'", node))
     with pytest.raises(CommandFailed, match="was applied, but the state cannot be stored"):
         await shop.add.aio()
