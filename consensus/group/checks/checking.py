@@ -73,7 +73,7 @@ def run_command(
     call: Call,
 ) -> Any:
     """Run a command and check it; a broken rule is an ``AssertionError``."""
-    shown = ", ".join(f"{name}={reprlib.repr(value)}" for name, value in arguments.items())
+    shown = ", ".join(f"{name}={_short_text(value)}" for name, value in arguments.items())
     before = hashes_of(adapter)
     copy_hashes, copy_outcome = _run_on_copy(adapter, running, call)
     with _watch_calls(type(adapter.machine)) as mistakes:
@@ -99,6 +99,13 @@ def run_command(
     report(f"mistake in {method.name}", Problem(Code.RULE_BROKEN, f"{name} {mistake}", [name]))
     error = AssertionError(f"{name}({shown}) {mistake}" if shown else f"{name} {mistake}")
     return result_of_mistake(result, error)
+
+
+def _short_text(value: Any) -> str:
+    try:
+        return reprlib.repr(value)
+    except Exception:  # such as an integer with thousands of digits; it must not halt the member
+        return "..."
 
 
 def run_query(

@@ -99,3 +99,14 @@ async def test_a_machine_with_its_own_apply_and_snapshot_passes():
         for owner in "ab":
             await proxy(node, Locks).acquire.aio("disk", owner, ttl_ms=10_000)
         assert not node.status().problems
+
+
+class Sums(MethodMachine):
+    @command
+    def total(self, numbers: list[int]) -> int:
+        return sum(numbers)
+
+
+async def test_an_argument_that_cannot_be_printed_is_applied():
+    async with Node(Sums(), LocalEngine(), checking=True) as node:
+        assert await proxy(node, Sums).total.aio([10**5000, 1, -(10**5000)]) == 1
