@@ -12,11 +12,16 @@ from chaos.history.values import MachineTypes, as_json
 
 
 class RecordedCall:
-    """A call with the original values of its arguments and its result."""
+    """A call with the original values of its arguments and its result.
 
-    def __init__(self, operation: Operation, types: MachineTypes) -> None:
+    Args:
+        has_types: False if the result may have become JSON before it was recorded.
+    """
+
+    def __init__(self, operation: Operation, types: MachineTypes, has_types: bool = True) -> None:
         self._operation = operation
         self._types = types
+        self._has_types = has_types
         self.arguments = self._decode(operation.input.get("values"), operation.input["args"])
         self._result = _with_lists(self._decode(operation.encoded_output, operation.output))
 
@@ -35,12 +40,11 @@ class RecordedCall:
                 codec = self._types.codec_of(operation.method)
                 if codec.dumps(comparable) == codec.dumps(self._result):
                     return True
-        elif isinstance(operation.output, dict | list):  # the types may not have been recorded
+        elif not self._has_types or _is_text(operation.output):
             expected = as_json(expected)
         if _is_text(expected) and _is_text(operation.output):
-            return _with_sorted_sets(expected["text"]) == _with_sorted_sets(
-                operation.output["text"]
-            )
+            recorded = _with_sorted_sets(operation.output["text"])
+            return _with_sorted_sets(expected["text"]) == recorded
         return bool(expected == operation.output)
 
 
@@ -64,7 +68,17 @@ def _with_sorted_sets(text: str) -> str:
         tree = ast.parse(text, mode="eval")
     except (SyntaxError, ValueError):
         return text
-    sets = [node for node in ast.walk(tree) if isinstance(node, ast.Set)]
-    for node in reversed(sets):  # inner sets first
-        node.elts.sort(key=ast.dump)
-    return ast.dump(tree) if sets else text
+    return ast.dump(_SortSets().visit(tree)) if "{" in text or "set()" in text else text
+
+
+class _SortSets(ast.NodeTransformer):
+    """Writes each ``set`` and ``frozenset`` as a set with sorted items."""
+
+    def visit_Set(self, node: ast.Set) -> ast.AST:
+        return ast.Set(sorted(map(self.visit, node.elts), key=ast.dump))
+
+    def visit_Call(self, node: ast.Call) -> ast.AST:
+        self.generic_visit(node)
+        if isinstance(node.func, ast.Name) and node.func.id in ("set", "frozenset"):
+            return node.args[0] if node.args else ast.Set([])
+        return node

@@ -51,8 +51,11 @@ def check_against(history: History, model: SequentialModel, machine: str = "") -
         machine: "module:Machine" with the classes of the values, if the history names no machine.
     """
     operations = [operation for operation in history.operations if operation.is_call]
-    types = MachineTypes(history.header.get("machine") or machine)
-    calls = {operation.id: RecordedCall(operation, types) for operation in operations}
+    machine = history.header.get("machine") or machine
+    types = MachineTypes(machine)
+    # Without the machine's class, a member sends each result as JSON if that is possible.
+    has_types = history.header.get("version") != 1 and bool(machine)
+    calls = {operation.id: RecordedCall(operation, types, has_types) for operation in operations}
 
     # States are wrapped in tuples: for the search, None means that an answer is impossible.
     def step(state: tuple[Hashable], operation: Operation) -> tuple[Hashable] | None:
@@ -89,6 +92,8 @@ def _run_model(
     except Refused as error:
         return state, {"refused": str(error)}
     except Exception as error:
+        if error.__traceback__ and error.__traceback__.tb_next is None:  # wrong parameters
+            raise _ModelMistake(f"{error}{_defined_at(model.step)}") from error
         text = f"for {describe_call(operation.input)} the model raised {describe_error(error)}"
         raise _ModelMistake(text) from error
     if not isinstance(pair, tuple | list) or len(pair) != 2:

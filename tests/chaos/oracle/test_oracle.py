@@ -1,0 +1,56 @@
+"""A sample of the oracle on real processes, and the calls that a member rejects."""
+
+from random import Random
+
+import pytest
+
+from chaos.api import Call, MachineTarget, Outcome, Process, WorkloadOptions
+from chaos.cluster.cluster import Cluster, ClusterOptions
+from chaos.history.recorder import Recorder
+from chaos.workloads.base import Setting
+from tests.chaos.oracle.programs import MACHINES, PROGRAMS
+from tests.chaos.oracle.workloads import Giving, failed
+
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("chaos-clusters"), pytest.mark.timeout(240)]
+
+
+@pytest.mark.parametrize(
+    ("name", "seed"), [("types", 3), ("sets", 2), ("timers", 2), ("cache-not-restored", 2)]
+)
+async def test_a_program_gets_its_verdict(tmp_path, name, seed):
+    report = await PROGRAMS[name].run(seed, tmp_path)
+    assert report.verdict is PROGRAMS[name].verdict, report.explanation()
+
+
+async def test_an_exception_of_a_query_is_shown_at_its_line(tmp_path):
+    report = await PROGRAMS["misspelt-query"].run(2, tmp_path)
+    assert report.methods["read"].raised
+    assert "AttributeError" in report.explanation()[0]
+    assert "defects.py:" in report.explanation()[0]
+
+
+async def test_invalid_calls_are_no_results_with_or_without_the_class(tmp_path):
+    machine = f"{MACHINES}:Fund"
+    invalid = [
+        Call("gift", {"amount": 1}),
+        Call("give", {"sum": 1}),
+        Call("give", {"amount": 1}, reads=True),
+        Call("share", {"people": 1}),
+        Call("shares", reads=True),
+        Call("share", {"people": "two"}, reads=True),
+    ]
+    async with Cluster(MachineTarget(machine), tmp_path, ClusterOptions()) as cluster:
+        addresses = cluster.direct_addresses
+        for header in ({"machine": machine}, {}):
+            with Recorder(tmp_path / "history.jsonl", header) as recorder:
+                workload = Giving(
+                    Setting(addresses, addresses, recorder, Random(1), WorkloadOptions(), header)
+                )
+                process = Process(workload, 0, Random(1), "n1", 30.0)
+                rejected = [await workload.make_call(process, call) for call in invalid]
+                raised = await workload.query(process, "share", people=0)
+                await process.close()
+            assert {operation.outcome for operation in rejected} == {Outcome.FAIL}
+            assert all(__file__ in operation.error for operation in rejected)
+            assert raised.output == failed("ValueError", "nobody")
+            assert workload.untested_methods() == {"gift", "give", "shares"}
