@@ -13,6 +13,7 @@ from consensus.cli.common import EXIT_FAILED, fail
 from consensus.cli.flags import read_secret
 from consensus.cli.inspection import _load
 from consensus.errors import ConsensusError, IncompatibleProgram
+from consensus.group.checks.findings import Findings
 from consensus.hosting.compatibility import check_against
 
 EXIT_NOT_CHECKED: Final = 2
@@ -47,24 +48,37 @@ def check(
     secret_file: str | None,
     **files: str | None,
 ) -> None:
-    """Check that a program can use stored data, as a member does at its start. Nothing is changed.
+    """Check whether a program can use stored data, and how to deploy it. Nothing is changed.
 
-    Exits with 0 if members would start, with 1 if they would refuse, and with 2 if the program or
-    the data cannot be read.
+    The last line is the verdict: "cannot start" (exit code 1), "needs a switch or a version" (a
+    warning, exit code 0) or "no obstacle found" (0). The exit code is 2 if the program or the data
+    cannot be read.
     """
     try:
         secret = read_secret(secret_file) if secret_file or not any(files.values()) else None
         with tempfile.TemporaryDirectory(prefix="raftyard-") as temporary:
             machine = _load(machines, Path(temporary))
-            warnings = check_against(
+            findings = check_against(
                 machine, against, skip_calls, secret=secret, operation_timeout_s=timeout, **files
             )
     except IncompatibleProgram as error:
-        fail(error)
+        click.echo(f"error: {error}", err=True)
+        click.echo("verdict: cannot start")
+        sys.exit(EXIT_FAILED)
     except ConsensusError as error:
         fail(f"not checked: {error}", EXIT_NOT_CHECKED)
+    warnings = findings.all_warnings()
     for warning in warnings:
         click.echo(f"warning: {warning}", err=True)
+    click.echo(f"members would start with the data in {against}")
+    click.echo(f"verdict: {_verdict(findings)}")
     if warnings and strict:
         sys.exit(EXIT_FAILED)
-    click.echo(f"members would start with the data in {against}")
+
+
+def _verdict(findings: Findings) -> str:
+    if findings.changes_label:
+        return "no obstacle found for a switch to the new label"
+    if findings.obstacles:
+        return "needs a switch or a version"
+    return "no obstacle found for a rolling restart"

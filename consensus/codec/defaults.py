@@ -62,6 +62,20 @@ def private_attributes_of(kind: type) -> dict[str, Default]:
     return {name: _default(*given) for name, given in models.private_defaults(kind).items()}
 
 
+def validators_of(kind: Any) -> list[Any]:
+    """Return the functions that pydantic or attrs calls when it creates an instance."""
+    if attrs.has(kind):
+        hooks = [
+            hook for field in attrs.fields(kind) for hook in (field.converter, field.validator)
+        ]
+        return [part for hook in hooks for part in getattr(hook, "_validators", [hook])]
+    if not models.is_model(kind):
+        return []
+    decorators = kind.__pydantic_decorators__
+    names = ["model_post_init", *decorators.field_validators, *decorators.model_validators]
+    return [vars(kind).get(name) for name in names]
+
+
 def _default(value: Any, factory: Any) -> Default:
     if callable(factory):
         return factory if _is_constant_factory(factory) else None

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 GIVEN: Final = "__fields_set__"
 _EXTRA: Final = "__extra__"
-_PRIVATE: Final = "__private__"
-KEYS: Final = (GIVEN, _EXTRA, _PRIVATE)
+PRIVATE: Final = "__private__"
+KEYS: Final = (GIVEN, _EXTRA, PRIVATE)
 """The keys of ``bookkeeping_of``."""
 _SECRETS: Final = ("SecretStr", "SecretBytes")
 
@@ -48,7 +48,7 @@ def bookkeeping_of(model: Any) -> dict[str, Any]:
     if model.__pydantic_extra__ is not None:
         content[_EXTRA] = model.__pydantic_extra__
     if model.__pydantic_private__ is not None:
-        content[_PRIVATE] = model.__pydantic_private__
+        content[PRIVATE] = model.__pydantic_private__
     return content
 
 
@@ -58,7 +58,7 @@ def take_bookkeeping(model: Any, content: dict[str, Any]) -> None:
     if not model.__pydantic_root_model__:
         extra = content.pop(_EXTRA, {} if model.model_config.get("extra") == "allow" else None)
         object.__setattr__(model, "__pydantic_extra__", extra)
-    private = content.pop(_PRIVATE, {} if model.__private_attributes__ else None)
+    private = content.pop(PRIVATE, {} if model.__private_attributes__ else None)
     if private is not None or not model.__pydantic_root_model__:
         object.__setattr__(model, "__pydantic_private__", private)
 

@@ -20,15 +20,18 @@ import contextlib
 import json
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
+from typing import Any
 
 import attrs
 
 from consensus.codec.levels import TAG
+from consensus.codec.pieces import no_garbage_collection
 from consensus.codec.reader import read_steps
 from consensus.errors import IncompatibleProgram, InvalidCommand, StorageError
 from consensus.group.calls import headers
 from consensus.group.calls.records import CallRecords
 from consensus.group.checks.findings import Change, Findings, Impact
+from consensus.group.checks.obstacles import Obstacles
 from consensus.group.checks.programs import (
     MachineDescription,
     Program,
@@ -37,7 +40,7 @@ from consensus.group.checks.programs import (
 )
 from consensus.group.checks.shapes import replacement, stored_names_of
 from consensus.group.checks.stored_keys import ChangedKeys
-from consensus.group.checks.stored_values import Inspector, changed_type
+from consensus.group.checks.stored_values import Inspector, changed_items, changed_type, reused_name
 from consensus.group.events.consumers import CONSUMERS
 from consensus.group.events.history import EventHistory
 from consensus.group.snapshots import CALLS, EVENTS, VERSIONS, read_lines
@@ -48,9 +51,10 @@ from consensus.machines.calls import decode_call
 from consensus.machines.frames import read_sections
 from consensus.machines.labels import label_of
 from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.progress import with_progress
 from consensus.machines.router import PROGRAM, Router, SectionReader, missing_machine
 from consensus.machines.state import renamed_attributes
-from consensus.machines.stored_rows import classes_to_decode, replace_groups
+from consensus.machines.stored_rows import as_texts, classes_to_decode, replace_groups
 from consensus.machines.versions import PREFIX, missing_version
 from consensus.statemachine import GroupTime, run_steps
 from consensus.types import Entry
@@ -69,6 +73,7 @@ class StoredData:
         peer_programs: the programs of the other members, as far as that run knew them.
         has_peers: the snapshot stands for a group of several members, which all run its program.
         is_paused: the member stops before some command, so it runs no timer.
+        index: the index of the snapshot.
     """
 
     snapshot: Iterable[bytes] | None = None
@@ -79,6 +84,7 @@ class StoredData:
     peer_programs: Sequence[Program] = ()
     has_peers: bool = False
     is_paused: bool = False
+    index: int = 0
 
 
 class CompatibilityCheck:
@@ -92,6 +98,7 @@ class CompatibilityCheck:
         self._last = self._by_current_names(stored.last_program)
         self._described: Program = {}
         """The description in the snapshot."""
+        self._inspectors: list[tuple[str, Inspector]] = []
         self._is_new = self._last != self._program or not router.skipped >= {*stored.last_skipped}
         self._records = CallRecords(router)
         self._events = EventHistory(router)
@@ -124,6 +131,17 @@ class CompatibilityCheck:
                     self.findings.add(change, "")
         return self.findings
 
+    def obstacles(self) -> list[Change]:
+        """Return the obstacles to a rolling restart. Call it after ``run``."""
+        found: list[Change] = []
+        for name, adapter in self._adapters.items():
+            former = self._last.get(name) or self._described.get(name)
+            if former and adapter.takes_only_calls:
+                inspectors = [values for machine, values in self._inspectors if machine == name]
+                stored = {kind for values in inspectors for kind in values.changed_classes}
+                found += Obstacles(adapter.table, former, self._program[name], stored)
+        return list(dict.fromkeys(found))
+
     def _by_current_names(self, program: Program) -> Program:
         return {self._router.current_name(name): each for name, each in program.items()}
 
@@ -143,7 +161,9 @@ class CompatibilityCheck:
         former = (self._last.get(name) if in_log else None) or self._former(name)
         is_described = bool(former and "release" in former) if in_log else name in self._described
         add = partial(self._add, place, is_described)
-        return _Place(self._adapters[name], former, self._program[name], add, if_undecodable)
+        checked = _Place(self._adapters[name], former, self._program[name], add, if_undecodable)
+        self._inspectors.append((name, checked.values))
+        return checked
 
     def _check_snapshot(self, chunks: Iterable[bytes]) -> None:
         readers: dict[str, SectionReader] = {
@@ -175,14 +195,28 @@ class CompatibilityCheck:
     def _check_state(self, name: str, chunks: Iterable[bytes]) -> None:
         adapter, former, present = self._adapters[name], self._former(name), self._program[name]
         classes = classes_to_decode(self._described.get(name), present)
-        if classes is not None:
-            if not classes and former and former["attributes"] == present["attributes"]:
-                return
-            chunks = replace_groups(chunks, classes, lambda keys, rows: "[]")
-        place = self._inspector(name, f"the state of {name}", Impact.FATAL)
-        state = run_steps(read_steps(chunks, place.values.for_state_of(adapter.machine)))
-        if not former or adapter.own.dump_state or adapter.own.load_state:
+        has_same_attributes = former is not None and all(
+            former.get(key) == present.get(key) for key in ("attributes", "item_types")
+        )
+        if classes == set() and has_same_attributes and not adapter.own.load_state:
             return
+        place = self._inspector(name, f"the state of {name}", Impact.FATAL)
+        codec = place.values.for_state_of(adapter.machine)
+        chunks = replace_groups(with_progress(chunks, name), classes, as_texts)
+        with no_garbage_collection():
+            state = run_steps(read_steps(chunks, codec))
+        self.findings.states[adapter] = state
+        if former and not (adapter.own.dump_state or adapter.own.load_state):
+            self._check_attributes(name, former, state, place)
+            if isinstance(state, dict) and not self.findings.refusals():
+                for change in changed_items(name, state, former, present, adapter.table.codec):
+                    place.add(change, Impact.WARNING)
+
+    def _check_attributes(
+        self, name: str, former: MachineDescription, state: Any, place: _Place
+    ) -> None:
+        adapter = self._adapters[name]
+        present = self._program[name]
         before = former.get("attributes") or list(former.get("initial", ()))
         kind, unused = type(adapter.machine), renamed_attributes(adapter.machine, state)[0]
         # A declared rename may lead to a name that the class has given up since.
@@ -191,6 +225,10 @@ class CompatibilityCheck:
         removed = [each for each in unused if each in before and each not in present["dropped"]]
         known = {*before, *former.get("dropped", ()), *(state or ())}
         added = [each for each in present["attributes"] if each not in known]
+        for attribute in present["attributes"]:
+            was_dropped = attribute in former.get("dropped", ()) and attribute not in before
+            if was_dropped and attribute in (state or ()):
+                place.add(reused_name(f"{kind.__name__}.{attribute}"), Impact.WARNING)
         if removed and added:
             # A new version may delete the attributes that an earlier migration has converted.
             is_same_version = former.get("version") == present["version"]

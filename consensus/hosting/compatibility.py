@@ -7,8 +7,9 @@ import json
 import re
 import tempfile
 from collections.abc import Collection, Iterator
+from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import attrs
 
@@ -26,6 +27,7 @@ from consensus.group.plain import plain_files
 from consensus.machines.adapter import adapter_of
 from consensus.machines.machine_record import MachineRecord
 from consensus.machines.machine_set import MachineSet
+from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router, SingleRouter
 from consensus.remote.client import SyncClient
 from consensus.statemachine import StateMachine
@@ -39,16 +41,17 @@ _ADDRESS: Final = re.compile(r"://|:\d+$")
 
 def check_against(
     machine: StateMachine, against: Path | str, skip_calls: Collection[str], **options: Any
-) -> list[str]:
-    """Return the warnings for a backup, a directory, or a group with these client ``options``.
+) -> Findings:
+    """Return the findings for a backup, a directory, or a group with these client ``options``.
 
     Raises:
         IncompatibleProgram: a member would refuse to start.
         ConsensusError: the data cannot be read.
     """
+    _check_new_machines(machine)
     path = Path(against)
     if path.is_dir():
-        findings = _check_directory(machine, path, skip_calls, 0)
+        findings = _check_directory(machine, path, skip_calls, 0, is_start=False)
     elif isinstance(against, Path) or path.exists() or not _ADDRESS.search(against):
         findings = check_backup(machine, path, skip_calls, is_restore=False)
     else:
@@ -57,7 +60,38 @@ def check_against(
                 client.backup(path := Path(temporary, "group.backup"))
             source = f"the group at {against}"
             findings = check_backup(machine, path, skip_calls, source, is_restore=False)
-    return list(findings.warnings().values())
+    _try_loading(findings)
+    return findings
+
+
+def _check_new_machines(machine: StateMachine) -> None:
+    """Refuse the state of ``__init__`` if ``Replica.replicate`` does."""
+    for adapter in _router_of(machine).with_methods.values():
+        try:
+            adapter.check_state()
+        except TypeError as error:
+            name = type(adapter.machine).__name__
+            raise IncompatibleProgram(f"a new {name} cannot be stored: {error}") from None
+
+
+def _try_loading(findings: Findings) -> None:
+    """Run each class's own ``load_state``, on another instance than the caller's."""
+    for adapter, state in findings.states.items():
+        if adapter.own.load_state:
+            try:
+                cast(MethodAdapter, adapter_of(adapter.create())).state.load(state)
+            except Exception as error:
+                raise IncompatibleProgram(
+                    f"{type(adapter.machine).__name__}.load_state raised {type(error).__name__} "
+                    "for the stored state. Let it accept what the former dump_state returned"
+                ) from error
+
+
+def _keep_states(findings: Findings, index: int) -> None:
+    """Let the member load the states that the check has decoded from the snapshot at ``index``."""
+    for adapter, state in findings.states.items():
+        adapter.checked_state = index, partial(adapter.state.load, state)
+    findings.states.clear()
 
 
 def check_backup(
@@ -75,8 +109,8 @@ def check_backup(
     with open_backup(path) as backup:
         record = MachineRecord(None, backup.info.machine)
         has_peers = len(backup.info.members) > 1 and not is_restore
-        stored = StoredData(snapshot=backup.chunks(), has_peers=has_peers)
-        return _check(machine, source or path, record, stored, skip_calls)
+        stored = StoredData(snapshot=backup.chunks(), index=backup.info.index, has_peers=has_peers)
+        return _check(machine, source or path, record, stored, skip_calls, is_start=is_restore)
 
 
 def check_start(
@@ -93,7 +127,7 @@ def check_start(
     if identity is None or identity.rebuild_reason:
         return None
     try:
-        return _check_directory(machine, directory, skip_calls, pause_at)
+        return _check_directory(machine, directory, skip_calls, pause_at, is_start=True)
     except IncompatibleProgram:
         raise
     except (StorageError, Unsupported):
@@ -101,12 +135,19 @@ def check_start(
 
 
 def _check_directory(
-    machine: StateMachine, directory: Path, skip_calls: Collection[str], pause_at: int
+    machine: StateMachine,
+    directory: Path,
+    skip_calls: Collection[str],
+    pause_at: int,
+    *,
+    is_start: bool,
 ) -> Findings:
     history = read_history(directory)
     with storage_errors(f"cannot read the data directory {directory}"):
         stored = _with_last_run(_stored_data(machine, history, pause_at), directory)
-        return _check(machine, directory, MachineRecord(directory), stored, skip_calls)
+        return _check(
+            machine, directory, MachineRecord(directory), stored, skip_calls, is_start=is_start
+        )
 
 
 def _stored_data(machine: StateMachine, history: StoredHistory, pause_at: int) -> StoredData:
@@ -123,7 +164,10 @@ def _stored_data(machine: StateMachine, history: StoredHistory, pause_at: int) -
     if state is None and history.base_index:  # the member takes the state of the others
         entries = []
     return StoredData(
-        snapshot=state.chunks() if state else None, entries=entries, is_paused=pause_at >= first
+        snapshot=state.chunks() if state else None,
+        index=first - 1,
+        entries=entries,
+        is_paused=pause_at >= first,
     )
 
 
@@ -150,6 +194,8 @@ def _check(
     record: MachineRecord,
     stored: StoredData,
     skip_calls: Collection[str],
+    *,
+    is_start: bool,
 ) -> Findings:
     adapter = adapter_of(machine)
     if not takes_calls(adapter):  # only the machine knows what its bytes mean
@@ -157,14 +203,12 @@ def _check(
             with _as_refusal():
                 plain_files(adapter, record).check()
         return Findings()
-    router: Router = SingleRouter(adapter)
-    if isinstance(machine, MachineSet):
-        router = Router()  # opening it changes it
-        router.adapters.update(machine.router.adapters)
+    router = _router_of(machine)
     with _as_refusal():
         router.open(record, frozenset(skip_calls))
     try:
-        findings = CompatibilityCheck(router, stored).run()
+        check = CompatibilityCheck(router, stored)
+        findings = check.run()
     except ValueError as error:
         raise StorageError(f"the snapshot in {path} cannot be read: {error}") from None
     if refusals := findings.refusals():
@@ -172,7 +216,21 @@ def _check(
             refusals[REFUSALS_MAX:] = [f"and {len(refusals) - REFUSALS_MAX} more"]
         first = f"this program cannot use the data in {path}. Nothing was changed."
         raise IncompatibleProgram("\n- ".join([first, *refusals]))
+    findings.changes_label = check.changes_label
+    if is_start:
+        _keep_states(findings, stored.index)
+    elif not check.changes_label:
+        findings.obstacles = check.obstacles()
     return findings
+
+
+def _router_of(machine: StateMachine) -> Router:
+    """Return a router of its own for the check, because opening a router changes it."""
+    if not isinstance(machine, MachineSet):
+        return SingleRouter(adapter_of(machine))
+    router = Router()
+    router.adapters.update(machine.router.adapters)
+    return router
 
 
 @contextlib.contextmanager

@@ -8,7 +8,7 @@ import functools
 import hashlib
 import inspect
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from types import CodeType
 from typing import Any, Final
 
@@ -55,14 +55,35 @@ def repeating(parse: Callable[..., ast.Module]) -> Callable[..., ast.Module]:
     return repeat
 
 
-@functools.lru_cache(maxsize=4096)
-def _source_text(code: CodeType) -> str:
-    """Return a function's syntax tree. ``ast.dump`` differs between versions of Python."""
+@functools.lru_cache(maxsize=256)
+def definition_of(code: CodeType) -> ast.FunctionDef | ast.Module:
+    """Return a function's syntax tree; raise ``OSError`` or ``SyntaxError`` without its source."""
     source = inspect.getsource(code)
     tree = repeating(ast.parse)(f"if 1:\n{source}" if source[0].isspace() else source)
-    definition = next((each for each in ast.walk(tree) if isinstance(each, ast.FunctionDef)), tree)
-    body = definition.body[ast.get_docstring(definition) is not None :]
+    return next((node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef)), tree)
+
+
+def body_of(definition: ast.FunctionDef | ast.Module) -> list[ast.stmt]:
+    """Return the statements of a function without its docstring."""
+    return definition.body[ast.get_docstring(definition) is not None :]
+
+
+@functools.lru_cache(maxsize=4096)
+def _source_text(code: CodeType) -> str:
     parameters = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
+    return tree_text(body_of(definition_of(code)), parameters)
+
+
+def tree_text(
+    tree: Any, parameters: Sequence[str] = (), names: Mapping[str, str] | None = None
+) -> str:
+    """Return a syntax tree as text. ``ast.dump`` differs between versions of Python.
+
+    Args:
+        tree: a node or a list of nodes.
+        parameters: variables that are replaced with their positions.
+        names: replacements for the names of variables, attributes and arguments.
+    """
 
     def reduced(node: Any) -> Any:
         if isinstance(node, list):
@@ -74,9 +95,11 @@ def _source_text(code: CodeType) -> str:
         if not isinstance(node, ast.AST):
             return node
         fields = [each for each in ast.iter_fields(node) if each[1] not in (None, [])]
+        if names:
+            fields = [(k, names.get(v, v) if k in ("id", "attr", "arg") else v) for k, v in fields]
         return type(node).__name__, [(k, reduced(v)) for k, v in fields if k != "annotation"]
 
-    return ascii(reduced(body))
+    return ascii(reduced(tree))
 
 
 def _bytecode_text(value: Any) -> str:

@@ -18,6 +18,7 @@ from consensus.machines.adapter import Adapter
 from consensus.machines.calls import decode_call, encode_call, prefix_of
 from consensus.machines.frames import FORMAT, FramedSnapshot, read_sections
 from consensus.machines.method_adapter import MethodAdapter
+from consensus.machines.progress import with_progress
 from consensus.machines.results import refusal_result
 from consensus.machines.storage import ReplaceState
 from consensus.machines.stored_rows import (
@@ -53,12 +54,20 @@ def missing_machine(name: str) -> str:
     )
 
 
-def _keeping_rows(adapter: Adapter, described: Any, chunks: Iterable[bytes]) -> Iterable[bytes]:
-    """Return a machine's section in a form in which its unchanged rows are not decoded."""
-    classes = classes_to_decode(described, adapter.description)
-    if classes is None or not adapter.has_json_state:
-        return chunks
-    return replace_groups(chunks, classes, as_texts)
+def _read_state(
+    adapter: Adapter, described: Any, chunks: Iterable[bytes], position: Position
+) -> Steps[ReplaceState]:
+    """Read a machine's section, without decoding what the check has decoded or what is unchanged."""
+    if adapter.checked_state is not None:
+        # Only the first snapshot of a run can be the checked one. The machine then owns the state.
+        index, replace_state = adapter.checked_state
+        adapter.checked_state = None
+        if index == position.index:
+            return replace_state
+        del replace_state  # so that the member does not hold two states
+    if adapter.has_json_state:
+        chunks = replace_groups(chunks, classes_to_decode(described, adapter.description), as_texts)
+    return (yield from adapter.prepare_restore(chunks, position))
 
 
 class Router:
@@ -264,8 +273,8 @@ class Router:
                 described = json.loads(b"".join(section.chunks))
                 program = {self.current_name(key): each for key, each in described.items()}
             elif name in self.adapters:
-                state = _keeping_rows(self.adapters[name], program.get(name), section.chunks)
-                steps = self.adapters[name].prepare_restore(state, position)
+                state = with_progress(section.chunks, name)
+                steps = _read_state(self.adapters[name], program.get(name), state, position)
                 prepared.append((yield from steps))
                 used |= {name} if section.used else set()
             elif extra and name in extra:

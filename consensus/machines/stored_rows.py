@@ -47,12 +47,15 @@ def as_texts(keys: list[str], rows: list[str]) -> str:
 
 
 def replace_groups(
-    chunks: Iterable[bytes], classes: Collection[str], replace: ReplaceGroup
+    chunks: Iterable[bytes], classes: Collection[str] | None, replace: ReplaceGroup
 ) -> Iterator[bytes]:
-    """Yield a machine's snapshot, and replace each group of rows that has none of the classes."""
+    """Yield a machine's snapshot, and replace each group of rows that has none of the classes.
+
+    Without ``classes`` all groups stay. No chunk ends inside a group, so each row is decoded once.
+    """
     # A class is named at the end of a tag or of a factory, perhaps with type arguments. A row with
     # references is always decoded, because its table must know that it has such rows.
-    patterns = [rf' {re.escape(name)}["\[]' for name in classes]
+    patterns = [rf' {re.escape(name)}["\[]' for name in classes or ()]
     needs_decoding = re.compile("|".join([*patterns, re.escape(tag_start("graph"))])).search
     pieces = codecs.iterdecode(chunks, "utf-8")
     text, wanted, has_ended = "", 2 * GROUP_CHARACTERS, False
@@ -65,13 +68,14 @@ def replace_groups(
         start = text.find(_START)  # not inside a string, in which its quotes would be escaped
         if start < 0:
             end = len(text) if has_ended else len(text) - len(_START)
-        elif group := _split_group(text, start + len(_START)):
-            keys, rows, end = group
-            if not needs_decoding(text, start, end):
-                # With the next character, without which the reader would read the group again.
-                yield (text[:start] + replace(keys, rows) + text[end : end + 1]).encode()
-                text = text[end + 1 :]
-                continue
+        elif group := _measure_group(text, first := start + len(_START)):
+            _, end = group
+            is_kept = classes is None or needs_decoding(text, start, end)
+            group_text = text[start:end] if is_kept else replace(*_split_group(text, first, *group))
+            # With the next character, without which the reader would read the group again.
+            yield (text[:start] + group_text + text[end : end + 1]).encode()
+            text = text[end + 1 :]
+            continue
         elif has_ended:
             end = len(text)  # the reader reports the error
         else:
@@ -81,20 +85,23 @@ def replace_groups(
         text = text[end:]
 
 
-def _split_group(text: str, at: int) -> tuple[list[str], list[str], int] | None:
-    """Return the texts of the pairs from ``at`` on, and the group's end; None if it has none."""
+def _measure_group(text: str, at: int) -> tuple[int, int] | None:
+    """Return the number of the pairs from ``at`` on, and the group's end; None if it has none."""
     try:
         decoded, end = _scan(text, at - 1)
     except (StopIteration, ValueError):
         return None
-    if not decoded or not text.startswith("}", end):
-        return None
-    pairs = text[at + 1 : end - 2].split(_BETWEEN_PAIRS)
-    if len(pairs) != len(decoded):  # some rows contain those characters too
+    return (len(decoded), end + 1) if decoded and text.startswith("}", end) else None
+
+
+def _split_group(text: str, at: int, count: int, end: int) -> tuple[list[str], list[str]]:
+    """Return the texts of the keys and of the rows, for a result of ``_measure_group``."""
+    pairs = text[at + 1 : end - len("]]}")].split(_BETWEEN_PAIRS)
+    if len(pairs) != count:  # some rows contain those characters too
         pairs = []
-        while at < end:
+        for _ in range(count):
             pair_end = _scan(text, at)[1]
             pairs.append(text[at + 1 : pair_end - 1])
             at = pair_end + 1
     keys = [pair[: _scan(pair, 0)[1]] for pair in pairs]
-    return keys, [pair[len(key) + 1 :] for key, pair in zip(keys, pairs, strict=True)], end + 1
+    return keys, [pair[len(key) + 1 :] for key, pair in zip(keys, pairs, strict=True)]

@@ -14,7 +14,9 @@ from consensus.statemachine import StateMachine
 def check_release(
     machine: StateMachine, against: Path | str, *, skip_calls: Sequence[str] = (), **options: Any
 ) -> list[str]:
-    """Run the check of a member's start, and return its warnings. It changes nothing.
+    """Run the check of ``raftyard check``, and return its warnings. It changes nothing.
+
+    The warnings include each change that needs a switch or a version, unless the label is new.
 
     Example::
 
@@ -32,4 +34,4 @@ def check_release(
         ConsensusError: the data cannot be read, or the group does not answer.
     """
     require_machine(machine)
-    return check_against(machine, against, skip_calls, **options)
+    return check_against(machine, against, skip_calls, **options).all_warnings()

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import enum
 from collections import Counter, defaultdict
-from typing import NamedTuple
+from typing import Any, NamedTuple
+
+from consensus.machines.method_adapter import MethodAdapter
 
 
 class Impact(enum.Enum):
@@ -40,6 +42,11 @@ class Findings:
     def __init__(self) -> None:
         self._places: defaultdict[Change, Counter[str]] = defaultdict(Counter)
         self._refused: set[Change] = set()
+        self.obstacles: list[Change] = []
+        """The obstacles to a rolling restart. A member that starts does not look for them."""
+        self.changes_label = False
+        self.states: dict[MethodAdapter, Any] = {}
+        """The states that the check has decoded. They are complete unless a change is refused."""
 
     def add(self, change: Change, place: str, *, refuses: bool = False) -> None:
         """Count one value; ``place`` is empty if the data could not be searched."""
@@ -60,6 +67,10 @@ class Findings:
             for change, places in self._places.items()
             if change not in self._refused and places.keys() != {except_in}
         }
+
+    def all_warnings(self) -> list[str]:
+        """Return the warnings about stored data, and the obstacles to a rolling restart."""
+        return [*self.warnings().values(), *map(str, self.obstacles)]
 
     def _text(self, change: Change) -> str:
         places = [f"{count} in {place}" for place, count in self._places[change].items() if place]

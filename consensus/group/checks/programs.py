@@ -13,6 +13,7 @@ from typing import Any, Final, NotRequired, TypedDict
 from consensus import __version__
 from consensus.codec.records import UNCHANGED, UNSET
 from consensus.group.checks.findings import Change
+from consensus.group.checks.item_types import ItemTypes, item_types_of
 from consensus.group.checks.shapes import (
     Shape,
     annotated_types,
@@ -24,6 +25,7 @@ from consensus.group.checks.shapes import (
     shapes_of,
 )
 from consensus.machines.calls import Call
+from consensus.machines.command_code import command_code_of
 from consensus.machines.fingerprints import fingerprint, has_changed
 from consensus.machines.method_adapter import MethodAdapter
 from consensus.machines.router import Router
@@ -63,6 +65,11 @@ class MachineDescription(TypedDict):
     """The release of Raftyard. Release 0.3.0 has neither this key nor the following ones."""
     attributes: NotRequired[list[str]]
     dropped: NotRequired[list[str]]
+    parts: NotRequired[dict[str, str]]
+    """See ``CommandCode.hashes``. Release 0.4.0 has neither this key nor the following ones."""
+    argument_classes: NotRequired[list[str]]
+    """The classes that the annotations of the commands' parameters lead to."""
+    item_types: NotRequired[ItemTypes]
 
 
 Program = dict[str, MachineDescription]
@@ -89,6 +96,7 @@ def _describe_machine(adapter: MethodAdapter | None) -> MachineDescription:
     if adapter.initial_values is None:
         codec = adapter.table.codec.for_state_of(adapter.machine)
         adapter.initial_values = initial_values(_stored_attributes(adapter), codec)
+    functions = [method.function for method in adapter.table if method.mark.kind == "command"]
     return {
         "commands": commands,
         "classes": classes,
@@ -98,6 +106,9 @@ def _describe_machine(adapter: MethodAdapter | None) -> MachineDescription:
             {*attribute_names(kind), *adapter.initial_values} - {UNSET, UNCHANGED}
         ),
         "dropped": sorted(adapter.table.codec.classes.dropped_names()),
+        "parts": command_code_of(adapter.table).hashes,
+        "argument_classes": sorted(adapter.table.codec.classes.in_arguments_of(functions)),
+        "item_types": item_types_of(kind),
         "format": FORMAT,
         "version": adapter.versions.declared,
         "code": fingerprint(kind, "__init__"),

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
 from consensus.codec import ClassTable, InvalidValue, Table, ValueCodec
 from consensus.codec.decoding import CLASS_FAMILIES
+from consensus.codec.models import PRIVATE
 from consensus.codec.records import UNSET
 from consensus.codec.references import ReadObjects
-from consensus.codec.table.keys import order_of
+from consensus.codec.table.rows import RowGroup
 from consensus.group.checks.findings import Change, Impact, or_drop
+from consensus.group.checks.item_types import stored_items
 from consensus.group.checks.programs import MachineDescription
 from consensus.group.checks.shapes import (
     Shape,
@@ -38,12 +40,41 @@ def changed_type(
     return Change(
         f"{subject} is declared as {' | '.join(present)} now, but a stored value stays a "
         f"{type(value).__name__}",
-        "Accept both types, or convert the values in a migration",
+        "Accept both types, or declare a version and convert the values in its @migration",
+    )
+
+
+def changed_items(
+    machine: str,
+    state: Mapping[str, Any],
+    former: MachineDescription,
+    present: MachineDescription,
+    codec: ValueCodec,
+) -> Iterator[Change]:
+    """Yield a change for each key or item of an attribute that has lost its declared type."""
+    for attribute, roles in present.get("item_types", {}).items():
+        former_types = former.get("item_types", {}).get(attribute, {}).values()
+        for before, (role, after) in zip(former_types, roles.items(), strict=False):
+            if before and after and not set(before) <= set(after):
+                subject = f"{role} of {machine}.{attribute}"
+                for item in stored_items(state.get(attribute), role, codec):
+                    if change := changed_type(subject, item, before, after):
+                        yield change
+
+
+def reused_name(name: str) -> Change:
+    """Return the change of a program that declares a field or attribute that it had dropped."""
+    return Change(
+        f"{name} was dropped, and now gets its old values back",
+        "Unless this is a rollback, choose another name, or first erase the values with "
+        "`raftyard backup scrub`",
     )
 
 
 class Inspector(ValueCodec):
     """A codec that reports to ``found``, and reads a value that it cannot decode as None.
+
+    Unless it has ``failures``, its values are those of any codec, so a member can load them.
 
     Args:
         classes: the classes of the machine.
@@ -68,20 +99,25 @@ class Inspector(ValueCodec):
         self._kinds = classes.by_name()
         self._removed_field = ""
         """The last field that a value had and its class has lost. It may have told keys apart."""
+        self._unaffected: dict[tuple[str, ...], str] = {}
+        """By tag and stored fields, the records that have no finding, whatever their values are.
+        Each has the result of ``_lost_field``."""
+        self.changed_classes: set[str] = set()
+        """The changed classes of which values were read."""
         self.failures = 0
 
     def object_of(self, pairs: list[tuple[str, Any]], shared: ReadObjects | None = None) -> Any:
         if len(pairs) != 2 or not pairs[0][0] == pairs[1][0] == "$":
             return dict(pairs)
         (_, tag), (_, content) = pairs
-        if tag == "rows":  # the check needs only the keys, so no row is encoded again
-            return tuple(key for key, _ in content)
-        if tag == "table":
-            parts = (each if type(each) is tuple else each[:1] for each in content)
-            keys = [key for part in parts for key in part]
-            if self._removed_field:
-                self._check_keys(len(keys), len(set(map(order_of, keys))))
+        if self.failures and tag in ("rows", "table"):  # no member loads these values
             return Table()
+        if type(content) is dict and (layout := (tag, *content)) in self._unaffected:
+            self._removed_field = self._unaffected[layout] or self._removed_field
+            try:
+                return super().object_of([pairs[0], ("$", dict(content))], shared)
+            except InvalidValue:
+                pass  # it is reported below
         family, _, name = tag.partition(" ")
         name = name if name in self._former else name.partition("[")[0]
         stored = dict(content) if type(content) is dict else content  # decoding may change it
@@ -91,7 +127,12 @@ class Inspector(ValueCodec):
             self.failures += 1
             self._found(self._undecodable(family, name, stored, error), Impact.FATAL)
             return None
-        if tag in ("dict", "set", "frozenset"):
+        if family in CLASS_FAMILIES and name in self._changed:
+            self.changed_classes.add(name)
+        if tag == "table":
+            sizes = (len(part.orders) if type(part) is RowGroup else 1 for part in content)
+            self._check_keys(sum(sizes), len(value))
+        elif tag in ("dict", "set", "frozenset"):
             self._check_keys(len(content[0] if tag == "dict" else content), len(value))
         elif family in CLASS_FAMILIES and name in self._changed and name in self._present:
             if isinstance(value, enum.Enum):
@@ -99,8 +140,8 @@ class Inspector(ValueCodec):
             elif value is None:  # the codec reads every lost value so, if one member is dropped
                 if change := self._lost_member(name, stored):
                     self._found(change, Impact.HARMFUL)
-            elif type(stored) is dict:
-                self._check_record(name, stored)
+            elif type(stored) is dict and self._check_record(name, stored):
+                self._unaffected[tag, *stored] = self._lost_field(name, stored)
         return value
 
     def _undecodable(self, family: str, name: str, content: Any, error: InvalidValue) -> Change:
@@ -147,18 +188,40 @@ class Inspector(ValueCodec):
             return None
         return replacement(name, removed, added, kind)
 
-    def _check_record(self, name: str, content: dict[str, Any]) -> None:
-        former, present = self._former[name], self._present[name]
-        if change := self._replacement(name, content):
-            self._found(change, Impact.HARMFUL)
-        for field in fields_in(former):
-            if field in content and field not in fields_in(present):
-                self._removed_field = f"{name}.{field}"
-        for field, types in present.get("types", {}).items():
+    def _check_record(self, name: str, content: dict[str, Any]) -> bool:
+        """Report the changes of a record; return whether no record with its fields can have any."""
+        former = self._former[name]
+        present = self._present[name]
+        if replaced := self._replacement(name, content):
+            self._found(replaced, Impact.HARMFUL)
+        self._removed_field = self._lost_field(name, content) or self._removed_field
+        before = former.get("types", {})
+        after = present.get("types", {})
+        retyped = [field for field in after if before.get(field, after[field]) != after[field]]
+        for field in retyped:
             if field in content and not self.failures:
-                before = former.get("types", {}).get(field)
-                if change := changed_type(f"{name}.{field}", content[field], before, types):
+                subject = f"{name}.{field}"
+                if change := changed_type(subject, content[field], before[field], after[field]):
                     self._found(change, Impact.WARNING)
+        computed = [field for field, default in present.get("private", {}).items() if not default]
+        for field in computed:
+            if field not in content.get(PRIVATE, ()) and field not in former.get("private", ()):
+                change = Change(
+                    f"a stored {name} lacks the new private attribute {field}",
+                    "Give it a constant default, or assign it in a @migration",
+                )
+                self._found(change, Impact.WARNING)
+        added = {*fields_in(present)}.intersection(content).difference(fields_in(former))
+        reused = {f"{name}.{field}" for field in added}.intersection(self._formerly_dropped)
+        for field in sorted(reused):
+            self._found(reused_name(field), Impact.WARNING)
+        return not (replaced or reused or retyped or computed or UNSET in content)
+
+    def _lost_field(self, name: str, content: dict[str, Any]) -> str:
+        """Return the last field that a record has and its class has lost, or ""."""
+        present = fields_in(self._present[name])
+        stored = (field for field in reversed(fields_in(self._former[name])) if field in content)
+        return next((f"{name}.{field}" for field in stored if field not in present), "")
 
     def _check_member(self, name: str, member: enum.Enum, content: Any) -> None:
         stored = member_value(content, self)
