@@ -62,7 +62,7 @@ def check(
                 machine, against, skip_calls, secret=secret, operation_timeout_s=timeout, **files
             )
     except IncompatibleProgram as error:
-        click.echo(f"error: {error}", err=True)
+        click.echo(f"raftyard: {error}", err=True)
         click.echo("verdict: cannot start")
         sys.exit(EXIT_FAILED)
     except ConsensusError as error:

@@ -18,7 +18,7 @@ import enum
 import functools
 import json
 from collections import defaultdict, deque
-from collections.abc import Callable, KeysView
+from collections.abc import Callable, Iterator, KeysView
 from itertools import repeat
 from typing import Any, Final
 
@@ -147,6 +147,24 @@ class ValueCodec:
             return self.text(value)
         may_be_plain = isinstance(value, list | dict | str | int | float)
         return (may_be_plain and plain_text(value, self.exact)) or self.tagged_text(value)
+
+    def dumps_rows(self, rows: list[Any]) -> Iterator[str]:
+        """Yield ``dumps`` of each row, with the codec for rows.
+
+        Records whose content is their ``__dict__`` share the tag and the names of the first row.
+        """
+        kind: Any = type(rows[0]) if rows else object
+        names: KeysView[str] | None = None
+        if self.is_record(kind) and kind.__dictoffset__ and records.is_simple(kind):
+            tag, content = tags.split(self, rows[0])
+            start = tag_start(tag)
+            names = None if records.slots_of(kind) else content.keys()
+        for row in rows:
+            if names and type(row) is kind and (attributes := vars(row)).keys() == names:
+                content = {name: attributes[name] for name in names}
+                yield f"{start}{self.container_text(content, None, '.{}')}}}"
+            else:
+                yield self.dumps(row)
 
     def loads(self, text: str) -> Any:
         """Return the value of a text or snapshot, or raise ``ValueError`` or ``InvalidValue``."""
@@ -327,6 +345,8 @@ class ValueCodec:
                 for name in simple[1] if self.canonical and are_corrected() else content:
                     _set_attribute(record, name, content[name])
                 return record
+            if simple and not self.canonical and content.keys() < simple[1]:  # it has new fields
+                return records.fill(object.__new__(simple[0]), content)
             if tag == "defaultdict" or tag == "factory":
                 self.classes.has_defaults = True
             if tag in BY_TAG:

@@ -55,9 +55,14 @@ def repeating(parse: Callable[..., ast.Module]) -> Callable[..., ast.Module]:
     return repeat
 
 
-@functools.lru_cache(maxsize=256)
 def definition_of(code: CodeType) -> ast.FunctionDef | ast.Module:
     """Return a function's syntax tree; raise ``OSError`` or ``SyntaxError`` without its source."""
+    # Functions that differ only in their defaults or annotations have equal code objects.
+    return _parse(code, id(code))
+
+
+@functools.lru_cache(maxsize=256)
+def _parse(code: CodeType, identity: int) -> ast.FunctionDef | ast.Module:
     source = inspect.getsource(code)
     tree = repeating(ast.parse)(f"if 1:\n{source}" if source[0].isspace() else source)
     return next((node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef)), tree)

@@ -57,7 +57,7 @@ def missing_machine(name: str) -> str:
 def _read_state(
     adapter: Adapter, described: Any, chunks: Iterable[bytes], position: Position
 ) -> Steps[ReplaceState]:
-    """Read a machine's section, without decoding what the check has decoded or what is unchanged."""
+    """Read a machine's section, unless the check has read it. Unchanged rows stay texts."""
     if adapter.checked_state is not None:
         # Only the first snapshot of a run can be the checked one. The machine then owns the state.
         index, replace_state = adapter.checked_state

@@ -14,7 +14,7 @@ from consensus import ConsensusError
 from consensus.testing import ReplicaGroup, disks
 from statemachines import subscribe
 from tests.refactorings.matrix import CONSUMER, TIMEOUT_S, Trial
-from tests.refactorings.programs import MISREAD, REFACTORINGS, Refactoring, load, source_of
+from tests.refactorings.programs import MISREAD, REFACTORINGS, Refactoring, load, sources_of
 
 STEPS = 10
 
@@ -47,8 +47,9 @@ def explore(seed: int, steps: list[str]) -> None:
     refactoring = random.choice(REFACTORINGS)
     place = random.choice(refactoring.places)
     steps.append(f"{refactoring.name} / {place}")
-    former = load(source_of(place) + refactoring.preparation)
-    later = load(source_of(place, refactoring))
+    former_source, later_source = sources_of(place, refactoring)
+    former = load(former_source + refactoring.preparation)
+    later = load(later_source)
     # To roll back a new machine is to remove it, which a member refuses without ``skip_calls``.
     changes = ["upgrade", "upgrade"]
     if len(later.MACHINES) <= len(former.MACHINES):
@@ -69,15 +70,15 @@ def explore(seed: int, steps: list[str]) -> None:
             elif step in faults:
                 faults[step]()
             elif not trial.refusal:
-                trial.switch(member, later if step == "upgrade" else former)
+                trial.restart(member, later if step == "upgrade" else former)
                 if place == "log" and _lacks_calls(refactoring):
                     trial.exchange_programs()
         steps.append("upgrade all")
-        if trial.refusal or not all(trial.switch(each, later) for each in group.names):
+        if trial.refusal or not all(trial.restart(each, later) for each in group.names):
             steps.append("roll back all")
             assert place not in refactoring.allowed, f"refused: {trial.refusal}"
             for member in group.names:
-                trial.switch(member, former)
+                trial.restart(member, former)
         trial.verify()
         problems = group.problems()
         assert all(map(group.is_live, group.names)), f"a member has halted: {problems}"

@@ -12,23 +12,23 @@ from tests.refactorings.matrix import CELLS, run
 
 @click.command()
 @click.argument("pattern", default="")
-@click.option("--verbose", is_flag=True, help="Also print the refusals.")
+@click.option("--verbose", is_flag=True, help="Also print the refusals and warnings.")
 def main(pattern, verbose):
     """Run the cells whose names match a regular expression, such as "field.*restart"."""
     logging.disable()
-    outcomes = Counter(kept=0, refused=0, failed=0)
+    outcomes = Counter(kept=0, refused=0, warned=0, split=0, failed=0)
     for cell in CELLS:
         if not re.search(pattern, str(cell)):
             continue
         try:
-            refusal = run(cell)
+            outcome = run(cell)
         except Exception as error:
             outcomes["failed"] += 1
             print(f"FAILED {cell}: {type(error).__name__}: {error}"[:500], flush=True)
             continue
-        outcomes["refused" if refusal else "kept"] += 1
-        if refusal and verbose:
-            print(f"refused {cell}: {refusal}", flush=True)
+        outcomes[outcome.name] += 1
+        if outcome.detail and verbose:
+            print(f"{outcome.name} {cell}: {outcome.detail}", flush=True)
     print(f"{outcomes.total()} cells:", ", ".join(f"{n} {name}" for name, n in outcomes.items()))
     sys.exit(1 if outcomes["failed"] or not outcomes.total() else 0)
 

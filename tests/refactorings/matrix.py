@@ -1,7 +1,9 @@
 """Each refactoring, in each place of stored data, followed by each way to deploy it.
 
 A cell passes if the stored values have their meaning afterwards, or if a member refuses to start
-and its former release still has everything. It uses only the API of release 0.3.0.
+and its former release still has everything. The members must also end with equal states after a
+switch, and after a rolling restart for which the check of the release has found no obstacle. The
+check must find none for a change that the manual calls safe.
 """
 
 import contextlib
@@ -9,14 +11,33 @@ import tempfile
 from pathlib import Path
 from typing import NamedTuple
 
-from consensus import ConsensusError, InvalidCommand, StorageError, with_options
-from consensus.testing import ReplicaGroup
+from consensus import (
+    ConsensusError,
+    IncompatibleProgram,
+    InvalidCommand,
+    MachineSet,
+    StorageError,
+    with_options,
+)
+from consensus.machines.adapter import adapter_of
+from consensus.problems import Code
+from consensus.testing import ReplicaGroup, check_release
+from consensus.testing.comparison import state_differences
 from statemachines import subscribe, subscriptions
-from tests.refactorings.programs import REFACTORINGS, Refactoring, load, meaning, source_of
+from tests.refactorings.programs import (
+    KEY_PLACES,
+    REFACTORINGS,
+    Refactoring,
+    load,
+    meaning,
+    sources_of,
+    with_label,
+)
 from tests.waiting import wait_until_sync
 
-DEPLOYMENTS = ("restart", "restore", "rolling")
+DEPLOYMENTS = ("restart", "restore", "rolling", "switch")
 TIMEOUT_S = 30
+DIFFERENCES = (Code.STATE_DIFFERS, Code.TIMERS_DIFFER)
 CONSUMER = "billing"
 
 
@@ -24,15 +45,24 @@ class Cell(NamedTuple):
     refactoring: Refactoring
     place: str
     deployment: str
+    records: str = "dataclass"
 
     def __str__(self):
-        return f"{self.refactoring.name} / {self.place} / {self.deployment}"
+        return f"{self.refactoring.name} / {self.place} / {self.deployment} / {self.records}"
+
+
+class Outcome(NamedTuple):
+    name: str
+    """One of "kept", "refused", "warned" and "split". The check has warned of a split, too."""
+    detail: str = ""
 
 
 CELLS = [
-    Cell(refactoring, place, deployment)
+    Cell(refactoring, place, deployment, records)
     for refactoring in REFACTORINGS
+    for records in refactoring.records
     for place in refactoring.places
+    if records == "dataclass" or place not in KEY_PLACES
     for deployment in DEPLOYMENTS
     if (place, deployment) != ("log", "restore")  # a backup has no log
 ]
@@ -46,6 +76,7 @@ class Trial:
         self.releases = dict.fromkeys(group.names, former)
         self.numbers = []
         self.refusal = ""
+        self.stores_during_restarts = False
 
     def shop(self, member):
         release = self.releases[member]
@@ -67,10 +98,12 @@ class Trial:
         shop = with_options(self.shop(member), idempotency_key=f"call {number}")
         return shop.store(self.place, number)
 
-    def switch(self, member, release):
+    def restart(self, member, release):
         """Restart a member with a release; if it refuses, with its former one."""
         self.group.settle()
         self.group.stop(member, crash=self.place == "log")
+        if self.stores_during_restarts:
+            self.store(next(name for name in reversed(self.group.names) if name != member))
         try:
             self.group.start(member, machines=release.MACHINES)
             self.releases[member] = release
@@ -78,6 +111,37 @@ class Trial:
             self.refusal = str(error)
             self.group.start(member, machines=self.releases[member].MACHINES)
         return not self.refusal
+
+    def switch(self, later):
+        """Switch to a release with another label; if a member refuses it, abort the switch."""
+        try:
+            self.group.switch(*later.MACHINES)
+            self.releases = dict.fromkeys(self.group.names, later)
+        except StorageError as error:
+            self.refusal = str(error)
+            self.group.stop()
+            self.group.start(machines=self.releases["a"].MACHINES)
+            self.group.replicas["a"].abort_switch()
+        self.store("c")
+
+    def obstacles(self, later):
+        """Return what the check has against deploying a release: a refusal, or some warnings."""
+        machines = MachineSet()
+        for kind in later.MACHINES:
+            machine = kind()
+            machines.add(adapter_of(machine).default_name, machine)
+        with tempfile.TemporaryDirectory() as directory:
+            backup = Path(directory, "backup")
+            self.group.replicas["a"].backup(backup)
+            try:
+                return [text for text in check_release(machines, backup) if "switch" in text]
+            except IncompatibleProgram as error:
+                return [str(error)]
+
+    def differences(self):
+        """Return the parts of the state that differ between the members now."""
+        self.group.settle()
+        return state_differences(self.group.replicas, self.group.names)
 
     def exchange_programs(self):
         """End the seconds after a restart in which a follower does not know the new program."""
@@ -105,11 +169,11 @@ class Trial:
 
     def upgrade_and_roll_back(self, former, later):
         for member, release in ("a", later), ("b", later), ("b", former), ("a", former):
-            if not self.switch(member, release):
+            if not self.restart(member, release):
                 return
             self.store(member)
         for member in self.group.names:
-            if not self.switch(member, later):
+            if not self.restart(member, later):
                 return
             self.store("c")
 
@@ -152,11 +216,13 @@ class Trial:
 
 
 def run(cell):
-    """Return the refusal of a member, or ""; raise if the cell fails."""
-    refactoring, place, deployment = cell
+    """Return the ``Outcome`` of a cell; raise if it fails."""
+    refactoring, place, deployment, records = cell
+    former_source, later_source = sources_of(place, refactoring, records)
     preparation = refactoring.preparation if deployment == "rolling" else ""
-    former, later = load(source_of(place) + preparation), load(source_of(place, refactoring))
-    size = 3 if deployment == "rolling" else 1
+    former = load(former_source + preparation)
+    later = load(with_label(later_source) if deployment == "switch" else later_source)
+    size = 3 if deployment in ("rolling", "switch") else 1
     options = {"checking": False, "timeout_s": TIMEOUT_S, "size": size}
     if refactoring.adds_machine and deployment == "rolling":
         options["skip_calls"] = ["Other"]
@@ -167,16 +233,32 @@ def run(cell):
         trial.store("a")
         trial.store("a")
         assert len(trial.numbers) == 2
+        obstacles = trial.obstacles(later) if size > 1 else []
         if deployment == "restart":
-            trial.switch("a", later)
+            trial.restart("a", later)
         elif deployment == "restore":
             trial.restore(later)
+        elif deployment == "switch":
+            trial.switch(later)
+            assert bool(obstacles) == bool(trial.refusal), f"the check has found {obstacles}"
         else:
+            is_called_safe = records in refactoring.rolling and place in refactoring.allowed
+            assert not (is_called_safe and obstacles), f"the check has found {obstacles}"
+            trial.stores_during_restarts = not obstacles
             trial.upgrade_and_roll_back(former, later)
+            assert obstacles or not trial.refusal, f"the check has missed: {trial.refusal}"
         assert not (trial.refusal and place in refactoring.allowed), f"refused: {trial.refusal}"
         trial.verify()
         problems = group.problems()
         assert all(map(group.is_live, group.names)), f"a member has halted: {problems}"
+        differences = trial.differences()
+        if deployment == "switch" or not obstacles:
+            reported = [problem for problem in problems if problem.code in DIFFERENCES]
+            assert not differences + reported, f"the members differ: {differences + reported}"
         group.stop()
         group.problems()  # members of different releases may report that until they stop
-    return trial.refusal
+    if trial.refusal:
+        return Outcome("refused", trial.refusal)
+    if obstacles:
+        return Outcome("split" if differences else "warned", obstacles[0])
+    return Outcome("kept")

@@ -13,10 +13,12 @@ from typing import NamedTuple
 
 SOURCE = """
 import enum
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass, field
 from typing import NamedTuple
 
 from consensus import MethodMachine, Table, command, context, query
+
+REMARK = "r"
 
 
 class Color(enum.Enum):
@@ -34,7 +36,7 @@ class Item:
 
 
 def make(number):
-    return Item(mail=f"m{9 - number}", count=number, color=Color.GREEN, remark="r")
+    return Item(mail=f"m{9 - number}", count=number, color=Color.GREEN, remark=REMARK)
 
 
 def view(item):
@@ -117,6 +119,36 @@ VALUE_PLACES = ("attribute", "row", "timer call", "event", "keyed result", "log"
 CALL_PLACES = ("timer call", "log")
 PLACES = (*VALUE_PLACES, "consumer")
 RECORD_PLACES = tuple(each for each in VALUE_PLACES if each not in KEY_PLACES)
+STATE_PLACES = ("attribute", "row")
+
+RECORDS = {
+    "dataclass": {},
+    "attrs": {
+        "import enum": "import enum, attrs",
+        "@dataclass": "@attrs.define",
+        "field(default_factory=": "attrs.Factory(",
+        "asdict(": "attrs.asdict(",
+    },
+    "pydantic": {
+        "import enum": "import enum, pydantic",
+        "@dataclass\nclass Special(Item):": "class Special(Item):",
+        "@dataclass\nclass Item:": "class Item(pydantic.BaseModel):",
+        "@dataclass\nclass Article:": "class Article(pydantic.BaseModel):",
+        "field(default_factory=": "pydantic.Field(default_factory=",
+        "asdict(": "Item.model_dump(",
+    },
+    "msgspec": {
+        "import enum": "import enum, msgspec",
+        "@dataclass\nclass Special(Item):": "class Special(Item):",
+        "@dataclass\nclass Item:": "class Item(msgspec.Struct):",
+        "@dataclass\nclass Article:": "class Article(msgspec.Struct):",
+        "field(default_factory=": "msgspec.field(default_factory=",
+        "asdict(": "msgspec.structs.asdict(",
+    },
+}
+"""The edits that turn the dataclasses of a release into another kind of records."""
+ALL_RECORDS = tuple(RECORDS)
+NO_MODELS = ("dataclass", "attrs", "msgspec")
 
 
 def meaning(number):
@@ -129,6 +161,9 @@ class Refactoring(NamedTuple):
     In the places ``allowed``, the manual allows the change, so no member may refuse it.
     ``preparation`` is what the manual asks of the former release for a rolling upgrade. If a change
     ``adds_machine``, its rollback removes a machine, which needs ``skip_calls``.
+
+    The matrix tries the change with each of the ``records``. For those in ``rolling``, the manual
+    calls it safe for a rolling restart. Both releases have the ``common`` edits.
     """
 
     name: str
@@ -137,14 +172,24 @@ class Refactoring(NamedTuple):
     allowed: tuple = ()
     preparation: str = ""
     adds_machine: bool = False
+    records: tuple = ("dataclass",)
+    rolling: tuple = ()
+    common: tuple = ()
 
 
-def _safe(name, places, edits, allowed=None):
-    return Refactoring(name, places, edits, places if allowed is None else allowed)
+def _readable(name, places, edits, allowed=None, **options):
+    """Return a change with which members start."""
+    return Refactoring(name, places, edits, places if allowed is None else allowed, **options)
 
 
+def _safe(name, places, edits, allowed=None, rolling=ALL_RECORDS, **options):
+    """Return a change that the manual calls safe for a rolling restart."""
+    return _readable(name, places, edits, allowed, rolling=rolling, **options)
+
+
+_ADD_FIELD = {"# item": "size: int = 3"}
 _RENAME_FIELD = {"mail": "email"}
-_REMOVE_FIELD = {'    remark: str = ""\n': "", ', remark="r"': ""}
+_REMOVE_FIELD = {'    remark: str = ""\n': "", ", remark=REMARK": ""}
 _RENAME_CLASS = {"Item": "Article"}
 _RENAME_ARGUMENT = {"text": "message"}
 _REMOVE_ARGUMENT = {", spare=1": "", ", spare: int": ""}
@@ -154,14 +199,55 @@ _RENAME_MACHINE = {"Shop": "Store"}
 
 REFACTORINGS = (
     _safe("change nothing", PLACES, {}),
-    Refactoring("rename a field", VALUE_PLACES, _RENAME_FIELD),
+    Refactoring("rename a field", VALUE_PLACES, _RENAME_FIELD, records=ALL_RECORDS),
     _safe(
         "rename a field, declared",
         VALUE_PLACES,
         {**_RENAME_FIELD, "# item": '__renamed_fields__ = {"mail": "email"}'},
+        records=ALL_RECORDS,
     ),
-    _safe("remove a field", VALUE_PLACES, _REMOVE_FIELD, RECORD_PLACES),
-    _safe("add a field", VALUE_PLACES, {"# item": "size: int = 3"}, RECORD_PLACES),
+    _readable("remove a field", VALUE_PLACES, _REMOVE_FIELD, RECORD_PLACES, records=ALL_RECORDS),
+    _safe("add a field", VALUE_PLACES, _ADD_FIELD, RECORD_PLACES, NO_MODELS, records=ALL_RECORDS),
+    _safe(
+        "add a field with a factory",
+        RECORD_PLACES,
+        {"# item": "tags: list = field(default_factory=lambda: ['new'])"},
+        rolling=NO_MODELS,
+        records=ALL_RECORDS,
+    ),
+    _readable(
+        "add a field to records that commands copy",
+        STATE_PLACES,
+        _ADD_FIELD,
+        records=ALL_RECORDS,
+        common=(("return Item(", "return Item(**asdict(Item("), ("REMARK)", "REMARK)))")),
+    ),
+    _readable(
+        "add a private attribute",
+        RECORD_PLACES,
+        {"# item": "_uses: int = 0"},
+        records=("pydantic",),
+    ),
+    _readable(
+        "remove a field that no command names",
+        STATE_PLACES,
+        {"size: int = 3": ""},
+        records=ALL_RECORDS,
+        common=tuple(_ADD_FIELD.items()),
+    ),
+    _readable(
+        "change the default of a field",
+        STATE_PLACES,
+        {"size: int = 3": "size: int = 4"},
+        records=ALL_RECORDS,
+        common=tuple(_ADD_FIELD.items()),
+    ),
+    _readable("change a constant", STATE_PLACES, {'REMARK = "r"': 'REMARK = "s"'}),
+    _readable(
+        "add a __post_init__",
+        STATE_PLACES,
+        {"# item": "def __post_init__(self): self.remark = 's'"},
+    ),
     Refactoring(
         "add a field without a default",
         VALUE_PLACES,
@@ -170,42 +256,49 @@ REFACTORINGS = (
             "Item(mail": "Item(size=0, mail",
             "int(item.count)": "int(item.count) + item.size",
         },
+        records=ALL_RECORDS,
     ),
     _safe(
         "reorder fields",
         VALUE_PLACES,
         {'    mail: str = ""\n    count: int = 0\n': '    count: int = 0\n    mail: str = ""\n'},
         RECORD_PLACES,
+        NO_MODELS,
+        records=ALL_RECORDS,
     ),
-    _safe(
+    _readable(
         "change the type of a field",
         (*RECORD_PLACES, "table key"),  # the key of a timer has no float
         {"count: int = 0": "count: float = 0.0", "count=number": "count=float(number)"},
         (),
+        records=ALL_RECORDS,
     ),
     Refactoring("rename a class", VALUE_PLACES, _RENAME_CLASS),
     _safe(
         "rename a class, declared",
         VALUE_PLACES,
         {**_RENAME_CLASS, "def make(": "Item = Article\n\n\ndef make("},
-    )._replace(preparation="Article = Item"),
+        preparation="Article = Item",
+        records=ALL_RECORDS,
+    ),
     _safe("add a class", VALUE_PLACES, {"def make(": "@dataclass\nclass New: ...\ndef make("}),
-    _safe(
+    _readable(
         "add a subclass",
         RECORD_PLACES,
         {
             "def make(": "@dataclass\nclass Special(Item):\n    level: int = 0\ndef make(",
             "return Item(": "return (Special if number > 9 else Item)(",
         },
+        records=ALL_RECORDS,
     ),
-    _safe("add slots", RECORD_PLACES, {"@dataclass": "@dataclass(slots=True)"}),
+    _readable("add slots", RECORD_PLACES, {"@dataclass": "@dataclass(slots=True)"}),
     Refactoring(
         "turn a dataclass into a named tuple",
         RECORD_PLACES,
         {"@dataclass\nclass Item:": "class Item(NamedTuple):"},
     ),
     Refactoring("rename an enumeration", VALUE_PLACES, {"Color": "Shade"}),
-    _safe(
+    _readable(
         "rename a member",
         VALUE_PLACES,
         {"GREEN": "LIME", "item.color.name": 'item.color.name.replace("LIME", "GREEN")'},
@@ -223,6 +316,17 @@ REFACTORINGS = (
         },
     ),
     Refactoring("rename an attribute", ("attribute",), {"self.items": "self.goods"}),
+    _safe(
+        "rename an attribute, declared",
+        ("attribute",),
+        {"self.items": "self.goods", "# shop": '__renamed_fields__ = {"items": "goods"}'},
+    ),
+    _safe(
+        "remove an attribute that no command names",
+        STATE_PLACES,
+        {"; self.spare = 0": ""},
+        common=(("self.items = []", "self.items = []; self.spare = 0"),),
+    ),
     Refactoring("rename a table", ("row", "table key"), {"self.rows": "self.table"}),
     _safe("add an attribute", PLACES, {"self.items = []": "self.items, self.new = [], 0"}),
     Refactoring("rename an argument", CALL_PLACES, _RENAME_ARGUMENT | {"conmessage": "context"}),
@@ -241,6 +345,17 @@ REFACTORINGS = (
         "add an argument without a default",
         CALL_PLACES,
         {"spare: int": "spare: int, language: str", "spare=1": "spare=1, language='en'"},
+    ),
+    _safe(
+        "change the default of an argument",
+        STATE_PLACES,
+        {"fee: int = 1": "fee: int = 2"},
+        common=(
+            (
+                "str, number: int):",
+                "str, number: int, fee: int = 1):\n        self.delivered.append(fee)",
+            ),
+        ),
     ),
     _safe("reorder arguments", CALL_PLACES, {"text: str, spare: int": "spare: int, text: str"}),
     Refactoring(
@@ -298,10 +413,23 @@ def source_of(place, refactoring=None):
     source = SOURCE
     if place in KEY_PLACES:
         source = source.replace("@dataclass\nclass Item:", "class Item(NamedTuple):")
-    for before, after in refactoring.edits.items() if refactoring else ():
+    for before, after in (*refactoring.common, *refactoring.edits.items()) if refactoring else ():
         assert before in source, f"{refactoring.name}: the source lacks {before!r}"
         source = source.replace(before, after)
     return source
+
+
+def sources_of(place, refactoring, records="dataclass"):
+    """Return the source before and after a refactoring, with one kind of ``RECORDS``."""
+    unchanged = refactoring._replace(edits={})
+    sources = [source_of(place, unchanged), source_of(place, refactoring)]
+    for before, after in RECORDS[records].items():
+        sources = [source.replace(before, after) for source in sources]
+    return sources
+
+
+def with_label(source):
+    return source.replace("(MethodMachine", '(MethodMachine, label="later"')
 
 
 def load(source):

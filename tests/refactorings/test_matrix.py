@@ -4,7 +4,7 @@ import pytest
 
 from tests.refactorings.matrix import CELLS, run
 
-SAMPLE_STEP = 7
+SAMPLE_STEP = 13
 """It has no common divisor with the number of deployments, so the sample has each of them."""
 
 
@@ -12,3 +12,18 @@ SAMPLE_STEP = 7
 @pytest.mark.parametrize("cell", CELLS[::SAMPLE_STEP], ids=str)
 def test_stored_values_keep_their_meaning_or_the_start_is_refused(cell):
     run(cell)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("change", "records"),
+    [
+        ("add a field to records that commands copy", "pydantic"),
+        ("remove a field that no command names", "dataclass"),
+        ("change a constant", "dataclass"),
+    ],
+)
+def test_a_change_that_splits_a_rolling_restart_gets_a_warning_and_can_be_switched(change, records):
+    cells = {str(cell): cell for cell in CELLS}
+    assert run(cells[f"{change} / row / rolling / {records}"]).name == "split"
+    assert run(cells[f"{change} / row / switch / {records}"]).name == "kept"

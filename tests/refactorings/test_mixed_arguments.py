@@ -78,7 +78,7 @@ def test_without_an_annotation_the_call_waits_for_the_upgrade(change):
     _, annotated = releases(change)
     with ReplicaGroup(*former.MACHINES, checking=False, timeout_s=TIMEOUT_S) as group:
         trial = Trial(group, "log", former)
-        assert trial.switch("a", later)
+        assert trial.restart("a", later)
         trial.exchange_programs()
         for member in "ac":
             with pytest.raises(InvalidCommand, match="another meaning"):

@@ -9,8 +9,10 @@ from consensus import MethodMachine, command
 from consensus.errors import IncompatibleProgram
 from consensus.testing import check_release
 
-SAMPLE = Path(__file__).parent / "stored" / "program-1.backup"
-"""Of ``people("mail")``, after ``add("ann@example.org")``."""
+SAMPLES = [Path(__file__).parent / "stored" / f"program-{number}.backup" for number in (1, 2)]
+"""Of ``people("mail")``, after ``add("ann@example.org")``. Only the second has ``parts``."""
+
+pytestmark = pytest.mark.parametrize("sample", SAMPLES, ids=lambda path: path.stem)
 
 
 def people(field):
@@ -27,10 +29,20 @@ def people(field):
     return People()
 
 
-def test_the_described_program_is_accepted():
-    assert check_release(people("mail"), SAMPLE) == []
+def test_the_described_program_is_accepted(sample):
+    assert check_release(people("mail"), sample) == []
 
 
-def test_the_description_shows_a_renamed_field():
+def test_the_description_shows_a_renamed_field(sample):
     with pytest.raises(IncompatibleProgram, match="Person had mail, and now has email"):
-        check_release(people("email"), SAMPLE)
+        check_release(people("email"), sample)
+
+
+def test_the_description_shows_a_changed_command(sample):
+    class People(type(people("mail"))):
+        @command
+        def add(self, address: str):
+            self.people.append(self.Person(address.lower()))
+
+    (warning,) = check_release(People(), sample)
+    assert "the code of the command People.add has changed" in warning

@@ -44,6 +44,7 @@ class RowCodec(Protocol):
     """The part of ``ValueCodec`` that tables use."""
 
     def dumps(self, value: Any) -> str: ...
+    def dumps_rows(self, rows: list[Any]) -> Iterator[str]: ...
     def loads(self, text: str) -> Any: ...
     def graph_text(self, value: Any) -> tuple[str, bool]: ...
 
@@ -151,8 +152,13 @@ class RowGroup:
     @classmethod
     def of_pairs(cls, pairs: list[list[Any]], codec: RowCodec, shares: bool) -> RowGroup:
         """Encode decoded keys and rows again, because their classes may have changed."""
-        texts = [_pair_text(codec.dumps(key), row, codec, shares) for key, row in pairs]
-        return cls([key for key, _ in pairs], texts)
+        keys = [key for key, _ in pairs]
+        if shares:
+            return cls(keys, [_pair_text(codec.dumps(key), row, codec, True) for key, row in pairs])
+        texts = zip(
+            map(codec.dumps, keys), codec.dumps_rows([row for _, row in pairs]), strict=True
+        )
+        return cls(keys, list(map(SEPARATOR.join, texts)))
 
     @classmethod
     def of_texts(cls, key_texts: list[str], row_texts: list[str], codec: RowCodec) -> RowGroup:

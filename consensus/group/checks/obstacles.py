@@ -24,6 +24,7 @@ _SWITCH_OR_VERSION: Final = (
 )
 _READING_ALL_FIELDS: Final = frozenset(
     {"vars", "__dict__", "repr", "asdict", "astuple", "to_builtins", "__struct_fields__"}
+    | {"_asdict", "model_dump", "model_dump_json"}
     | {"dataclasses.fields", "attr.fields", "msgspec.fields"}
     | {"msgspec.encode", "msgspec.json_encode", "msgspec.msgpack_encode"}
 )
@@ -102,9 +103,9 @@ class Obstacles:
         for argument in before["arguments"] or ():
             if after["arguments"] is not None and argument not in after["arguments"]:
                 yield f"{command} has no argument {argument!r} any more"
-            elif types := after["types"].get(argument):
-                if not set(before["types"].get(argument, ["object"])) <= set(types):
-                    yield f"{command} refuses some former types of {argument!r}"
+            former_types = set(before["types"].get(argument, ["object"]))
+            if not former_types.issubset(after["types"].get(argument, former_types)):
+                yield f"{command} refuses some former types of {argument!r}"
         for names in after["required"]:
             if set(names).isdisjoint(before["arguments"] or ()):
                 yield f"{command} refuses calls without {names[0]!r}"
@@ -117,9 +118,8 @@ class Obstacles:
                 yield f"the class {name} is gone, but other members can still log or store it"
             return
         present_name = after.get("alias_of", name)
-        if "alias_of" in after and present_name not in self._former["classes"]:
-            if before.get("alias_of") != present_name:
-                yield f"the former program does not know {name} by its new name {present_name}"
+        if present_name not in (before.get("alias_of"), *self._former["classes"]):
+            yield f"the former program does not know {name} by its new name {present_name}"
         if change := changed_meaning(name, before, after, ()):
             yield change.text
         elif "members" in before:
@@ -148,26 +148,29 @@ class Obstacles:
             yield f"{name}.{field} has no constant default for the values of other members"
         if removed := [field for field in old if field not in new]:
             yield _removed_field(name, removed[0], after)
-        elif "private" in after:
-            aspects = ("fields", "private", *(["types"] if name in self._code.classes else []))
-            if any(before.get(key, after.get(key)) != after.get(key) for key in aspects):
-                yield (
-                    f"the model {name} has other fields, so its validation, model_dump() and "
-                    "model_fields_set can differ between members"
-                )
-        elif before.get("is_tuple") != after.get("is_tuple") or "private" in before:
-            yield f"{name} is another kind of class now"
-        elif old != new and (reason := self._why_fields_matter(name, old, after)):
-            yield f"{name} has other fields, and {reason}"
+        elif reason := self._why_fields_matter(name, before, after):
+            yield f"the fields of {name} have changed, and {reason}"
 
-    def _why_fields_matter(self, name: str, old: list[str], after: Shape) -> str:
-        """Return why a new field, or another order of fields, may change an effect; else ""."""
+    def _why_fields_matter(self, name: str, before: Shape, after: Shape) -> str:
+        """Return why new, renamed or reordered fields may change an effect; otherwise ""."""
+
+        def differs(*keys: str) -> bool:
+            return any(key in before and before.get(key) != after.get(key) for key in keys)
+
         code = self._code
-        if after.get("is_tuple"):
+        old = fields_in(before)
+        new = fields_in(after)
+        if "private" in before or "private" in after:  # a model of pydantic
+            if differs("fields", "private"):
+                return "model_dump() and model_fields_set can differ between members"
+            if differs("types") and name in code.classes:
+                return "commands validate them"
+        if differs("is_tuple") or (after.get("is_tuple") and old != new):
             return "tuples are compared and unpacked by position"
-        if fields_in(after)[: len(old)] != old and name in code.positional:
+        if new[: len(old)] != old and name in code.positional:
             return "commands pass them by position"
-        if readers := _READING_ALL_FIELDS & (code.names | code.library_functions):
+        readers = _READING_ALL_FIELDS & (code.names | code.library_functions)
+        if readers and (old != new or differs("storage")):
             return f"commands use {min(readers)}"
         return ""
 

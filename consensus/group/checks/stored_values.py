@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import functools
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
@@ -96,7 +97,6 @@ class Inspector(ValueCodec):
         self._dropped = present.get("dropped", [])
         self._changed = {k for k, shape in self._former.items() if shape != self._present.get(k)}
         self._found = found
-        self._kinds = classes.by_name()
         self._removed_field = ""
         """The last field that a value had and its class has lost. It may have told keys apart."""
         self._unaffected: dict[tuple[str, ...], str] = {}
@@ -105,6 +105,10 @@ class Inspector(ValueCodec):
         self.changed_classes: set[str] = set()
         """The changed classes of which values were read."""
         self.failures = 0
+
+    @functools.cached_property
+    def _kinds(self) -> dict[str, type]:
+        return self.classes.by_name()
 
     def object_of(self, pairs: list[tuple[str, Any]], shared: ReadObjects | None = None) -> Any:
         if len(pairs) != 2 or not pairs[0][0] == pairs[1][0] == "$":

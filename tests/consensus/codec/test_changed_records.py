@@ -114,3 +114,14 @@ def test_a_result_as_json_has_the_present_names():
     release = program(RENAMES)
     text = release.codec.dumps([release.Base("a"), {"name": 1}])
     assert loads_untagged(text, release.codec) == [{"title": "a"}, {"name": 1}]
+
+
+def test_rows_that_are_encoded_together_have_their_own_texts():
+    release = program(ITEM + " count: int = 0")
+    rows = [release.Item(name) for name in ("a", ("b",), "c", "d")]
+    rows[2].extra = 1
+    del rows[3].name
+    rows.append(None)
+    codec = release.codec.for_rows()
+    for first in rows:
+        assert list(codec.dumps_rows([first, *rows])) == list(map(codec.dumps, [first, *rows]))

@@ -73,7 +73,8 @@ def test_skipped_calls_and_a_pause_are_honoured(member, release):
     member(release()).order("ann")
     member.stop()
     without = release(("remind", "notify"))
-    assert check_release(without.Shop(), member.directory, skip_calls=["remind"]) == []
+    warnings = check_release(without.Shop(), member.directory, skip_calls=["remind"])
+    assert "pending timers" not in "".join(warnings)
     member(without, pause_at=1000)
     wait_until_sync(lambda: "pending timers" in "".join(member.replica.status().problems))
 

@@ -1,0 +1,80 @@
+"""``raftyard check`` says whether a program can start, and whether it needs a switch."""
+
+import pytest
+from click.testing import CliRunner
+
+from consensus.cli.app import main
+from consensus.errors import IncompatibleProgram
+from consensus.testing import check_release
+from tests.consensus.hosting.shop import RENAMED_FIELD, declare
+from tests.consensus.hosting.shop import member as member
+from tests.consensus.hosting.shop import release as release
+
+OTHER_EFFECT = ("visits += 1", "visits += 2")
+LABEL = ("(MethodMachine)", '(MethodMachine, label="v2")')
+
+
+def test_the_last_line_is_the_verdict(member, release):
+    def check(*changes, strict=False):
+        machine = f"{release(*changes).__name__}:Shop"
+        arguments = ["check", machine, "--against", str(member.directory)]
+        result = CliRunner().invoke(main, arguments + ["--strict"] * strict)
+        return result.exit_code, result.output.splitlines()[-1].removeprefix("verdict: ")
+
+    first = release()
+    member(first).keep(first.Person("ann@"))
+    member.stop()
+    assert check(strict=True) == (0, "no obstacle found for a rolling restart")
+    assert check(OTHER_EFFECT) == (0, "needs a switch or a version")
+    assert check(OTHER_EFFECT, strict=True) == (1, "needs a switch or a version")
+    labelled = check(OTHER_EFFECT, LABEL, strict=True)
+    assert labelled == (0, "no obstacle found for a switch to the new label")
+    assert check(RENAMED_FIELD, LABEL) == (1, "cannot start")
+    assert check(("visits = 0", "visits = 0; self.log = print")) == (1, "cannot start")
+
+
+def test_the_check_runs_load_state_on_another_instance(member, release):
+    methods = "def dump_state(self): return {'n': self.visits}\n    "
+    methods += "def load_state(self, state): self.visits = state['n']"
+    member(release(declare(methods))).keep(1)
+    member.stop()
+    machine = release(declare(methods)).Shop()
+    assert check_release(machine, member.directory) == []
+    assert machine.visits == 0
+    with pytest.raises(IncompatibleProgram, match="load_state raised KeyError"):
+        check_release(release(declare(methods), ("'n'", "'visits'")).Shop(), member.directory)
+
+
+def test_other_types_of_keys_and_rows_are_warnings(member, release):
+    def typed(types):
+        return release(("self.rows =", f"self.rows: Table[{types}] ="))
+
+    member(typed("int, str")).put(1, "ann")
+    member.stop()
+    assert check_release(typed("int | str, object").Shop(), member.directory) == []
+    assert member(typed("str, Person")).read()[2] == ["ann"]
+    keys, rows = member.replica.status().problems
+    assert "a key of Shop.rows is declared as str now" in keys
+    assert "a row of Shop.rows is declared as Person now" in rows
+
+
+def test_dropped_values_do_not_return_silently(member, release):
+    first = release(("visits = 0", "visits = 0; self.notes = 'old'"))
+    member(first).keep(first.Person("ann@"))
+    member(release(RENAMED_FIELD, declare('__dropped__ = ["Person.mail", "notes"]'))).keep(1)
+    member(first)
+    problems = " ".join(member.replica.status().problems)
+    assert "Person.mail was dropped" in problems
+    assert "Shop.notes was dropped" in problems
+
+
+def test_a_new_private_attribute_without_a_constant_default_is_a_warning(member, release):
+    model = (
+        "@dataclass\nclass Person:",
+        "import pydantic, uuid\nclass Person(pydantic.BaseModel):",
+    )
+    first = release(model)
+    member(first).keep(first.Person())
+    private = "_id = pydantic.PrivateAttr(default_factory=uuid.uuid4)\n    mail: str"
+    member(release(model, ("mail: str", private)))
+    assert "lacks the new private attribute _id" in member.replica.status().problems[0]
