@@ -37,7 +37,7 @@ def imported_modules(machine: type) -> list[ModuleType]:
     for value in pending:  # grows with the attributes of the modules that are found
         if type(value) is ModuleType and value not in found and _is_beside(value, home):
             found.append(value)
-            pending += map(vars(value).get, names)
+            pending.extend(map(vars(value).get, names))
     return found
 
 

@@ -14,8 +14,12 @@ import sys
 from collections import defaultdict
 from collections.abc import Iterator
 from types import ModuleType
+from typing import Final
 
 from consensus.machines.fingerprints import repeating
+
+_CHARACTERS_MAX: Final = 200_000
+"""Parsing a longer module, such as a generated one, would delay each start."""
 
 
 class Assignments:
@@ -27,7 +31,9 @@ class Assignments:
         """The assigned expressions by qualified names, such as ``LIMIT`` and ``Shop.LIMIT``."""
         self._imports: list[ast.ImportFrom] = []
         with contextlib.suppress(OSError, TypeError, SyntaxError):  # it has no source
-            self._collect(repeating(ast.parse)(inspect.getsource(module)), "")
+            source = inspect.getsource(module)
+            if len(source) <= _CHARACTERS_MAX:
+                self._collect(repeating(ast.parse)(source), "")
 
     def _collect(self, parent: ast.AST, prefix: str) -> None:
         for node in ast.iter_child_nodes(parent):

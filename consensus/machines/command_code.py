@@ -13,7 +13,7 @@ import functools
 import hashlib
 import sys
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Set
 from types import FunctionType, ModuleType
 from typing import Any, Final
 
@@ -24,6 +24,9 @@ from consensus.machines.assignments import assignments_of
 from consensus.machines.code import functions_of, is_own_code
 from consensus.machines.fingerprints import body_of, definition_of, tree_text
 from consensus.machines.signatures import MethodTable
+from consensus.runtime.logs import get_logger
+
+log = get_logger(__name__)
 
 MACHINE: Final = "self"
 """Stands for the machine's class in the name of a part, because that class can be renamed."""
@@ -41,7 +44,7 @@ class CommandCode:
         hashes: for each part, the hash of its source, and that with the oldest declared names.
         classes: the stored classes that the code names, with their subclasses and fields.
         library_functions: the functions of libraries that the code names, with their packages.
-        names: all names of variables and attributes in the code.
+        names: all names of global variables and attributes in the code.
         operands: the names that occur otherwise than before a dot.
         positional: the names of the functions and classes that get positional arguments.
     """
@@ -56,15 +59,23 @@ class CommandCode:
         self.positional: set[str] = set()
         self._trees: defaultdict[str, list[Any]] = defaultdict(list)
         self._visited: set[tuple[Any, ...]] = set()
-        self._pending: list[tuple[list[Any], ModuleType]] = []
-        """Trees whose names are still to be followed, with their modules."""
+        self._pending: list[tuple[list[Any], ModuleType, Set[str]]] = []
+        """Trees whose names are still to be followed, with their modules and local variables."""
         self._named_classes: set[type] = set()
         self._known = table.codec.classes.by_name()
         self._oldest = self._oldest_names()
         self._commands = {method.name for method in table if method.mark.kind == "command"}
-        self._search()
-        self._add_parameters()
-        self.hashes = {part: self._hashes(trees) for part, trees in sorted(self._trees.items())}
+        self.hashes: dict[str, str] = {}
+        try:
+            self._search()
+            self._add_parameters()
+            self.hashes = {part: self._hashes(self._trees[part]) for part in sorted(self._trees)}
+        except Exception as error:  # such as source that nests too deep, or was edited meanwhile
+            log.warning(
+                f"the source of {self._machine.__name__} cannot be searched, so `raftyard check` "
+                "will miss changes of its constants",
+                error=type(error).__name__,
+            )
 
     def _oldest_names(self) -> dict[str, str]:
         renames: list[tuple[str, str]] = []
@@ -108,9 +119,11 @@ class CommandCode:
             return None
         return module if is_own_code(vars(module), self._machine) else None
 
-    def _add(self, part: str, trees: list[Any], module: ModuleType) -> None:
+    def _add(
+        self, part: str, trees: list[Any], module: ModuleType, variables: Set[str] = frozenset()
+    ) -> None:
         self._trees[part].append(trees)
-        self._pending.append((trees, module))
+        self._pending.append((trees, module, variables))
 
     def _add_functions(self, part: str, member: Any, *, is_command: bool = False) -> None:
         for function in functions_of(_without_cache(member)):
@@ -124,7 +137,7 @@ class CommandCode:
                 # A command is logged with the names of its arguments, and with their defaults.
                 if isinstance(definition, ast.FunctionDef) and not is_command:
                     trees = [definition.args, *trees]
-                self._add(part, trees, module)
+                self._add(part, trees, module, _local_variables(definition))
 
     def _add_members(self, kind: type, names: set[str]) -> None:
         """Add the methods and constants of a class that have one of the names."""
@@ -164,11 +177,13 @@ class CommandCode:
             for origin, original_name in assignments.origins(name):
                 self._add_variable(part, origin.__name__, original_name)
 
-    def _follow(self, trees: list[Any], module: ModuleType) -> None:
+    def _follow(self, trees: list[Any], module: ModuleType, variables: Set[str]) -> None:
         """Note the names in some trees, and add the global variables among them."""
         nodes = list(_walk(trees))
         before_dots = {node.value for node in nodes if isinstance(node, ast.Attribute)}
         for node in nodes:
+            if isinstance(node, ast.Name) and node.id in variables:
+                continue
             if isinstance(node, ast.Call) and node.args:
                 # ``context.schedule(self.remind, user)`` passes its further arguments on.
                 self.positional.update(map(_last_name, [node.func, *node.args[:-1]]))
@@ -227,6 +242,15 @@ def _walk(trees: Iterable[ast.AST]) -> Iterator[ast.AST]:
         yield node
         annotation = getattr(node, "annotation", None)
         pending += [child for child in ast.iter_child_nodes(node) if child is not annotation]
+
+
+def _local_variables(definition: ast.AST) -> set[str]:
+    names = set()
+    for node in ast.walk(definition):
+        match node:
+            case ast.arg(name) | ast.Name(name, ast.Store()):
+                names.add(name)
+    return names
 
 
 def _last_name(node: ast.AST) -> str:

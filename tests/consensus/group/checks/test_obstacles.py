@@ -20,6 +20,7 @@ import SETTINGS as settings
 from SETTINGS import LIMIT as MOST
 
 STARTED = time.time_ns()
+amount = 5
 
 class Size(enum.Enum):
     SMALL = 1
@@ -115,6 +116,7 @@ def test_a_change_that_may_alter_an_effect_is_named(former, old, new, text):
     ("old", "new"),
     [
         ("a comment", "another comment"),
+        ("amount = 5", "amount = 6"),
         ("PAGE = 50", "PAGE = 60"),
         ('"line"', '"a line"'),
         ("pages: int = 0", "pages: int = 1\n    title: str = ''"),
