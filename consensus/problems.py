@@ -40,6 +40,7 @@ class Code(enum.StrEnum):
 
     # -- the group and its members
     NO_LEADER = "no-leader", _ERROR, "Start a majority of the voters, and check their network."
+    NOT_READY = "not-ready", _ERROR, "Wait, or resolve the other problems of the member."
     MEMBER_UNREACHABLE = "member-unreachable", _WARNING, "Start the member, or replace it."
     MEMBER_HALTED = "member-halted", _ERROR, "Remove the cause, and start the member again."
     REDUNDANCY_LOST = (
@@ -186,6 +187,7 @@ class Code(enum.StrEnum):
     )
     QUERY_STUCK = "query-stuck", _ERROR, "Wait or restart the member. Then shorten the query."
     BACKUP_FAILED = "backup-failed", _WARNING, "Check the directory of the backups and its disk."
+    BACKUP_MISPLACED = "backup-misplaced", _WARNING, "Mount the volume, and give its absolute path."
     BACKUP_OVERDUE = (
         "backup-overdue",
         _WARNING,

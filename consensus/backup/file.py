@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import datetime
 import hashlib
+import importlib
 import json
 import os
 import tempfile
@@ -29,6 +30,14 @@ FORMAT_NAME: Final = b"raftyard backup "
 MAGIC: Final = FORMAT_NAME + b"1\n"
 CHECKSUM_BYTES: Final = 32
 INFO_BYTES_MAX: Final = 16 * 1024 * 1024
+
+_DECOMPRESSORS: Final = {
+    b"\x1f\x8b": "gzip",
+    b"BZh": "bz2",
+    b"\xfd7zXZ\x00": "lzma",
+    b"\x28\xb5\x2f\xfd": "compression.zstd",
+}
+"""Modules of the standard library, by the first bytes of their files."""
 
 
 @attrs.frozen(kw_only=True)
@@ -129,11 +138,29 @@ class BackupReader:
 
 @contextlib.contextmanager
 def open_backup(path: Path | str) -> Iterator[BackupReader]:
-    """Open and verify a backup; raise ``StorageError`` if it cannot be used."""
+    """Open and verify a backup, which may be compressed, or raise ``StorageError``."""
     with contextlib.ExitStack() as files:
         with storage_errors(f"cannot read the backup {path}"):
-            reader = BackupReader(files.enter_context(open(path, "rb")), path)
+            reader = _read(files.enter_context(open(path, "rb")), path, files)
         yield reader
+
+
+def _read(file: BinaryIO, name: object, files: contextlib.ExitStack) -> BackupReader:
+    """Return the reader of a file. Each pass decompresses again, so that no copy needs space."""
+    beginning = file.read(len(MAGIC))
+    file.seek(0)
+    magic = next(filter(beginning.startswith, _DECOMPRESSORS), None)
+    if magic is None:
+        return BackupReader(file, name)
+    module = _DECOMPRESSORS[magic]
+    try:
+        return BackupReader(files.enter_context(importlib.import_module(module).open(file)), name)
+    except ImportError:
+        raise StorageError(f"decompress {name} first: this Python has no module {module}") from None
+    except (DataDamaged, StorageError, MemoryError):
+        raise
+    except Exception as error:  # each module has its own classes
+        raise DataDamaged(f"{name} is damaged or incomplete: {error}") from None
 
 
 class BackupWriter:

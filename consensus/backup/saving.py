@@ -6,9 +6,9 @@ import asyncio
 import contextlib
 import hashlib
 import os
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from pathlib import Path
-from typing import Any, BinaryIO, TypeVar
+from typing import Any, BinaryIO, Final, TypeVar
 
 from consensus.backup.file import (
     CHECKSUM_BYTES,
@@ -21,6 +21,25 @@ from consensus.errors import ConsensusError, DataDamaged, StorageError
 from consensus.runtime.threads import CLEAN_UP_S, in_thread, open_in_thread
 
 T = TypeVar("T")
+
+STALL_S: Final = 30.0
+"""The time for one file operation. While a backup holds its snapshot, a database's WAL grows."""
+SYNC_BYTES_PER_S_MIN: Final = 100_000
+"""The last operation syncs and reads the whole file, and gets further time at this rate."""
+
+
+async def unless_stalled(operation: Awaitable[T], path: object, further_s: float = 0.0) -> T:
+    """Return the result of a file operation; raise ``StorageError`` if its volume hangs."""
+    try:
+        async with asyncio.timeout(STALL_S + further_s):
+            return await operation
+    except TimeoutError:
+        raise stalled(path) from None
+
+
+def stalled(path: object) -> StorageError:
+    """Return the error for a volume that hangs."""
+    return StorageError(f"the volume of {path} does not answer")
 
 
 async def on_disk(function: Callable[..., T], *arguments: Any) -> T:
@@ -49,11 +68,14 @@ async def save_backup(
     async with contextlib.aclosing(blocks):
         if not isinstance(path, str | os.PathLike):
             return await _send(path, blocks)
-        writer = await open_in_thread(lambda: BackupWriter(path), BackupWriter.__exit__)
+        opening = open_in_thread(lambda: BackupWriter(path), BackupWriter.__exit__)
+        writer = await unless_stalled(opening, path)
         try:
+            size = 0
             async for block in blocks:
-                await on_disk(writer.write, block)
-            return await on_disk(writer.finish)
+                await unless_stalled(on_disk(writer.write, block), path)
+                size += len(block)
+            return await unless_stalled(on_disk(writer.finish), path, size / SYNC_BYTES_PER_S_MIN)
         finally:
             await _wait_for_end(in_thread(writer.__exit__), CLEAN_UP_S)
 

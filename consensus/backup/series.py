@@ -14,6 +14,7 @@ import contextlib
 import datetime
 import glob
 import json
+import os
 import re
 import secrets
 import shutil
@@ -33,6 +34,14 @@ NAME_CHARS_MAX: Final = 50
 
 RESERVED_BYTES: Final = 2 * SEGMENT_BYTES
 """The space for its log that a backup leaves to a member on the same disk."""
+
+
+def inside_data_directory(directory: Path) -> str:
+    """Return why a directory cannot take the backups."""
+    return (
+        f"the backups in {directory} would be lost with the data directory: use a directory "
+        "outside of it, if possible on another disk"
+    )
 
 
 class SavedFile(NamedTuple):
@@ -57,6 +66,8 @@ class BackupSeries:
         self._member = member
         self._data_directory = data_directory
         self._files: list[SavedFile] = []
+        self._mount_point = Path("/")
+        """Of the volume that has the files."""
         if data_directory is None:
             return
         identity = stored_identity(data_directory)
@@ -70,6 +81,7 @@ class BackupSeries:
             stored = json.loads((data_directory / FILE_NAME).read_bytes())
             if stored["owner"] == self._owner:
                 self._files = [SavedFile(Path(name).name, int(at)) for name, at in stored["files"]]
+                self._mount_point = Path(stored.get("mount_point", "/"))
         except FileNotFoundError:
             pass
         except (OSError, ValueError, KeyError, TypeError) as error:
@@ -83,7 +95,7 @@ class BackupSeries:
 
     def begin(self, now_ms: int) -> Path:
         """Remove what failed attempts have left, and return the path of the next file."""
-        make_directory(self._directory)
+        self._prepare_directory()
         complete = []
         for file in self._files:
             if self._exists(file):
@@ -96,9 +108,40 @@ class BackupSeries:
         name = f"{now:%Y%m%dT%H%M%SZ}-{member}-{secrets.token_hex(4)}.backup"
         self._files = [*complete, SavedFile(name, now_ms)]
         if self._data_directory is not None:
-            record = {"owner": self._owner, "files": self._files}
+            record = {
+                "owner": self._owner,
+                "files": self._files,
+                "mount_point": str(self._mount_point),
+            }
             replace_text(self._data_directory / FILE_NAME, json.dumps(record, indent=1))
         return self._directory / name
+
+    def _prepare_directory(self) -> None:
+        """Create the directory for the first file; raise ``StorageError`` if its volume is gone.
+
+        Missing files alone prove nothing, because an operator may move each backup elsewhere. After
+        an error the list is unchanged, so the files are pruned when their volume is back.
+        """
+        directory = self._directory.resolve()
+        if self._data_directory and directory.is_relative_to(self._data_directory.resolve()):
+            raise StorageError(inside_data_directory(self._directory))
+        mount_point = next(filter(os.path.ismount, (directory, *directory.parents)))
+        if mount_point in self._mount_point.parents and self.latest() is None:
+            raise StorageError(
+                f"no volume is mounted at {self._mount_point} any more. Mount it, or restart the "
+                "member with another directory for backups"
+            )
+        if self._files and not directory.exists():
+            raise StorageError(
+                f"{self._directory} is gone, with all earlier backups. Mount its volume, or create "
+                "the directory again"
+            )
+        make_directory(self._directory)
+        self._mount_point = mount_point
+        # No cache answers this call. So a volume that hangs holds up the attempt here, before the
+        # member takes a snapshot.
+        with contextlib.suppress(OSError):
+            os.statvfs(directory)
 
     def check_space(self, size: int) -> None:
         """Raise ``StorageError`` if a backup that has reached ``size`` endangers the member's disk.
@@ -115,7 +158,7 @@ class BackupSeries:
             )
 
     def prune(self, keep: int) -> None:
-        """Delete all but the latest ``keep`` files. The file of ``begin`` must be complete."""
+        """Delete all but the latest ``keep`` files. The file of ``begin`` counts as one."""
         for file in self._files[:-keep]:
             (self._directory / file.name).unlink(missing_ok=True)
 

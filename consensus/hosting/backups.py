@@ -5,14 +5,16 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
+import os
+import re
 import time
-from collections.abc import AsyncGenerator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from consensus.backup.file import describe_backup, encode_backup, storage_errors
-from consensus.backup.saving import on_disk, save_backup
-from consensus.backup.series import BackupSeries
+from consensus.backup.saving import STALL_S, on_disk, save_backup, stalled, unless_stalled
+from consensus.backup.series import BackupSeries, inside_data_directory
 from consensus.errors import ConfigError, ReadFailed, StorageError
 from consensus.node.node import READ_TIMEOUT_S, Node
 from consensus.problems import Code, Problem
@@ -32,6 +34,9 @@ KEEP: Final = 24
 RETRY_S: Final = 1.0
 RETRY_S_MAX: Final = 300.0
 """The pause after a failure, which doubles with each further one. It is at most the interval."""
+
+_NOT_A_PATH: Final = re.compile(r"[^/]+:[/~]|[^/]+@[^/]+:|[~$]")
+"""The beginning of a URL, of a target of scp, or of a word that a shell has not expanded."""
 
 
 async def backup_blocks(node: Node) -> AsyncGenerator[bytes, None]:
@@ -65,7 +70,8 @@ class BackupSchedule:
     def __init__(
         self, directory: Path, interval_s: float, keep: int, clock: Clock | None = None
     ) -> None:
-        self._directory = directory
+        self._directory = directory.absolute()
+        self._is_misplaced = bool(_NOT_A_PATH.match(str(directory)))
         self._interval_s = interval_s
         self._keep = keep
         self._clock = clock or SystemClock()
@@ -87,8 +93,11 @@ class BackupSchedule:
         )
 
     def problems(self) -> list[Problem]:
-        """Return warnings if the last attempt has failed, and if a backup is overdue."""
+        """Return warnings about the directory, the last attempt, and an overdue backup."""
         found = []
+        if self._is_misplaced:
+            text = f"the backups go to the local folder {self._directory}, not to a URL or a host"
+            found.append(Problem(Code.BACKUP_MISPLACED, text))
         if self._failure:
             found.append(Problem(Code.BACKUP_FAILED, f"a scheduled backup failed: {self._failure}"))
         if time.monotonic() - self._due_s > self.status().grace_s:
@@ -124,7 +133,10 @@ class BackupSchedule:
         series = await in_thread(
             BackupSeries, self._directory, engine.node_id, engine.data_directory, engine.forced_term
         )
-        if latest := await in_thread(series.latest):
+        with self._reporting_stall():
+            latest = await in_thread(series.latest)
+        self._failure = ""
+        if latest:
             age_s = (self._clock.now_ms() - latest.began_ms) / 1000
             if age_s >= 0:  # otherwise the clock was set back, and the age is unknown
                 self._set_latest(self._directory / latest.name, time.monotonic() - age_s)
@@ -137,17 +149,34 @@ class BackupSchedule:
             async with contextlib.aclosing(backup_blocks(node)) as produced:
                 async for block in produced:
                     size += len(block)
-                    await in_thread(series.check_space, size)
+                    await unless_stalled(in_thread(series.check_space, size), self._directory)
                     yield block
 
         began_s = time.monotonic()
         with storage_errors(f"cannot write into {self._directory}"):
-            path = await on_disk(series.begin, self._clock.now_ms())
+            with self._reporting_stall():
+                path = await on_disk(series.begin, self._clock.now_ms())
+                # A lowered ``keep`` makes room on a full volume. The deletion below reports errors.
+                with contextlib.suppress(OSError):
+                    await on_disk(series.prune, self._keep + 1)
             info = await save_backup(path, blocks())
         self._set_latest(path, began_s)
         log.info("saved a backup", path=str(path), index=info.index)
-        with storage_errors(f"cannot delete an old backup in {self._directory}"):
+        with (
+            storage_errors(f"cannot delete an old backup in {self._directory}"),
+            self._reporting_stall(),
+        ):
             await on_disk(series.prune, self._keep)
+
+    @contextlib.contextmanager
+    def _reporting_stall(self) -> Iterator[None]:
+        """Report a volume that hangs, and keep waiting: each new attempt would block a thread."""
+        loop = asyncio.get_running_loop()
+        timer = loop.call_later(STALL_S, self._record_failure, stalled(self._directory))
+        try:
+            yield
+        finally:
+            timer.cancel()
 
     def _set_latest(self, path: Path, began_s: float) -> None:
         self._latest = _Saved(path, began_s)
@@ -182,10 +211,9 @@ def create_schedule(
         raise ConfigError(f"the backup interval is {interval_s!r}; it must be seconds above 0")
     if not isinstance(keep, int) or keep < 1:
         raise ConfigError(f"the number of backups to keep is {keep!r}; it must be at least 1")
-    directory = Path(directory).absolute()
-    if directory.resolve().is_relative_to(data_directory.resolve()):
-        raise ConfigError(
-            f"the backups in {directory} would be lost with the data directory: use a directory "
-            "outside of it, if possible on another disk"
-        )
+    directory = Path(os.path.expanduser(directory))
+    # The start must not wait for another volume, so the series checks all other paths later.
+    looks_inside = directory.absolute().is_relative_to(data_directory.absolute())
+    if looks_inside and directory.resolve().is_relative_to(data_directory.resolve()):
+        raise ConfigError(inside_data_directory(directory.absolute()))
     return BackupSchedule(directory, interval_s, keep, clock)

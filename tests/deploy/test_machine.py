@@ -111,7 +111,7 @@ def pod_host(number):
     return f"machine-{number}.{SPEC['serviceName']}.test.svc"
 
 
-def start_pod(hosts, number, founding=False, survivor=None):
+def start_pod(hosts, number, founding=False, survivor=None, **overrides):
     fields = {"metadata.name": f"machine-{number}", "metadata.namespace": "test"}
     variables = {}
     for entry in CONTAINER["env"]:
@@ -126,7 +126,7 @@ def start_pod(hosts, number, founding=False, survivor=None):
                 variables[name] = "yes"
             case {"name": name, "valueFrom": {"configMapKeyRef": {"key": "pod"}}} if survivor:
                 variables[name] = survivor
-    return hosts.start(pod_host(number), CONTAINER["command"], variables)
+    return hosts.start(pod_host(number), CONTAINER["command"], variables | overrides)
 
 
 def test_systemd_accepts_the_unit(tmp_path):
@@ -142,6 +142,18 @@ def test_manifests_match_the_schemas_of_kubernetes():
     command = [Path(sys.executable).with_name("kubernetes-validate"), "--strict", *names]
     output = subprocess.check_output(command, cwd=directory, text=True)
     assert output.count("passed for resource") == 4
+
+
+def test_the_patch_for_backups_gives_a_valid_manifest(tmp_path):
+    manifest = yaml.safe_load((DEPLOY / "kubernetes/statefulset.yaml").read_text())
+    for addition in yaml.safe_load((DEPLOY / "kubernetes/backups.yaml").read_text()):
+        target = manifest
+        for step in addition["path"].split("/")[1:-1]:
+            target = target[int(step) if step.isdecimal() else step]
+        target.append(addition["value"])
+    (tmp_path / "patched.yaml").write_text(yaml.safe_dump(manifest))
+    command = [Path(sys.executable).with_name("kubernetes-validate"), "--strict", "patched.yaml"]
+    assert "passed for resource" in subprocess.check_output(command, cwd=tmp_path, text=True)
 
 
 def test_the_unit_founds_a_group_only_on_request(tmp_path, capfd):
@@ -210,10 +222,11 @@ def test_pods_found_a_group_once_and_then_join_it(tmp_path, capfd):
         hosts.ports["machine.test.svc", "7001"] = hosts.ports[pods[0], "7001"]
 
         for number in range(len(pods)):
-            start_pod(hosts, number, founding=True)
+            start_pod(hosts, number, founding=True, BACKUP_DIR=str(tmp_path / "backups"))
         for probe in "startupProbe", "livenessProbe", "readinessProbe":
             hosts.wait_for(CONTAINER[probe]["httpGet"]["path"], *pods)
         value = hosts.put_on(pods[0])
+        wait_until_sync(lambda: list(tmp_path.glob("backups/*.backup")), TIMEOUT_S)
 
         hosts.stop(pods[2], lose_disk=True)
         assert start_pod(hosts, 2).wait(TIMEOUT_S) != 0

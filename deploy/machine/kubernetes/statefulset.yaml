@@ -57,6 +57,7 @@ spec:
               fi
               [ "$FOUND" = yes ] || set -- "$@" --no-bootstrap
               [ "$SURVIVOR" != "$POD" ] || set -- "$@" --force-new-cluster
+              [ -z "$BACKUP_DIR" ] || set -- "$@" --backup-dir "$BACKUP_DIR"
               exec raftyard serve "$MACHINE" --name "$name" --data-dir data "$@" \
                 --listen-peer-urls http://0.0.0.0:7001 \
                 --listen-client-urls http://0.0.0.0:8001 \

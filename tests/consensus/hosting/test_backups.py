@@ -1,7 +1,10 @@
 """Members save backups at an interval, and delete only their own."""
 
+import bz2
 import errno
+import gzip
 import io
+import lzma
 import shutil
 import stat
 import subprocess
@@ -189,10 +192,88 @@ def test_a_disk_that_does_not_answer_makes_a_backup_overdue(hosts, saved, monkey
         answers.set()
 
 
+@pytest.mark.slow
+def test_a_write_that_hangs_ends_the_attempt(hosts, saved, monkeypatch):
+    answers = threading.Event()
+    with monkeypatch.context() as patch:
+        patch.setattr(file.BackupWriter, "write", lambda *_: answers.wait(WAIT_S))
+        patch.setattr("consensus.backup.saving.STALL_S", 0.2)
+        patch.setattr("consensus.backup.saving.CLEAN_UP_S", 0.05)
+        hosts.start("a", addresses("a"), backup_directory=saved, **OFTEN)
+        wait_for_problem(hosts["a"], Code.BACKUP_FAILED, "does not answer")
+    first_backup(hosts["a"])
+    answers.set()
+
+
+def test_the_start_does_not_touch_the_volume(saved, tmp_path, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.delattr("os.lstat")
+        patch.delattr("os.stat")
+        schedule = backups.create_schedule(saved, None, None, tmp_path / "a")
+    assert schedule.status().directory == str(saved)
+
+
+@pytest.mark.parametrize(
+    "directory",
+    ["s3://bucket/shop", "host:/path", "me@host:path", "$HOME/x", "~/x", "of-host:7001"],
+)
+def test_a_directory_that_is_no_path_is_a_warning(directory, tmp_path):
+    schedule = backups.create_schedule(directory, None, None, tmp_path)
+    expected = [] if directory in ("~/x", "of-host:7001") else [Code.BACKUP_MISPLACED]
+    assert [problem.code for problem in schedule.problems()] == expected
+    assert "~" not in schedule.status().directory
+
+
+@pytest.mark.slow
+def test_a_missing_directory_is_reported_and_pruned_after_its_return(hosts, saved, tmp_path):
+    members = addresses("a")
+    hosts.start("a", members, backup_directory=saved, **OFTEN)
+    next_backups(hosts["a"])
+    hosts.stop()
+    earlier = files(saved)
+    away = saved.rename(tmp_path / "away")
+    hosts.start("a", members, backup_directory=saved, **OFTEN)
+    wait_for_problem(hosts["a"], Code.BACKUP_FAILED, "is gone")
+    assert not saved.exists()
+    away.rename(saved)
+    wait_until_sync(lambda: earlier.isdisjoint(files(saved)), WAIT_S)
+
+
+@pytest.mark.slow
+def test_a_volume_that_is_full_and_then_unmounted(hosts, tmp_path):
+    members = addresses("a")
+    with small_disk(tmp_path / "disk", 65536) as disk:
+        hosts.start("a", members, backup_directory=disk, **OFTEN | {"backup_keep": 100})
+        wait_for_problem(hosts["a"], Code.BACKUP_FAILED, "No space left")
+        hosts.stop()
+        hosts.start("a", members, backup_directory=disk, **OFTEN)
+        next_backups(hosts["a"], 2)
+        hosts.stop()
+    hosts.start("a", members, backup_directory=disk, **OFTEN)
+    wait_for_problem(hosts["a"], Code.BACKUP_FAILED, "no volume is mounted")
+    assert not files(disk)
+
+
+@pytest.mark.slow_variants
+@pytest.mark.parametrize("module", [gzip, bz2, lzma])
+def test_a_compressed_backup_is_verified_and_restored(hosts, saved, module):
+    hosts.start("a", addresses("a")).add("kept")
+    hosts["a"].backup(saved)
+    content = module.compress(saved.read_bytes())
+    for damaged in content[:-9], content[:30] + bytes(20) + content[50:]:
+        saved.write_bytes(damaged)
+        with pytest.raises(DataDamaged), open_backup(saved):
+            pass
+    saved.write_bytes(content)
+    assert hosts.start("b", addresses("b"), restore=saved).all() == ["kept"]
+
+
 def test_the_part_that_a_crash_has_left_is_removed(tmp_path, saved):
-    path = series.BackupSeries(saved, "10.0.0.1:7001", tmp_path, 0).begin(0)
+    data = tmp_path / "data"
+    data.mkdir()
+    path = series.BackupSeries(saved, "10.0.0.1:7001", data, 0).begin(0)
     path.with_name(f"{path.name}.x1y2.part").touch()
-    restarted = series.BackupSeries(saved, "10.0.0.1:7001", tmp_path, 0)
+    restarted = series.BackupSeries(saved, "10.0.0.1:7001", data, 0)
     assert restarted.latest() is None
     restarted.begin(0)
     assert not files(saved)
