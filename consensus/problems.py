@@ -7,7 +7,7 @@ it; a text may change with each release.
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, Self
 
 __all__ = ["Code", "Problem", "Severity"]
@@ -261,3 +261,16 @@ class Problem(str):
         """Read the result of ``to_json``. A code of a later release becomes ``OTHER``."""
         code = next((each for each in Code if each == fields["code"]), Code.OTHER)
         return cls(code, fields["text"], fields["subjects"], Severity(fields["severity"]))
+
+
+def problem_fields(problems: Sequence[str]) -> dict[str, Any]:
+    """Return the fields in which a status or a health check has its problems as JSON."""
+    details = [Problem.of(problem).to_json() for problem in problems]
+    return {"problems": [*map(str, problems)], "problem_details": details}
+
+
+def problems_in(answer: Mapping[str, Any]) -> tuple[Problem, ...]:
+    """Read the result of ``problem_fields``. A member before release 0.5 sends only the texts."""
+    if "problem_details" in answer:
+        return tuple(map(Problem.from_json, answer["problem_details"]))
+    return tuple(map(Problem.of, answer.get("problems", ())))

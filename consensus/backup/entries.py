@@ -64,6 +64,8 @@ class LoggedCommand:
         arguments: as JSON values. For "data", the key is "text" or "base64".
         verdict: "failed", "skipped" or "applied" if the members have voted about the command.
         committed: False if the member does not know whether the group has accepted the entry.
+        error: the class of the exception, other than ``Refused``, that a running member has seen
+            the command raise. A member remembers the last 1,000 errors of each command.
     """
 
     index: int
@@ -76,6 +78,7 @@ class LoggedCommand:
     repeats: int | None = None
     verdict: str | None = None
     committed: bool = True
+    error: str = attrs.field(default="", eq=False)
 
     def to_json(self) -> dict[str, Any]:
         """Return the fields as JSON values."""
@@ -84,7 +87,7 @@ class LoggedCommand:
     @classmethod
     def from_json(cls, fields: dict[str, Any]) -> LoggedCommand:
         """Read the result of ``to_json``. Fields of later releases are ignored."""
-        return cls(**{name: fields[name] for name in attrs.fields_dict(cls)})
+        return cls(**{name: fields[name] for name in attrs.fields_dict(cls) if name in fields})
 
     @property
     def name(self) -> str:

@@ -27,7 +27,7 @@ from consensus.hosting.runner import Runner
 from consensus.runtime import descriptors
 from consensus.runtime.credentials import context_of_client_port
 from consensus.runtime.logoutput import open_standard_streams
-from consensus.runtime.logs import log_to_stdout
+from consensus.runtime.logs import LEVELS, log_to_stdout
 from consensus.settings import EngineName, data_directory
 
 DEFAULT_PEER_URL: Final = "http://localhost:2380"
@@ -159,6 +159,20 @@ DEFAULT_PEER_URL: Final = "http://localhost:2380"
     default=0,
     help="Apply no command from this index on, to read or back up the state before it.",
 )
+@click.option(
+    "--log-level",
+    type=click.Choice(list(LEVELS), case_sensitive=False),
+    default="info",
+    show_default=True,
+    help="The lowest level that is logged.",
+)
+@click.option(
+    "--log-format",
+    type=click.Choice(["console", "json", "auto"]),
+    default="console",
+    show_default=True,
+    help="auto: console on a terminal, and otherwise json.",
+)
 def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
     """Run one member of a group that replicates a state machine.
 
@@ -199,7 +213,7 @@ def serve(machine: str, data_dir: Path | None, **options: Any) -> None:
         return await run_process(runner, clients)
 
     open_standard_streams()
-    log_to_stdout()
+    log_to_stdout(flags["log-level"], flags["log-format"])
     descriptors.raise_fd_limit()
     if reason := uvloop.run(run()):
         fail(f"stopped: {reason}")

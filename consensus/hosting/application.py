@@ -23,6 +23,7 @@ from consensus.hosting.operations import LocalOperations
 from consensus.hosting.reporter import without_timer_keys
 from consensus.hosting.routing import HttpRouter, Request, Response, json_response
 from consensus.hosting.runner import Runner
+from consensus.problems import problem_fields
 from consensus.remote.wire import (
     ANSWERED,
     CHANGED,
@@ -63,7 +64,7 @@ def describe(status: NodeStatus, notes: Sequence[str] = ()) -> dict[str, Any]:
         "halted": status.halted,
         "versions": {name: attrs.asdict(each) for name, each in status.versions.items()},
         "paused_index": status.paused_index,
-        "problems": list(status.problems),
+        **problem_fields(status.problems),
         "members": [
             {**attrs.asdict(member), "context": encode_result(member.context)}
             for member in engine.members
@@ -105,7 +106,7 @@ class MonitoringApplication(HttpRouter):
         is_healthy = health.healthy and not (strict and health.problems)
         fields = {"live": health.live, "ready": health.ready, "healthy": is_healthy}
         election_timeout_s = self._runner.node.engine.election_timeout_s
-        for_clients = {"problems": health.problems, "election_timeout_s": election_timeout_s}
+        for_clients = {**problem_fields(health.problems), "election_timeout_s": election_timeout_s}
         details = for_clients if self._shows_problems else {}
         return json_response(_status(fields[verdict]), {**fields, **details})
 

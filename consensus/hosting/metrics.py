@@ -19,7 +19,7 @@ from prometheus_client.registry import Collector
 from consensus.group.durable import CHECKPOINT_FILE, MACHINES_DIRECTORY
 from consensus.hosting.runner import Runner
 from consensus.machines.slow_calls import SLOW_CALL_S
-from consensus.report import GroupReport, Histogram, MemberDetails
+from consensus.report import CommandCounts, GroupReport, Histogram, MemberDetails
 from consensus.runtime.stats import Durations, EngineStats
 from consensus.types import Role
 
@@ -57,7 +57,7 @@ def read_metrics(runner: Runner | None) -> list[Metric]:
     return [
         up,
         *_member(runner),
-        *_calls(own),
+        *_calls(runner, own),
         *_group(report, own),
         _family("clock_deviation_seconds", deviation, [(runner.node.clock_deviation_s(),)]),
         _histogram("call_seconds", "Commands that this member has received.", own.call_seconds),
@@ -148,9 +148,17 @@ def _fields(
         yield _family(name, text, samples, " ".join(labels))
 
 
-def _calls(own: MemberDetails) -> Iterator[Metric]:
+def _calls(runner: Runner, own: MemberDetails) -> Iterator[Metric]:
+    # Each series begins with 0, because Prometheus does not count a first sample as an increase.
+    commands = {
+        (machine, method.name): CommandCounts(machine, method.name, 0, 0, 0, 0.0)
+        for machine, adapter in runner.node.group.router.with_methods.items()
+        for method in adapter.table
+        if method.mark.kind == "command"
+    }
+    commands |= {(counts.machine, counts.command): counts for counts in own.commands}
     yield from _fields(
-        own.commands,
+        list(commands.values()),
         {"machine": "machine", "command": "command"},
         ("commands_total", "calls", "Commands that this member has applied."),
         ("command_failures_total", "failures", "Applied commands that raised an exception."),

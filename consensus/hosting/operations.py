@@ -10,6 +10,8 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
 
+import attrs
+
 from consensus.backup.entries import LogFilter, LoggedCommand
 from consensus.backup.file import BackupInfo
 from consensus.backup.history import read_history
@@ -30,6 +32,7 @@ from consensus.hosting.backups import backup_blocks
 from consensus.hosting.member_operations import MemberOperations, metrics_text
 from consensus.hosting.runner import Runner
 from consensus.operations import TIMEOUT_S, Health, check_page
+from consensus.problems import Code, Problem
 from consensus.report import GroupReport, PendingTimer
 from consensus.runtime.threads import in_thread
 from consensus.types import Consistency, Member, MemberChange, NodeStatus, RemoveMember
@@ -68,12 +71,20 @@ class LocalOperations(MemberOperations):
         try:
             await runner.wait_ready(timeout_s)
         except ConsensusError as error:
-            problems = dict.fromkeys((str(error), *runner.status().problems))
+            problems = dict.fromkeys((self._why_not_ready(error), *runner.status().problems))
             return Health(runner.is_live, False, tuple(problems))
         if warnings := [*runner.reporter.report().group_warnings()]:  # they may have just ended
             report = await self.report(max(CONFIRM_S, ends_s - time.monotonic()))
             warnings = [*report.group_warnings()]
         return Health(True, True, (*runner.status().problems, *warnings))
+
+    def _why_not_ready(self, error: ConsensusError) -> Problem:
+        if error.args and isinstance(error.args[0], Problem):
+            return error.args[0]
+        if not self._runner.is_live:
+            return Problem(Code.MEMBER_HALTED, str(error))
+        has_leader = self._runner.status().engine.leader is not None
+        return Problem(Code.NOT_READY if has_leader else Code.NO_LEADER, str(error))
 
     async def report(self, timeout_s: float | None = None) -> GroupReport:
         await self._runner.reporter.refresh(timeout_s)
@@ -146,13 +157,24 @@ class LocalOperations(MemberOperations):
         machine = self._runner.node.group.machine
         applied_index, offset_ms = machine.applied_index, machine.time.offset_ms
 
+        errors = {
+            index: error
+            for adapter in self._runner.node.group.router.with_methods.values()
+            for stats in adapter.stats.copy().values()
+            for index, error in stats.latest_errors.copy()
+        }
+
+        def marked(entry: LoggedCommand) -> LoggedCommand:
+            error = errors.get(entry.index)
+            return attrs.evolve(entry, error=error) if error else entry
+
         def read() -> list[LoggedCommand]:
             history = read_history(directory, min(known.commit_index, known.log_index))
             if history.damage and history.last_index < min(known.commit_index, known.log_index):
                 raise ReadFailed(history.damage)
             if history.base_index <= applied_index <= history.last_index:
                 history.offset_ms = offset_ms
-            return (where or LogFilter()).select(history)
+            return [*map(marked, (where or LogFilter()).select(history))]
 
         timeout_s = timeout_s or self._timeout_s
         try:

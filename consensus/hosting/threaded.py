@@ -14,6 +14,7 @@ from consensus.calls.dispatcher import Dispatcher
 from consensus.errors import ConfigError, ConsensusError, StorageError
 from consensus.hosting.member_operations import MemberOperations, metrics_text
 from consensus.operations import TIMEOUT_S, BlockingOperations, Health
+from consensus.problems import Code, Problem
 from consensus.runtime.extras import needs_extra
 from consensus.runtime.forksafety import call_in_children
 from consensus.runtime.loopthread import LoopThread
@@ -99,7 +100,9 @@ class ThreadedMember(BlockingOperations, abc.ABC):
     status = blocking(MemberOperations.status)
     health = blocking(
         MemberOperations.health,
-        on_error=lambda error: Health(False, False, (f"the member does not run: {error}",)),
+        on_error=lambda error: Health(
+            False, False, (Problem(Code.MEMBER_HALTED, f"the member does not run: {error}"),)
+        ),
     )
     save_snapshot = blocking(MemberOperations.save_snapshot)
     rebuild = blocking(MemberOperations.rebuild)

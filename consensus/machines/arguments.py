@@ -294,10 +294,43 @@ def describe_method(method: Method) -> dict[str, Any]:
                     "required": is_required,
                     "default": None if is_required else _default_text(parameter.default),
                     "choices": choices and list(choices),
+                    "records": _records_in(hints.get(name)),
                 }
             )
     doc = (inspect.getdoc(method.function) or "").partition("\n\n")[0]
     return {"kind": method.mark.kind, "doc": doc, "parameters": parameters}
+
+
+def _records_in(annotation: Any) -> dict[str, dict[str, str]]:
+    """Return the types of the fields of each record class in an annotation, also a nested one."""
+    found: dict[str, dict[str, str]] = {}
+    pending = [annotation]
+    seen = []
+    while pending:
+        part = _resolved(pending.pop())
+        if part in seen:
+            continue
+        seen.append(part)
+        if fields := _fields_of(typing.get_origin(part) or part):
+            found[type_text(part)] = {name: type_text(hint) for name, hint in fields.items()}
+        pending += [*typing.get_args(part), *fields.values()]
+    return found
+
+
+def _fields_of(kind: Any) -> dict[str, Any]:
+    """Return the annotations of a record class by their names in JSON; none for other types."""
+    if typing.is_typeddict(kind):
+        return hints_of(kind)
+    if not isinstance(kind, type) or issubclass(kind, enum.Enum):
+        return {}
+    if models.is_model(kind):
+        fields = getattr(kind, "model_fields", {})
+        return {field.alias or name: field.annotation for name, field in fields.items()}
+    if records.is_value_class(kind) or models.is_struct(kind):
+        hints = hints_of(kind)
+        with suppress(ValueError, *_UNRESOLVED):
+            return {name: hints.get(name, Any) for name in inspect.signature(kind).parameters}
+    return {}
 
 
 def _default_text(value: Any) -> str:

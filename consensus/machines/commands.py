@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import functools
 import traceback
+from collections import deque
 from collections.abc import Callable, Hashable, Sequence
 from contextvars import Context
 from time import perf_counter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
@@ -26,7 +27,7 @@ from consensus.machines.large import LargeWork
 from consensus.machines.results import (
     ErrorResult,
     encoded_result,
-    is_failure,
+    error_name,
     refusal_result,
 )
 from consensus.machines.running import RUNNING, RunningCommand
@@ -45,6 +46,8 @@ if TYPE_CHECKING:
 
 log = get_logger("consensus.methods")
 
+ERRORS_KEPT: Final = 1000
+
 
 @attrs.define
 class CommandStats:
@@ -57,6 +60,15 @@ class CommandStats:
     seconds: float = 0.0
     observe_at: int = 1
     """The observer is called from this number of calls on, and increases it."""
+    latest_errors: deque[tuple[int, str]] = attrs.Factory(lambda: deque(maxlen=ERRORS_KEPT))
+    """The index of each entry, and the class of its exception."""
+
+    def add_failure(self, index: int, error: str) -> None:
+        """Count a call that has raised; ``error`` is "" for a refusal."""
+        self.failures += 1
+        if error:
+            self.errors += 1
+            self.latest_errors.append((index, error))
 
 
 class CommandRunner:
@@ -154,10 +166,16 @@ class CommandRunner:
             running, run = outer, _call
         else:
             running, run = RunningCommand(self._machine, entry, self._adapter.time), Context().run
-        result = run(
-            self._adapter.observer.run_command or self.run, running, method, arguments, call
-        )
         stats = self._adapter.stats[method.name]
+        try:
+            result = run(
+                self._adapter.observer.run_command or self.run, running, method, arguments, call
+            )
+        except UncertainFailure as failure:
+            if (entry.index, failure.cause) not in stats.latest_errors:  # it may be tried twice
+                stats.calls += 1
+                stats.add_failure(entry.index, failure.cause)
+            raise
         if (took_s := perf_counter() - began_s) > SLOW_CALL_S:
             self._adapter.slow_calls.add(method, took_s)
         stats.seconds += took_s
@@ -165,8 +183,7 @@ class CommandRunner:
         if running.events and running is not outer:
             self._publish(entry.index, running.events)
         if type(result) is ErrorResult:
-            stats.failures += 1
-            stats.errors += is_failure(result)
+            stats.add_failure(entry.index, error_name(result))
         elif stats.calls >= stats.observe_at:
             return self._adapter.observer.command(method, call) or result
         return result

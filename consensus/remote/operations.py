@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, TypeVar
 from consensus import backup, errors
 from consensus.calls.retries import Retry
 from consensus.operations import Health, Operations, check_page
+from consensus.problems import Code, Problem, Severity, problems_in
 from consensus.remote.http import reason_of
 from consensus.remote.surveys import PATIENCE_S, Answer, survey
 from consensus.remote.wire import (
@@ -336,8 +337,9 @@ class RemoteOperations(Operations):
 
 def _health_of(answer: Answer) -> Health:
     if "error" in answer:
-        return Health(False, False, (answer["error"],))
-    return Health(answer["live"], answer["ready"], tuple(answer.get("problems", ())))
+        problem = Problem(Code.MEMBER_UNREACHABLE, answer["error"], severity=Severity.ERROR)
+        return Health(False, False, (problem,))
+    return Health(answer["live"], answer["ready"], problems_in(answer))
 
 
 def _check_timeout_s(operation_s: float) -> float:

@@ -8,7 +8,7 @@ from typing import Any, Final
 import attrs
 
 from consensus.errors import ReadFailed
-from consensus.problems import Problem
+from consensus.problems import problems_in
 from consensus.report import GroupReport, MemberDetails, MemberView, from_json
 
 RECENT_S: Final = 3.0
@@ -70,7 +70,7 @@ def _completed(seen: MemberView, own: MemberView) -> MemberView:
 
 def _report_of_status(status: Mapping[str, Any]) -> GroupReport:
     """Return the little that ``GET /status`` tells, for a member of release 0.3.0 or earlier."""
-    problems = [Problem.of(text).to_json() for text in status.get("problems", ())]
+    problems = [problem.to_json() for problem in problems_in(status)]
     details = from_json(MemberDetails, {**status, "problems": problems})
     members = []
     for fields in sorted(status["members"], key=lambda each: each["id"]):

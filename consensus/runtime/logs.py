@@ -20,6 +20,17 @@ _STANDARD_FRAMES: Final = 3
 _PRIORITIES: Final = {"debug": 7, "info": 6, "warn": 4, "warning": 4, "error": 3, "critical": 2}
 """Those of syslog, by level."""
 
+LEVELS: Final = {
+    "debug": logging.DEBUG,
+    "info": logging.INFO,
+    "warn": logging.WARNING,
+    "warning": logging.WARNING,
+    "error": logging.ERROR,
+    "panic": logging.CRITICAL,
+    "fatal": logging.CRITICAL,
+}
+"""The values of ``--log-level``."""
+
 _structlog_defaults: Final[dict[str, Any]] = {}
 
 
@@ -126,10 +137,14 @@ class _JournalFormatter(logging.Formatter):
         return with_priority(None, record.levelname.lower(), super().format(record))
 
 
-def log_to_stdout() -> None:
+def log_to_stdout(level: str = "info", form: str = "console") -> None:
     """Configure structlog for a server that logs to standard output.
 
     Tracebacks do not show local variables, which contain commands.
+
+    Args:
+        level: one of ``LEVELS``.
+        form: "console", "json", or "auto" for JSON unless the output is a terminal.
     """
     import structlog
 
@@ -139,12 +154,29 @@ def log_to_stdout() -> None:
         exception_formatter=structlog.dev.plain_traceback,
     )
     processors = [*structlog.get_config()["processors"][:-1], renderer]
+    formatter = _JournalFormatter() if is_journal(sys.stderr) else logging.Formatter()
+    if form == "json" or (form == "auto" and not sys.stdout.isatty()):
+        processors = [
+            structlog.processors.add_log_level,
+            structlog.processors.TimeStamper(fmt="iso", utc=True, key="ts"),
+            structlog.processors.format_exc_info,
+            structlog.processors.EventRenamer("msg"),
+            structlog.processors.JSONRenderer(),
+        ]
+        of_libraries = [structlog.stdlib.ProcessorFormatter.remove_processors_meta, *processors]
+        if is_journal(sys.stderr):
+            of_libraries.append(with_priority)
+        formatter = structlog.stdlib.ProcessorFormatter(processors=of_libraries)
     if is_journal(sys.stdout):
         processors.append(with_priority)
     output: Any = stream_output(sys.stdout)
-    structlog.configure(processors, logger_factory=structlog.WriteLoggerFactory(output))
+    structlog.configure(
+        processors,
+        wrapper_class=structlog.make_filtering_bound_logger(LEVELS[level]),
+        logger_factory=structlog.WriteLoggerFactory(output),
+    )
     # Libraries use ``logging``: warnings on standard error, as by default, but without blocking.
     errors: Any = stream_output(sys.stderr)
     handler = logging.StreamHandler(errors)
-    handler.setFormatter(_JournalFormatter() if is_journal(sys.stderr) else logging.Formatter())
-    logging.basicConfig(level=logging.WARNING, handlers=[handler])
+    handler.setFormatter(formatter)
+    logging.basicConfig(level=max(logging.WARNING, LEVELS[level]), handlers=[handler])

@@ -69,10 +69,15 @@ groups:
           summary: "{{ $labels.member }} of {{ $labels.job }} is far behind"
           description: Check its CPU, disk and network, and look for slow queries.
 
+      # The second part finds the errors from before a member's first scrape.
       - alert: RaftyardCommandErrors
         expr: |
           max by (job, machine, command) (
-            increase(raftyard_command_errors_total{job=~"raftyard.*"}[10m])
+            increase(raftyard_command_errors_total{job=~"raftyard.*"}[10m]) > 0
+            or (
+              raftyard_command_errors_total{job=~"raftyard.*"}
+              unless last_over_time(raftyard_command_errors_total{job=~"raftyard.*"}[1h] offset 10m)
+            )
           ) > 0
         labels: { severity: warning }
         annotations:

@@ -85,6 +85,9 @@ def rule_test(alert):
 def test_each_alert_fires_only_for_the_failing_group_and_each_panel_is_valid(tmp_path):
     promtool, tests, panels = require_program("promtool"), tmp_path / "tests", tmp_path / "panels"
     cases = [rule_test(rule["alert"]) for rule in RULES]
+    before_first_scrape = rule_test("RaftyardCommandErrors")
+    before_first_scrape["input_series"][1]["values"] = "_x30 1x10"
+    cases.append(before_first_scrape)
     tests.write_text(yaml.safe_dump({"rule_files": [str(ALERTS)], "tests": cases}))
     rules = [
         {"record": f"panel{number}", "expr": query.replace("$__rate_interval", "5m")}

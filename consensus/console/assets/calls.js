@@ -73,8 +73,15 @@ export function callsPage(parameters, signal) {
   };
 }
 
-function argumentField({ name, type, required, default: fallback, choices }) {
-  const hint = [type, !required && `optional, ${fallback} by default`].filter(Boolean).join(" · ");
+function recordText([name, fields]) {
+  const texts = Object.entries(fields).map(([key, type]) => `"${key}": ${type}`);
+  return `${name} is {${texts.join(", ")}}`;
+}
+
+function argumentField({ name, type, required, default: fallback, choices, records = {} }) {
+  const optional = !required && `optional, ${fallback} by default`;
+  const shapes = Object.entries(records).map(recordText);
+  const hint = [type, optional, ...shapes].filter(Boolean).join(" · ");
   const texts = choices?.map((each) => (typeof each === "string" ? each : JSON.stringify(each)));
   const options =
     texts && Object.fromEntries([...(required ? [] : [""]), ...texts].map((each) => [each, each]));

@@ -97,6 +97,7 @@ function entryRow({
   machine,
   command,
   verdict,
+  error,
   committed,
   arguments: text,
 }) {
@@ -109,6 +110,7 @@ function entryRow({
   };
   const marks = [
     kind !== "call" && badge(kind),
+    error && badge(`raised ${error}`, "bad"),
     verdict && badge(verdict, "warn"),
     !committed && badge("uncommitted", "warn"),
   ];
@@ -116,7 +118,7 @@ function entryRow({
   return [
     number(index),
     h("time", { dateTime: time }, new Date(time).toLocaleString("sv")),
-    [h("strong.mono", [machine, command].filter(Boolean).join(".")), " ", marks],
+    [h("strong.mono.name", [machine, command].filter(Boolean).join(".")), " ", marks],
     h("span.mono", isLong ? `${text.slice(0, ARGUMENT_CHARACTERS)}…` : text),
     actions(button("Show", show, { label: `Show entry ${index}` })),
   ];

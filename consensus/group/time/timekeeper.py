@@ -85,6 +85,8 @@ STEP_MS: Final = 1000
 """Dates that are further behind take a step. Smaller differences change the clock's rate."""
 DEVIATION_MS: Final = 3000
 """A larger difference is a problem in the status."""
+DEVIATION_ROUNDS: Final = 3
+"""So many comparisons in a row must show it, because a pause of a process can falsify one."""
 SAVE_INTERVAL_MS: Final = 600_000
 
 _TERM_TASK: Final = "keep the time of a term"
@@ -141,6 +143,7 @@ class Timekeeper(Service):
         """How far this member's wall clock is ahead of ``context.now()``."""
         self._ahead_ms = 0
         """How far ``context.now()`` is ahead of the wall clocks of a majority."""
+        self._deviating_rounds = 0
         self._leadership: tuple[int, NodeId | None] | None = None
         self._agreed_term = 0
         self._agreed_s = -math.inf
@@ -247,7 +250,8 @@ class Timekeeper(Service):
     def _date_ms(self) -> int:
         return self._clock.now_ms() + self._time.offset_ms
 
-    def _report(self) -> None:
+    def _report(self, uncertain_ms: float = 0) -> None:
+        """Report a lasting deviation; this member knows the time only within ``uncertain_ms``."""
         self.deviation_ms = deviation_ms = self._clock.wall_ms() - self._date_ms()
         problem = None
         if self._ahead_ms > DEVIATION_MS:
@@ -258,14 +262,16 @@ class Timekeeper(Service):
             if self._can_log():
                 text += " Otherwise call correct_time() or run `raftyard correct-time`"
             problem = Problem(Code.GROUP_TIME_AHEAD, text)
-        elif abs(deviation_ms) > DEVIATION_MS:
+        elif abs(deviation_ms) > DEVIATION_MS + uncertain_ms:
             problem = Problem(
                 Code.CLOCK_DIFFERS,
                 f"the wall clock of this member is {abs(deviation_ms) / 1000:.0f} s "
                 f"{'ahead of' if deviation_ms > 0 else 'behind'} the time of the group. Check the "
                 "time synchronization of its host",
             )
-        self._reported.report("clock", problem)
+        self._deviating_rounds = self._deviating_rounds + 1 if problem else 0
+        is_lasting = self._deviating_rounds >= DEVIATION_ROUNDS
+        self._reported.report("clock", problem if is_lasting else None)
 
     # -- as a follower -------------------------------------------------------------------------
 
@@ -295,7 +301,7 @@ class Timekeeper(Service):
             failures, limit_ms, self._ahead_ms = 0, ROUND_TRIP_MS, answer["ahead_ms"]
             self._agree(term, self._engine.scaled_timeout_s(VALID_S))
             if self._applier.applied.index >= answer["index"]:  # so it has the same offset
-                self._report()
+                self._report(round_trip_ms)
             await self._sleep(INTERVAL_S)
         self._clock.gap_ms = None  # like the leader, this member follows its own wall clock
         self._agree(term, math.inf)
@@ -375,6 +381,14 @@ class Timekeeper(Service):
         since_ms = recent_ms if since_ms is None else max(since_ms, recent_ms)
         return self._readings.current(self._voters(), since_ms, steady_ms)
 
+    def _exact_walls(self) -> tuple[int, int] | None:
+        """Return ``majority_range`` of the readings whose time on the way is known.
+
+        Any other reading may have waited on a busy host, and then looks like a slow wall clock.
+        """
+        readings = [reading for reading in self._current() if reading.term == self._agreed_term]
+        return majority_range(readings, len(self._voters()))
+
     async def _lead(self, status: EngineStatus) -> None:
         self._behind_since_ms, self._ahead_ms = None, 0
         while not self.leading.is_set():
@@ -388,7 +402,7 @@ class Timekeeper(Service):
             with contextlib.suppress(ConsensusError):  # the next round tries again
                 await self._follow_wall_clocks()
             self._agree(status.term, math.inf)
-            self._report()
+            self._report(0 if self._exact_walls() else math.inf)
             await asyncio.sleep(INTERVAL_S)
 
     async def _decide_time(self, term: int) -> None:
@@ -467,7 +481,9 @@ class Timekeeper(Service):
         if walls is None:
             clock.gap_ms, self._ahead_ms = 0, 0
             return
-        behind_ms, self._ahead_ms = walls[0] - date_ms, max(0, date_ms - walls[1])
+        behind_ms = walls[0] - date_ms
+        exact = self._exact_walls()
+        self._ahead_ms = max(0, date_ms - exact[1]) if exact else 0
         is_unset = clock.now_ms() < UNSET_BEFORE_MS <= walls[0]
         if behind_ms <= STEP_MS or not (is_unset or self._can_log()):
             gap_ms = behind_ms if behind_ms > 0 else -self._ahead_ms

@@ -61,6 +61,10 @@ class Shop(MethodMachine):
         self.orders[number] = Order(note, price)
         return self.orders[number]
 
+    @command
+    def replace(self, number: int, order: Order) -> None:
+        self.orders[number] = order
+
     @query
     def statistics(self) -> int:
         time.sleep(0.6)
@@ -118,6 +122,13 @@ def test_the_overview_names_what_needs_attention(tab, url):
     tab.see("billing\nshop\n\t\nNot running", "tr")
     tab.see("1 event", "td")
     tab.wait("document.querySelector('.chart polyline')")
+
+
+def test_the_log_marks_errors_and_a_form_shows_the_fields_of_a_record(tab, url):
+    tab.open(url, "log?kind=timer")
+    tab.see("raised ZeroDivisionError", ".badge")
+    tab.open(url, "calls?method=shop.replace")
+    tab.see('Order is {"note": str, "price": Decimal}', "form")
 
 
 def test_the_state_is_paged_with_the_keyboard(tab, url):

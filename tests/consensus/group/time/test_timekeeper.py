@@ -126,9 +126,35 @@ async def test_proposals_are_held_until_the_leader_of_the_current_term_has_answe
     await member.answer(NOW_MS - HOUR_MS)
     assert not member.is_held and member.valid_until_s < math.inf
     assert member.clock.now_ms() == NOW_MS - HOUR_MS
-    assert [each.code for each in member.reported.texts()] == [Code.CLOCK_DIFFERS]
     member.elect("c", 3)
     await wait_until(lambda: member.is_held)
+
+
+async def test_only_a_lasting_deviation_is_a_warning(member):
+    member.elect("b", 2)
+    for _ in range(3):
+        assert not member.reported.texts()
+        await member.answer(NOW_MS - HOUR_MS)
+    assert [problem.code for problem in member.reported.texts()] == [Code.CLOCK_DIFFERS]
+
+
+async def test_answers_that_wait_for_cpu_time_cause_no_warning(member):
+    member.elect("b", 2)
+    for _ in range(8):
+        await member.answer(member.now_ms(), round_trip_ms=5000)
+        assert not member.reported.texts()
+    assert not member.is_held
+
+
+async def test_readings_that_wait_for_cpu_time_cause_no_warning(member):
+    member.elect("a", 2)
+    late = Reading(1, NOW_MS, True, NOW_MS)
+    await member.tell(b=late, c=late)
+    await wait_until(member.keeper.leading.is_set)
+    member.elapsed_ms += 5000
+    await member.tell(b=late, c=late)
+    await member.keeper._follow_wall_clocks()
+    assert (await member.keeper.answer({}))["ahead_ms"] == 0
 
 
 async def test_a_slow_answer_sets_no_clock_but_a_slow_link_does(member):
