@@ -157,4 +157,5 @@ nav:
       - project/ARCHITECTURE.md
       - project/decisions/README.md
       - repository/CONTRIBUTING.md
+      - repository/SECURITY.md
       - 中文说明: repository/README.zh-CN.md

@@ -24,7 +24,7 @@ from docs.tools import reference, signatures  # noqa: E402, F401  (mkdocs.yml na
 OUTSIDE = "repository"
 """The directory of the site that has the files outside ``docs``."""
 LINK = re.compile(r"(?<=\]\()(?!\w+:)[^)#\s]+")
-ALWAYS = ("CHANGELOG.md", "CONTRIBUTING.md", "README.zh-CN.md", "examples/README.md")
+ALWAYS = ("CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "README.zh-CN.md", "examples/README.md")
 README_MARK = "<!-- The site puts the project's README here, up to its list of pages. -->"
 
 
