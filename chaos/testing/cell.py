@@ -24,11 +24,13 @@ from chaos.nemesis.plan import Plan
 from chaos.report.page import REPORT_NAME
 from chaos.runner.cell import CellOptions, CellResult, run_cell, run_command
 from chaos.testing.arguments import as_name, as_target, cluster_options
-from chaos.testing.loop import background_loop
+from chaos.testing.loop import background_loop, result_of
 from chaos.testing.scenario import Scenario
 from chaos.workloads.registry import find_workload
 
 DEFAULT_FAULTS: Final = "partition+kill"
+FAULT_SECONDS_MIN: Final = 4.0
+"""A test has only a few faults, so each must outlast an election and the clients' timeouts."""
 
 
 class CellFailed(AssertionError):
@@ -101,7 +103,7 @@ def check_cell(
         options = attrs.evolve(options, replay=run_command(options, selection) or _test_command())
         with background_loop() as loop:
             cell = run_cell(options, directory, _ignore_progress)
-            result = asyncio.run_coroutine_threadsafe(cell, loop).result()
+            result = result_of(asyncio.run_coroutine_threadsafe(cell, loop))
     if result.verdict is not Verdict.OK:
         raise CellFailed(_describe(result, options), result)
     return result
@@ -117,8 +119,12 @@ def _complete_plan(options: CellOptions, names: tuple[str, ...]) -> Plan:
     while True:
         plan = attrs.evolve(options, faults=names, seconds=seconds).plan()
         if sum(fault.when_serving for fault in plan.faults) >= len(names):
-            return plan
+            break
         seconds += 1
+    faults = [
+        attrs.evolve(fault, for_s=max(fault.for_s, FAULT_SECONDS_MIN)) for fault in plan.faults
+    ]
+    return attrs.evolve(plan, faults=tuple(faults))
 
 
 def _run_scenario(
@@ -149,7 +155,7 @@ def _run_scenario(
                 if not cluster.is_stopped:  # Otherwise the cell has ended, and has the reason.
                     raise
             loop.call_soon_threadsafe(finished.set)
-        return cell.result()
+        return result_of(cell)
 
 
 def _ignore_progress(_: str) -> None:

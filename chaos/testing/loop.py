@@ -7,6 +7,22 @@ import contextlib
 import threading
 from collections.abc import Iterator
 from concurrent.futures import Future
+from typing import TypeVar
+
+from chaos.cluster.cluster import ClusterFailed
+from chaos.cluster.process import ProcessFailed
+from chaos.workloads.base import WorkloadFailed
+
+T = TypeVar("T")
+
+
+def result_of(future: Future[T]) -> T:
+    """Wait for a result. Errors whose text names the cause lose the frames of the harness."""
+    __tracebackhide__ = True
+    try:
+        return future.result()
+    except (ClusterFailed, ProcessFailed, WorkloadFailed) as error:
+        raise error.with_traceback(None) from None
 
 
 @contextlib.contextmanager

@@ -20,7 +20,7 @@ from chaos.nemesis.injectors.base import Injector
 from chaos.nemesis.plan import fault_of
 from chaos.nemesis.runner import wait_for_evidence
 from chaos.testing.arguments import as_target, cluster_options
-from chaos.testing.loop import background_loop
+from chaos.testing.loop import background_loop, result_of
 from consensus import SyncClient
 
 TIMEOUT_S: Final = 60.0
@@ -176,7 +176,7 @@ class Scenario:
         if self._cluster.is_stopped:
             work.close()
             raise ClusterFailed("the cluster has stopped")
-        return asyncio.run_coroutine_threadsafe(work, self._loop).result()
+        return result_of(asyncio.run_coroutine_threadsafe(work, self._loop))
 
 
 @contextlib.contextmanager
@@ -199,7 +199,7 @@ def start_cluster(
     with contextlib.ExitStack() as cleanup:
         cleanup.callback(cluster.remove_data)
         loop = cleanup.enter_context(background_loop())
-        asyncio.run_coroutine_threadsafe(cluster.__aenter__(), loop).result()
+        result_of(asyncio.run_coroutine_threadsafe(cluster.__aenter__(), loop))
         cleanup.callback(lambda: asyncio.run_coroutine_threadsafe(cluster.stop(), loop).result())
         recorder = cleanup.enter_context(Recorder(directory / "faults.jsonl", {}))
         yield cleanup.enter_context(Scenario(cluster, recorder, loop))

@@ -6,6 +6,7 @@ import abc
 import asyncio
 import inspect
 import time
+from collections import deque
 from collections.abc import Awaitable, Iterable, Sequence
 from typing import Any, ClassVar, Final, TypeVar
 
@@ -17,6 +18,7 @@ from chaos.cluster.targets.base import Api
 from chaos.history.format import Operation, Outcome
 from chaos.workloads.base import (
     Check,
+    Helper,
     NotApplied,
     Process,
     Setting,
@@ -31,6 +33,11 @@ from chaos.workloads.recording import Call, record_call
 WRITE_PAUSE_S: Final = 2.0
 """After an unknown outcome, a member gets only reads for so long. Each unknown outcome can double
 the search for an order, and a dead member would cause dozens of them in a second."""
+
+READ_INTERVAL_S: Final = 0.08
+RECENT_READS_MAX: Final = 20
+AGREEMENT_TIMEOUT_S: Final = 15.0
+AGREEMENT_POLL_S: Final = 0.25
 
 T = TypeVar("T")
 
@@ -97,7 +104,11 @@ async def _raise_server_error(response: httpx.Response) -> None:
 
 
 class ProgramWorkload(OwnApiWorkload):
-    """Clients that ``send`` the calls that ``draw`` returns. A model checks the results."""
+    """Clients that ``send`` the calls that ``draw`` returns. A model checks the results.
+
+    Clients leave a member that fails. So each member has one further client that stays there and
+    repeats recent reads, which shows whether an isolated member returns old data.
+    """
 
     model: ClassVar[str] = ""
     """The model, "module:Model", unless the run names one."""
@@ -107,6 +118,7 @@ class ProgramWorkload(OwnApiWorkload):
         if not inspect.iscoroutinefunction(self.send):
             raise WorkloadFailed(f"define {type(self).__name__}.send with async def")
         self._writes_resume_s: dict[str, float] = {}
+        self._recent_reads: deque[Call] = deque(maxlen=RECENT_READS_MAX)
 
     @abc.abstractmethod
     def draw(self, process: Process[Any]) -> Call:
@@ -128,8 +140,21 @@ class ProgramWorkload(OwnApiWorkload):
         call: object = self.draw(process)
         if not isinstance(call, Call):
             raise WorkloadFailed(f"{type(self).__name__}.draw must return a Call, not {call!r}")
-        if call.reads or time.monotonic() >= self._writes_resume_s.get(process.member, 0.0):
-            await self._make(process, call)
+        if call.reads:
+            self._recent_reads.append(call)
+        elif time.monotonic() < self._writes_resume_s.get(process.member, 0.0):
+            process.hop()
+            return
+        await self._make(process, call)
+
+    def helpers(self) -> Sequence[Helper[Any]]:
+        return [self._repeat_reads] * len(self.setting.addresses)
+
+    async def _repeat_reads(self, process: Process[Any]) -> None:
+        while not self.stopping.is_set():
+            if self._recent_reads:
+                await self._make(process, process.rng.choice(self._recent_reads))
+            await asyncio.sleep(READ_INTERVAL_S)
 
     async def final_read(self, process: Process[Any]) -> None:
         for call in self.last_calls():
@@ -145,6 +170,10 @@ class ProgramWorkload(OwnApiWorkload):
 
 class ElementsWorkload(OwnApiWorkload):
     """Clients that add unique strings to one set. The check finds stale reads and lost writes."""
+
+    def __init__(self, setting: Setting) -> None:
+        super().__init__(setting)
+        self._last_reads: dict[str, frozenset[str] | None] = {}
 
     @abc.abstractmethod
     async def add(self, client: Any, element: str) -> None:
@@ -177,4 +206,14 @@ class ElementsWorkload(OwnApiWorkload):
                 for element in elements
             ]
 
-        await process.attempt("read", "", send)
+        read = await process.attempt("read", "", send)
+        self._last_reads[process.member] = None if process.failed else frozenset(read.output)
+
+    async def final_reads(self) -> None:
+        """Read until all members agree, so that a late element does not count as lost."""
+        deadline = time.monotonic() + AGREEMENT_TIMEOUT_S
+        while True:
+            await super().final_reads()
+            if len(set(self._last_reads.values())) == 1 or time.monotonic() > deadline:
+                return
+            await asyncio.sleep(AGREEMENT_POLL_S)

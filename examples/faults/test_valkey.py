@@ -65,8 +65,8 @@ def promote_a_replica(cluster):
 
 
 def test_reads_are_fresh():
-    check_cell(Valkey(), Elements, faults="partition", seconds=5)
+    check_cell(Valkey(), Elements, faults="partition", seconds=4)
 
 
 def test_a_failover_loses_no_write():
-    check_cell(Valkey(), Elements, faults=promote_a_replica, seconds=5)
+    check_cell(Valkey(), Elements, faults=promote_a_replica, seconds=4)

@@ -10,10 +10,11 @@ from pathlib import Path
 import pytest
 import requests
 
-from chaos.api import CellFailed, ClusterFailed, Kind, TargetUnavailable, check_cell
+from chaos.api import CellFailed, ClusterFailed, Kind, ReplicaTarget, TargetUnavailable, check_cell
 from chaos.pytest_plugin import chaos_cluster as chaos_cluster
 from chaos.report.guide import guarantee_of
 from chaos.shrink.runs import failed_run
+from consensus import proxy
 from examples.faults import test_failover as failover
 from examples.faults import test_visits as visits
 from tests.chaos.testing import targets
@@ -64,14 +65,19 @@ def test_a_correct_web_service_passes(tmp_path):
 
 @pytest.mark.slow
 def test_a_stale_cache_of_a_web_service_is_found(tmp_path):
-    def isolate_a_member(cluster):
-        cluster.isolate("n1")
-        cluster.wait_for_calls(200, timeout_s=150)
+    def isolate_a_follower(cluster):
+        cluster.isolate("n2" if cluster.leader() == "n1" else "n1")
+        cluster.wait_for_calls(400, timeout_s=150)
 
     command = visits.COMMAND.replace("examples.web.fastapi_app", "tests.chaos.testing.stale_app")
     with pytest.raises(CellFailed) as failure:
         check_cell(
-            command, visits.Visitors, visits.Model, faults=isolate_a_member, seconds=2, out=tmp_path
+            command,
+            visits.Visitors,
+            visits.Model,
+            faults=isolate_a_follower,
+            seconds=2,
+            out=tmp_path,
         )
     (report,) = tmp_path.glob("*/report.html")
     assert f"broken guarantee: {guarantee_of('model')}" in str(failure.value)
@@ -115,6 +121,15 @@ def test_signals_reach_a_server_below_a_shell_and_unused_links_are_noticed(
     monkeypatch.setattr("chaos.nemesis.injectors.base.Injector.evidence_timeout_s", 0.1)
     with pytest.raises(ClusterFailed, match="do not use the links"):
         cluster.isolate("n1")
+
+
+@pytest.mark.slow
+def test_members_run_an_engine_of_the_user(chaos_cluster):
+    engine = "examples.extending.shared_log:SharedLogEngine"
+    cluster = chaos_cluster(ReplicaTarget(f"{failover.__name__}:Counter", engine), nodes=2)
+    proxy(cluster.client("n1"), failover.Counter).add(2)
+    cluster.kill("n1")  # With Raft, the other member would have no majority.
+    assert proxy(cluster.client("n2"), failover.Counter).get() == 2
 
 
 @pytest.mark.slow
