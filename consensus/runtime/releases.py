@@ -24,6 +24,13 @@ def release_name(release: Release) -> str:
 
 
 @functools.lru_cache(maxsize=64)
+def parse_release(name: str) -> Release:
+    """Return the release of a name such as "0.4.1". An empty name is before all releases."""
+    numbers = [*_numbers(name), 0, 0]
+    return numbers[0], numbers[1]
+
+
+@functools.lru_cache(maxsize=64)
 def is_at_least(release: str, wanted: str) -> bool:
     """Return whether ``release`` is ``wanted`` or a later one. An empty name is the oldest."""
     return _numbers(release) >= _numbers(wanted)

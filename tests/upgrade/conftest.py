@@ -6,7 +6,7 @@ from tests.upgrade.make_samples import STORED
 from tests.upgrade.releases import COMMITS, PREVIOUS_COMMIT, released
 
 
-@pytest.fixture(params=COMMITS)
+@pytest.fixture(params=[*COMMITS, PREVIOUS_COMMIT])
 def old(request):
     """The programs of the release."""
     return released(request.param)
@@ -14,11 +14,11 @@ def old(request):
 
 @pytest.fixture
 def previous():
-    """The programs of the release from which a rolling upgrade is possible."""
+    """The programs of the previous release."""
     return released(PREVIOUS_COMMIT)
 
 
-@pytest.fixture(params=COMMITS)
+@pytest.fixture(params=[*COMMITS, PREVIOUS_COMMIT])
 def samples(request):
-    """The directory with the data and the public names of the release."""
+    """The directory with the data of the release."""
     return STORED / request.param

@@ -1,7 +1,7 @@
 """What programs that were written for a release rely on: names, arguments, commands, options.
 
-``python -m tests.upgrade.surface`` prints it for the release that it runs in, as JSON.
-``tests/upgrade/stored/COMMIT/surface.json`` is that of an earlier release.
+``python -m tests.upgrade.surface MODULE...`` prints it for the release that it runs in, as JSON.
+``surface_of`` does that in the tree of an earlier release, so no list of names is kept by hand.
 
 Names are those in ``__all__`` of the public modules, with the public members of classes. A
 parameter is written as in a signature: ``name``, ``name=`` if it may be left out, ``*name`` if it
@@ -16,35 +16,81 @@ import importlib
 import inspect
 import io
 import json
+import os
 import re
+import subprocess
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from importlib.metadata import entry_points
+from pathlib import Path
 from typing import Any, Final
 from unittest import mock
+
+from tests.upgrade.releases import ROOT, Release
 
 Surface = Mapping[str, Mapping[str, str]]
 """``names``: parameters by "module:name"; ``programs``: options by command. Spaces separate."""
 
 PROJECT: Final = ("consensus", "statemachines", "kvstore", "chaos")
 MODULES: Final = (
-    *("consensus", "consensus.client", "consensus.localgroup", "consensus.testing"),
-    *("consensus.engines.local", "consensus.engines.native", "consensus.engines.pysyncobj"),
-    *("statemachines", "kvstore.client", "chaos.api"),
-    *("consensus.errors", "consensus.handle", "consensus.methods", "consensus.proxies"),
-    *("consensus.replica", "consensus.sync", "consensus.syncobj", "consensus.syncobj.batteries"),
-    *("consensus.syncobj.transport", "consensus.syncobj.utility"),
+    "chaos.api",
+    "consensus",
+    "consensus.client",
+    "consensus.context",
+    "consensus.engines.local",
+    "consensus.engines.native",
+    "consensus.engines.pysyncobj",
+    "consensus.errors",
+    "consensus.handle",
+    "consensus.localgroup",
+    "consensus.methods",
+    "consensus.plugins",
+    "consensus.problems",
+    "consensus.proxies",
+    "consensus.replica",
+    "consensus.report",
+    "consensus.sync",
+    "consensus.syncobj",
+    "consensus.syncobj.batteries",
+    "consensus.syncobj.transport",
+    "consensus.syncobj.utility",
+    "consensus.testing",
+    "consensus.testing.lifecycle",
+    "kvstore.client",
+    "statemachines",
+    "statemachines.sqlite",
+    "statemachines.sqlite.dbapi",
+    "statemachines.sqlite.django",
+    "statemachines.sqlite.sqlalchemy",
 )
+"""The modules that are public in any earlier release. A module is never removed from this list."""
 PROGRAMS: Final = ("kvstore", "kvctl", "raftyard", "chaos")
 DEPTH_MAX: Final = 3
 """Words of the longest command."""
 
 
-def surface() -> Surface:
+def surface_of(release: Release) -> Surface:
+    """Return what a release offers in its programs, and in the public modules that it has."""
+    present = [module for module in MODULES if _has_module(release.tree, module)]
+    output = subprocess.check_output(
+        [sys.executable, "-m", __name__, *present],
+        cwd=release.tree,
+        env={**os.environ, "PYTHONPATH": str(ROOT)},
+        timeout=200,
+    )
+    return json.loads(output)
+
+
+def _has_module(tree: Path, module: str) -> bool:
+    path = tree.joinpath(*module.split("."))
+    return path.is_dir() or path.with_suffix(".py").exists()
+
+
+def surface(modules: Sequence[str]) -> Surface:
     """Return what the release that is running offers."""
     names = {
         f"{module}:{path}": " ".join(_parameters(found))
-        for module in MODULES
+        for module in modules
         for path, found in _public(importlib.import_module(module))
     }
     return {"names": names, "programs": _commands()}
@@ -190,5 +236,5 @@ def _program(name: str) -> Any:
 
 
 if __name__ == "__main__":
-    json.dump(surface(), sys.stdout, indent=0, sort_keys=True)
+    json.dump(surface(sys.argv[1:]), sys.stdout, indent=0, sort_keys=True)
     print()

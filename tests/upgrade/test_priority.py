@@ -1,4 +1,4 @@
-"""Members with a leader priority work beside members of the previous release."""
+"""Members with a leader priority work beside members of release 0.3.0, which has none."""
 
 import attrs
 import pytest
@@ -6,7 +6,7 @@ import pytest
 from consensus import SyncClient, proxy
 from consensus.launcher.cluster import Cluster, Program
 from statemachines import Counter
-from tests.upgrade.releases import previous_release
+from tests.upgrade.releases import oldest_peer_release
 from tests.waiting import wait_until_sync
 
 WAIT_S = 120
@@ -21,7 +21,7 @@ def test_a_preferred_member_follows_an_old_leader_and_transfers_to_it(tmp_path):
     old, plain, fast = cluster.members
     fast.flags = ("--leader-priority=1",)
     try:
-        cluster.program = attrs.evolve(present, directory=previous_release().tree)
+        cluster.program = attrs.evolve(present, directory=oldest_peer_release().tree)
         cluster.launch(old)
         cluster.program = present
         cluster.launch(plain)
@@ -40,7 +40,7 @@ def test_a_preferred_member_follows_an_old_leader_and_transfers_to_it(tmp_path):
             cluster.kill(old)
             cluster.launch(plain)
             wait_until_sync(lambda: fast_knows() == "fast", WAIT_S)
-            cluster.program = attrs.evolve(present, directory=previous_release().tree)
+            cluster.program = attrs.evolve(present, directory=oldest_peer_release().tree)
             cluster.launch(old)
             assert client.transfer_leadership("old") == "old"
             assert counter.add(1) == 2

@@ -13,7 +13,7 @@ from consensus.launcher.ports import free_addresses
 from consensus.problems import Code
 from statemachines import Counter
 from tests.consensus.hosting.test_report import wait_for
-from tests.upgrade.releases import previous_release
+from tests.upgrade.releases import oldest_peer_release
 
 MEMBER = """
 import sys
@@ -38,7 +38,7 @@ def test_a_mixed_group_is_reported_from_each_address(tmp_path):
     members = dict(zip("abc", addresses, strict=True))
     command = [sys.executable, "-c", MEMBER, tmp_path / "a", old_client, *addresses]
     with contextlib.ExitStack() as running:
-        old = subprocess.Popen(command, cwd=previous_release().tree, stdin=subprocess.PIPE)
+        old = subprocess.Popen(command, cwd=oldest_peer_release().tree, stdin=subprocess.PIPE)
         running.enter_context(old)
         running.callback(old.kill)
         new = Replica("b", members, tmp_path / "b", client_address=new_client)

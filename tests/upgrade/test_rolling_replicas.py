@@ -10,16 +10,28 @@ from pathlib import Path
 import pytest
 
 from consensus.launcher.ports import free_addresses
-from tests.upgrade.releases import PRESENT, previous_release
+from tests.upgrade.releases import PRESENT, oldest_peer_release, previous_release
 from tests.waiting import wait_until_sync
 
 PROGRAM = Path(__file__).with_name("replica_program.py")
+UPGRADES = {
+    # One member goes back, and an old member catches up from an upgraded leader.
+    "0.4": [(0, "present"), (0, "0.4"), (1, "present"), (2, "present"), (0, "0.4"), (0, "present")],
+    # Three releases serve together. Then the mixed group activates 0.4, and later the present one.
+    "0.3": [(0, "present"), (0, "0.3"), (1, "present"), (2, "0.4"), (0, "present"), (2, "present")],
+}
+"""For the release of the founders: each restart, as the member's number and its next release."""
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-def test_no_call_is_lost(tmp_path):
-    addresses, members, acknowledged, old = free_addresses(3), {}, set(), previous_release()
+@pytest.mark.parametrize("first", UPGRADES)
+def test_no_call_is_lost(tmp_path, first):
+    releases = {"0.3": oldest_peer_release(), "0.4": previous_release(), "present": PRESENT}
+    old = releases[first]
+    addresses = free_addresses(3)
+    members = {}
+    acknowledged = set()
 
     def start(number, release):
         if number in members:
@@ -60,10 +72,9 @@ def test_no_call_is_lost(tmp_path):
     with contextlib.ExitStack() as stack:
         for number in range(3):
             start(number, old)
-        # One member goes back, and an old one catches up from an upgraded leader.
-        for step in (0, PRESENT), (0, old), (1, PRESENT), (2, PRESENT), (0, old), (0, PRESENT):
+        for number, name in UPGRADES[first]:
             all_serve()
-            start(*step)
+            start(number, releases[name])
         all_serve()
         wait_until_sync(has_finished, 90)
     refused = subprocess.run(
@@ -73,4 +84,4 @@ def test_no_call_is_lost(tmp_path):
         text=True,
         timeout=100,
     )
-    assert "needs a later release of Raftyard" in refused.stderr  # the group was activated
+    assert "later release" in refused.stderr  # the group was activated

@@ -20,11 +20,9 @@ from tests.upgrade.apply_program import KVSTORE, SESSIONS, machine_class
 from tests.upgrade.cluster import MACHINES as USERS_MACHINES
 from tests.upgrade.logged import Parameters, calls, session_commands, store_commands, times
 from tests.upgrade.releases import (
-    COMMITS,
+    ALL_COMMITS,
     PRESENT,
-    PREVIOUS_COMMIT,
     ROOT,
-    THIRD_COMMIT,
     Release,
     released,
 )
@@ -60,7 +58,7 @@ def start(release: Release, directory: Path) -> subprocess.Popen[bytes]:
         return subprocess.Popen(words, stdout=log, stderr=log)
 
 
-@pytest.mark.parametrize("commit", [*COMMITS, THIRD_COMMIT, PREVIOUS_COMMIT])
+@pytest.mark.parametrize("commit", ALL_COMMITS)
 def test_both_releases_come_to_the_same_state(
     commit: str,
     tmp_path: Path,

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-import json
-
 import pytest
 
 from tests.upgrade import surface
+from tests.upgrade.releases import ALL_COMMITS, released
 
 
 @pytest.mark.slow
-def test_everything_that_a_release_offered_is_still_there(samples) -> None:
-    old = json.loads((samples / "surface.json").read_text())
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("commit", ALL_COMMITS)
+def test_everything_that_a_release_offered_is_still_there(commit: str) -> None:
+    old = surface.surface_of(released(commit))
     assert len(old["names"]) > 1_000
     assert len(old["programs"]) > 50
     assert surface.missing(old) == []

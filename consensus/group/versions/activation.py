@@ -6,6 +6,8 @@ agree, so they follow the *active release*, which is replicated state (``GroupTi
 - A member that knows that all members run a later release puts a header in front of the commands
   that it proposes. The group activates that release at the first such command, before it applies
   the command. So a new group needs no further entry, and skipping the command changes nothing.
+- The header names the latest release that all members run. So in a mixed group a command has the
+  same result whichever member proposes it.
 - A member knows a release only from a connection since its own start. A release that it remembers
   from an earlier run may have been rolled back since.
 - The active release never decreases. Members of an earlier release are refused as peers. They also
@@ -37,6 +39,7 @@ from consensus.runtime.releases import (
     RELEASE_0_3,
     Release,
     is_at_least,
+    parse_release,
     release_name,
 )
 from consensus.statemachine import GroupTime, StateSnapshot, Steps
@@ -136,10 +139,17 @@ class Activation(Service):
 
     # -- proposing -----------------------------------------------------------------------------
 
+    def next_release(self) -> Release:
+        """Return the release that is at least active for a command that is proposed now."""
+        if not (self.is_pending and self._is_member()):
+            return self._time.release
+        earlier = map(parse_release, self._awaited_members().values())
+        return max(self._time.release, min(earlier, default=NEWEST_RELEASE))
+
     def header(self) -> bytes:
         """Return the header for the commands that are proposed now; usually it is empty."""
-        if self.is_pending and self._is_member() and not self._awaited_members():
-            return HEADER.pack(HEADER_KIND, *NEWEST_RELEASE)
+        if self.is_pending and (release := self.next_release()) > self._time.release:
+            return HEADER.pack(HEADER_KIND, *release)
         return b""
 
     async def wait_for_founders(self) -> None:
@@ -162,6 +172,8 @@ class Activation(Service):
         """Yield a warning that names the members for which the activation waits."""
         if not self.is_pending or time.monotonic() < self._opened_s + REPORT_AFTER_S:
             return
+        if not self._engine.has_state:  # the active release is a part of the state
+            return
         awaited = self._awaited_members()
         members = ", ".join(
             f"{name} (runs {release})" if release else f"{name} (has not connected)"
@@ -172,7 +184,7 @@ class Activation(Service):
                 Code.RELEASE_WAITS,
                 f"the activation of Raftyard {release_name(NEWEST_RELEASE)} waits for "
                 f"{members}. Start each with this release, or remove it. Until then the group "
-                f"keeps the behaviour of {release_name(self._time.release)}",
+                f"keeps the behaviour of {release_name(self.next_release())}",
                 awaited,
             )
 

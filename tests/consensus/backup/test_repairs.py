@@ -19,7 +19,7 @@ from consensus.backup.history import StoredHistory, StoredState
 from consensus.backup.replay import index_at
 from consensus.group.time.schedule import encode_command
 from consensus.machines.adapter import adapter_of
-from consensus.runtime.releases import RELEASE_0_3, RELEASE_0_4
+from consensus.runtime.releases import NEWEST_RELEASE, RELEASE_0_3
 from consensus.types import Entry, Position
 from statemachines import subscribe
 from tests.consensus.backup.conftest import run
@@ -103,10 +103,10 @@ def test_a_replay_follows_the_activation_also_if_its_command_is_skipped(stocked,
         time = adapter_of(replay.machine).time
         assert time.release == RELEASE_0_3
         replay.run_to(2)
-        assert (time.release, replay.machine.counts()) == (RELEASE_0_4, {"rum": 2})
+        assert (time.release, replay.machine.counts()) == (NEWEST_RELEASE, {"rum": 2})
         replay.save(tmp_path / "repaired")
     with Replay(Stock(), backup=tmp_path / "repaired") as replay:
-        assert adapter_of(replay.machine).time.release == RELEASE_0_4
+        assert adapter_of(replay.machine).time.release == NEWEST_RELEASE
 
 
 def test_the_log_names_the_oldest_name_of_a_renamed_command(stocked):

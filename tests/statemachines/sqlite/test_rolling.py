@@ -1,4 +1,4 @@
-"""A database in a group of which one member still runs the previous release."""
+"""A database in a group of which one member still runs release 0.3.0."""
 
 import inspect
 import os
@@ -11,7 +11,7 @@ from consensus import command
 from statemachines import SqliteMachine
 from statemachines.sqlite import Database, dbapi
 from tests.statemachines.sqlite.members import TIMEOUT_S
-from tests.upgrade.releases import previous_release
+from tests.upgrade.releases import oldest_peer_release
 from tests.waiting import wait_until_sync
 
 pytestmark = pytest.mark.slow
@@ -53,7 +53,7 @@ def test_transactions_work_in_a_mixed_group_and_hashes_raise_no_false_alarm(
     monkeypatch.setattr("consensus.group.versions.admission.START_S", 0)
     (tmp_path / "old.py").write_text(OLD_MEMBER)
     program = [sys.executable, "old.py", repr(members.addresses)]
-    environment = {**os.environ, "PYTHONPATH": str(previous_release().tree)}
+    environment = {**os.environ, "PYTHONPATH": str(oldest_peer_release().tree)}
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     counters = "SELECT last_insert_rowid(), changes()"
 

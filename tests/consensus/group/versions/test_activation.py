@@ -10,7 +10,8 @@ from consensus.testing import ReplicaGroup
 from consensus.testing.machines import RecordingMachine
 from tests.waiting import wait_until_sync
 
-OLD, NEW = (0, 3), (0, 4)
+OLD = (0, 3)
+NEW = (0, 5)
 
 
 class Journal(MethodMachine):
@@ -68,6 +69,16 @@ def test_the_last_upgrade_activates_and_a_replay_has_the_same_results(replica_gr
         assert replay.machine.read() == expected
 
 
+def test_a_mixed_group_activates_the_latest_release_that_all_run(replica_group, monkeypatch):
+    announce(monkeypatch, "0.4.0")
+    group = replica_group(Journal)
+    wait_until_sync(lambda: group.proxy(Journal).write() == (0, 4), 30)
+    monkeypatch.undo()
+    group.restart(crash=True)
+    wait_until_sync(lambda: group.proxy(Journal).write() == NEW, 30)
+    assert all((0, 4) in releases and releases[-1] == NEW for releases in states(group))
+
+
 @pytest.mark.slow
 def test_a_founder_that_has_not_started_delays_only_the_activation(monkeypatch, tmp_path):
     monkeypatch.setattr(activation, "REPORT_AFTER_S", 0)
@@ -104,10 +115,10 @@ def test_a_member_of_the_release_before_is_refused_afterwards(replica_group, mon
     group.proxy(Journal).write()
     group.settle()
     group.stop("c")
-    announce(monkeypatch, "0.3.0")
+    announce(monkeypatch, "0.4.0")
     with capture_logs() as logs:
         group.start("c", wait=False)
-        refusal = "c runs Raftyard 0.3.0, and the group has activated 0.4"
+        refusal = "c runs Raftyard 0.4.0, and the group has activated 0.5"
         wait_until_sync(lambda: any(refusal in each.get("reason", "") for each in logs), 30)
     group.stop("c")
 
