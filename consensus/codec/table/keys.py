@@ -12,13 +12,15 @@ import enum
 from collections.abc import Iterator
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, Final
 from uuid import UUID
 
 from consensus.codec.corrections import are_corrected
+from consensus.codec.current import active_release
 from consensus.codec.table import rowtree
 from consensus.codec.table.rowtree import Order, Tree
+from consensus.runtime.releases import RELEASE_0_5
 
 LOWEST: Final[Order] = ()
 HIGHEST: Final[Order] = (100,)
@@ -106,14 +108,30 @@ def check_limit(tree: Tree, limit: Order) -> None:
 
     Tuples are compared part by part, as far as both have parts. The neighbours of the limit
     nearly always decide. The other keys are read only if both neighbours are of other kinds.
+
+    Once release 0.5 is active, None fits every kind, in a limit and in a key.
     """
+    reason = _mismatch(tree, limit, none_fits=active_release() >= RELEASE_0_5)
+    # A key with None must not outweigh a shorter key that fits.
+    if reason and _mismatch(tree, limit, none_fits=False):
+        raise TypeError(reason)
+
+
+def _mismatch(tree: Tree, limit: Order, *, none_fits: bool) -> str:
+    """Return why no key is of the kind of a limit, or ""."""
     wanted = _kinds(limit)
 
     def agreement(item: tuple[Order, str]) -> tuple[int, str]:
         """Return how many kinds of a key are as wanted, and the kind that follows instead."""
         pairs = list(zip(wanted, _kinds(item[0]), strict=False))
-        others = ((count, found) for count, (kind, found) in enumerate(pairs) if kind != found)
-        return next(others, (len(pairs), ""))
+        for count, (kind, found) in enumerate(pairs):
+            if kind == found:
+                continue
+            if not (none_fits and _KINDS[_NONE] in (kind, found)):
+                return count, found
+            if _KINDS[_TUPLE] in (kind, found):  # None stands for all parts of that tuple
+                return len(wanted), ""
+        return len(pairs), ""
 
     neighbours = (
         *islice(rowtree.items(tree, start=limit), 1),
@@ -121,18 +139,30 @@ def check_limit(tree: Tree, limit: Order) -> None:
     )
     count, found = max(map(agreement, neighbours), default=(0, ""))
     if not found:
-        return
+        return ""
     first = (_TUPLE, limit[1][:1]) if count > 1 else limit[:1]
-    for item in rowtree.items(tree, first, _after(first)):
+    candidates = rowtree.items(tree, first, _after(first))
+    if none_fits:
+        candidates = chain(candidates, _items_that_none_may_fit(tree, limit))
+    for item in candidates:
         count, found = max((count, found), agreement(item))
         if count == len(wanted):
-            return
+            return ""
     if found:
         place = " in that place" if count else ""
-        raise TypeError(
+        return (
             f"a limit or prefix has {wanted[count]}, but no key of the Table has one{place}; "
             f"some have {found}. Convert the limit to the type of the keys"
         )
+    return ""
+
+
+def _items_that_none_may_fit(tree: Tree, limit: Order) -> Iterator[tuple[Order, str]]:
+    """Yield the items whose keys begin with another kind than a limit, where one has None."""
+    yield from rowtree.items(tree, (_NONE,), _after((_NONE,)))
+    if limit[0] == _TUPLE:
+        first = (_TUPLE,) if limit[1:2] == ((_NONE,),) else (_TUPLE, (_NONE,))
+        yield from rowtree.items(tree, first, _after(first))
 
 
 def _after(start: Order) -> Order:

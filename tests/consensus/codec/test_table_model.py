@@ -133,6 +133,8 @@ def test_a_prefix_selects_one_enumeration() -> None:
         ([("ann", 1)], "ann", True),
         ([("ann", DAY), ("bob", DAY)], ("ann", NOON), True),
         ([("ann",), ("ann", DAY), ("bob",)], ("ann", NOON), True),
+        ([(None, 1)], ("ann", DAY), True),
+        ([(None, 1), ("ann",)], ("ann", DAY), False),
         ([], NOON, False),
         ([1, "ann"], 0.5, False),
         ([Rank.FIRST], 3, False),
@@ -153,6 +155,24 @@ def test_a_limit_must_have_the_kind_of_some_key(keys: Any, limit: Any, is_refuse
                 use()
         else:
             use()
+
+
+@pytest.mark.parametrize(
+    ("keys", "parts"),
+    [
+        ([(None, 1)], ("ann",)),
+        ([("ann", 1)], (None,)),
+        ([("ann", None)], ("ann", DAY)),
+        ([(None, 1), (7, 1)], ("ann", 1)),
+        ([(7, DAY), ("ann", 1)], (None, 1)),
+        ([(None, 1)], (("ann", "bob"), 1)),
+    ],
+)
+def test_none_fits_every_kind_after_the_activation(keys: Any, parts: Any) -> None:
+    table = Table.fromkeys(keys)
+    assert list(table.prefix(*parts)) == list(table.range(parts, parts)) == []
+    with pytest.raises(TypeError, match="no key of the Table has one"):
+        adapter_of(store_of(RELEASE_0_4)).state.change(lambda: table.prefix(*parts))
 
 
 def test_a_defaultdict_of_tables_is_stored_after_the_activation() -> None:
