@@ -12,16 +12,14 @@ from typing import Final
 from consensus import errors
 from consensus.hosting.reporter import REQUEST, Reporter
 from consensus.node.node import CHANGE_TIMEOUT_S, Node
+from consensus.node.voters import CATCH_UP_S, POLL_S, current_voters, voters_of
 from consensus.runtime.logs import get_logger
 
 log = get_logger(__name__)
 
 PREFIX: Final = b"host "
-POLL_S: Final = 0.02
 ATTEMPT_S: Final = 2.0
 APPLY_S: Final = 1.0
-CATCH_UP_S: Final = 0.2
-"""Seconds in which a healthy voter receives the committed entries."""
 
 
 class LeaderService:
@@ -50,7 +48,7 @@ class LeaderService:
         if leader != node.engine.node_id:
             return ""
         # The group accepts no commands during a transfer, so it must not wait for a stopped member.
-        ready = await _current_voters(node, without=leader)
+        ready = await current_voters(node.engine, without=leader)
         chosen = target or next(iter(ready), "")
         if chosen not in ready:
             return f"{target or 'every other voter'} is not connected, or is behind"
@@ -64,39 +62,15 @@ class LeaderService:
             await node.read_index(node.engine.scaled_timeout_s(APPLY_S))
         except errors.ReadFailed as error:
             return f"the leader does not have the latest state: {error}"
-        others = set(await _current_voters(node, without=name))
-        if 2 * len(others) <= len(_voters(node)):
-            missing = ", ".join(sorted(_voters(node) - others - {name}))
+        others = set(await current_voters(node.engine, without=name))
+        if 2 * len(others) <= len(voters_of(node.engine)):
+            missing = ", ".join(sorted(voters_of(node.engine) - others - {name}))
             return (
                 f"the other voters that are up to date ({', '.join(sorted(others))}) are too few: "
                 f"{missing} is being rebuilt, behind or not connected"
             )
         node.engine.expect_rebuild(name)
         return ""
-
-
-def _voters(node: Node) -> set[str]:
-    return {member.id for member in node.engine.status().members if not member.learner}
-
-
-async def _current_voters(node: Node, *, without: str) -> list[str]:
-    """Return the connected voters that have all committed entries; all if that is unknown.
-
-    The voters with the highest priority come first.
-    """
-    voters = _voters(node) - {without}
-    indexes = node.engine.match_indexes()
-    if indexes is None:
-        return sorted(voters)
-    committed = indexes.get(node.engine.node_id, 0)
-    ends_s = time.monotonic() + node.engine.scaled_timeout_s(CATCH_UP_S)
-    while True:
-        indexes = node.engine.match_indexes() or {}
-        connected = {name: index for name, index in indexes.items() if name in voters}
-        current = [name for name, index in connected.items() if index >= committed]
-        if len(current) == len(connected) or time.monotonic() >= ends_s:
-            return current
-        await asyncio.sleep(POLL_S)
 
 
 async def _try_transfer(node: Node, target: str) -> None:
@@ -106,7 +80,7 @@ async def _try_transfer(node: Node, target: str) -> None:
 
 async def transfer_to_current_voter(node: Node, reason: str) -> None:
     """Try once to transfer this leader's leadership to a voter that is up to date, if any is."""
-    if others := await _current_voters(node, without=node.engine.node_id):
+    if others := await current_voters(node.engine, without=node.engine.node_id):
         log.warning("this member transfers its leadership", reason=reason, target=others[0])
         # The transfer is then not an operator's, so priorities apply when this member recovers.
         node.engine.set_machine_stalled(True)
@@ -130,7 +104,7 @@ async def transfer_leadership(node: Node, target: str | None, timeout_s: float) 
         raise errors.Unsupported(f"{type(node.engine).__name__} cannot transfer leadership")
     ends_s = time.monotonic() + timeout_s
     await node.read_index(timeout_s)
-    voters = _voters(node)
+    voters = voters_of(node.engine)
     if target is not None and target not in voters:
         names = ", ".join(sorted(voters))
         raise errors.BadTransferTarget(f"{target!r} is not one of the voters: {names}")
@@ -153,7 +127,7 @@ async def transfer_leadership(node: Node, target: str | None, timeout_s: float) 
 
 async def prepare_rebuild(node: Node, timeout_s: float) -> None:
     """Return when the group can work without this member; raise ``GroupUnhealthy`` otherwise."""
-    name, voters = node.engine.node_id, _voters(node)
+    name, voters = node.engine.node_id, voters_of(node.engine)
     if node.engine.match_indexes() is None:
         raise errors.Unsupported(f"a member of {type(node.engine).__name__} cannot be rebuilt")
     if 2 * len(voters - {name}) <= len(voters) or len(voters) == 1:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import random
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
@@ -11,6 +10,7 @@ from typing import Final
 from consensus.engine import Engine
 from consensus.errors import ConsensusError, DataDamaged, Halted, Removed
 from consensus.group.node import Node
+from consensus.node.voters import current_voters
 from consensus.runtime.certificates import Certificates
 from consensus.runtime.logoutput import retry_outputs_forever
 from consensus.runtime.logs import get_logger
@@ -239,16 +239,17 @@ class Server:
             await asyncio.sleep(RETRY_S)
 
     async def _transfer_leadership(self) -> None:
-        """Make another voter the leader, so that the cluster needs no election."""
+        """Let the current voter with the highest priority lead, so that no election is needed."""
         try:
             status = self.node.status()
-            voters = [member.id for member in status.engine.members if not member.learner]
-            if status.halted or status.engine.role is not Role.LEADER or len(voters) < 2:
+            if status.halted or status.engine.role is not Role.LEADER:
                 return
-            voters.remove(status.engine.node_id)
+            successors = await current_voters(self.node.engine, without=status.engine.node_id)
+            if not successors:
+                return
             # The transfer is then not an operator's, so priorities apply after this member's start.
             self.node.engine.set_machine_stalled(True)
-            await self.node.transfer_leadership(random.choice(voters), TRANSFER_TIMEOUT_S)
+            await self.node.transfer_leadership(successors[0], TRANSFER_TIMEOUT_S)
         except ConsensusError as error:  # also if the engine could not be started
             log.info("leadership was not transferred", reason=str(error))
 
