@@ -327,6 +327,10 @@ class Engine(abc.ABC):
         """
         return {member.id for member in self.status().members}
 
+    def was_removed_unconnected(self, member: NodeId) -> bool:
+        """Return True only if a member was removed for good, and never connected to this member."""
+        return False
+
     def set_machine_stalled(self, stalled: bool) -> None:
         """Report whether the machine's own disk is stalled, so that another member should lead."""
 

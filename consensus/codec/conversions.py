@@ -13,6 +13,8 @@ from typing import Any, Final, NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
+from consensus.runtime.zones import decode_zone
+
 ZONE_NAME: Final = "$zone"
 FIRST_FACTORIES: Final[dict[str, Any]] = {
     kind.__name__: kind for kind in (int, float, str, list, dict, set, deque, Counter, Decimal)
@@ -135,7 +137,7 @@ FIRST_CONVERSIONS: Final[dict[type, Conversion]] = {
         lambda parts: timedelta(*parts),
     ),
     timezone: Conversion(lambda value: value.utcoffset(None), timezone),
-    ZoneInfo: Conversion(_zone_key, ZoneInfo),
+    ZoneInfo: Conversion(_zone_key, decode_zone),
     Decimal: Conversion(str, Decimal),
     UUID: Conversion(str, UUID),
 }

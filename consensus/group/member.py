@@ -107,7 +107,7 @@ class GroupMember(Layer):
         """Writes the services' files, in order."""
         self.reported = Problems()
 
-        self.failures = FailureService(parts, pause_at)
+        self.failures = FailureService(parts, pause_at, self.time)
         self._create_services(checking)
         self.admit = self.admission.admit  # type: ignore[method-assign]
         parts.proposals.header = lambda: self.activation.header() + self.gate.header()

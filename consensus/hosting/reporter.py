@@ -35,7 +35,6 @@ from consensus.report import (
     shortened_key,
     to_json,
 )
-from consensus.runtime.releases import release_name
 from consensus.runtime.stats import Durations
 from consensus.types import EngineStatus, Member, NodeId
 
@@ -123,7 +122,9 @@ class Reporter:
             members,
             from_leader=leads or (is_current and has_view),
             time_ms=node.date_ms(),
-            active_release=release_name(machine.time.release) if machine.time.has_timers else "",
+            active_release=node.group.activation.reported_release(
+                node.group.parts.applier.applied.index
+            ),
             consumers=self._consumers(),
             timers_pending={k: len(each.pending) for k, each in machine.schedule.timers.items()},
             next_timers=self.timers(0, NEXT_TIMERS),

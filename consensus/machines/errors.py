@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from consensus.runtime import zones
+
 EXCEPTION_KEY: Final = "$exception"
 
 
@@ -15,6 +17,8 @@ class UncertainFailure(Exception):
         self.error = error
         self.result = result
         self.cause = type(error).__name__
+        if zones.lacks_zone(error):
+            self.cause = f"an unknown time zone ({zones.REMEDY})"
 
 
 class ErrorResult(dict[str, Any]):

@@ -25,7 +25,8 @@ from consensus.codec.current import active_release
 from consensus.errors import CommandFailed, ConsensusError, Refused, StorageError, UncertainError
 from consensus.machines.code import is_own_code, own_functions, referenced_values
 from consensus.machines.signatures import MethodTable
-from consensus.runtime.releases import RELEASE_0_4
+from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_5
+from consensus.runtime.zones import is_unknown_name, lacks_zone
 
 _OF_THE_SYSTEM: Final = (OSError, RecursionError, ImportError, SystemError)
 _DATABASE_MODULES: Final = frozenset({"lmdb", "sqlite3", "dbm"})
@@ -66,11 +67,16 @@ class RolledBack(Exception):
 
 def origin_of(error: BaseException, machine: type, ordinary: tuple[type, ...] = ()) -> Origin:
     """Return the origin of an error and its causes; ``ordinary`` are errors of the command."""
-    origin, seen, is_handled = Origin.COMMAND, set(), False
+    origin = Origin.UNCERTAIN if is_zone_error(error) else Origin.COMMAND
+    seen = set()
+    is_handled = False
     cause: BaseException | None = error
     while cause is not None and id(cause) not in seen:
         seen.add(id(cause))
-        if isinstance(cause, ZoneInfoNotFoundError):  # its cause is a failed import
+        # The cause of an unknown zone is a failed import, which says nothing about the host.
+        if active_release() >= RELEASE_0_5 and is_unknown_name(cause):
+            return origin
+        if isinstance(cause, ZoneInfoNotFoundError):
             return origin if _has_time_zones() else Origin.HOST
         own = _own_origin(cause, machine, ordinary)
         if own is Origin.HOST or not is_handled:
@@ -78,6 +84,14 @@ def origin_of(error: BaseException, machine: type, ordinary: tuple[type, ...] = 
         is_handled |= _handles_context(cause)
         cause = cause.__cause__ or cause.__context__
     return origin
+
+
+def is_zone_error(error: BaseException) -> bool:
+    """Return whether the members must vote because this host lacks a time zone.
+
+    That includes an error which the command has replaced: it takes the name for a mistyped one.
+    """
+    return active_release() >= RELEASE_0_5 and lacks_zone(error)
 
 
 def hidden_failure(error: BaseException, machine: Any, place: str) -> Exception | None:

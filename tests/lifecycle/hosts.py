@@ -16,11 +16,12 @@ import threading
 import time
 from dataclasses import dataclass
 from typing import Any
+from zoneinfo import ZoneInfoNotFoundError
 
 from consensus.codec.current import active_release
 from consensus.errors import ConsensusError
 from consensus.machines.running import RUNNING, RunningCommand
-from consensus.runtime.releases import RELEASE_0_4
+from consensus.runtime.releases import RELEASE_0_4, RELEASE_0_5
 from consensus.testing.lifecycle import calls, faults
 from consensus.testing.lifecycle.arguments import Arguments
 from consensus.testing.lifecycle.reading import keep_reading
@@ -44,6 +45,8 @@ def cause_error(kind: str) -> None:
         bytes(2**62)
     elif kind == "file":
         open("/a/file/that/this/host/lacks")  # noqa: SIM115
+    elif kind == "zone":
+        raise ZoneInfoNotFoundError("No time zone found with key Asia/Calcutta")
     elif kind == "import":
         importlib.import_module("a_package_that_this_host_lacks")
     raise OSError(errno.ENOSPC, "No space left on device")
@@ -93,7 +96,7 @@ class Hosts(Extension):
         with self._lock:
             own = (each for name, each in self.faults if name == member.name and each.times)
             fault = next((it for it in own if it.step == mark[1] and it.place in ("", place)), None)
-            if fault is None or (place in VOTED_SINCE_0_4 and active_release() < RELEASE_0_4):
+            if fault is None or not self._is_voted(place):
                 self._passed.add(mark)
                 return
             fault.times -= 1
@@ -106,6 +109,11 @@ class Hosts(Extension):
                 unread.put((member.name, machine))
         self.has_raised.set()
         cause_error(fault.halts or self.kind)
+
+    def _is_voted(self, place: str) -> bool:
+        if self.kind == "zone":
+            return active_release() >= RELEASE_0_5
+        return place not in VOTED_SINCE_0_4 or active_release() >= RELEASE_0_4
 
     def intervene(self) -> None:
         """Restart the members that need a state which no voter has, as their status advises.
@@ -123,6 +131,7 @@ class Hosts(Extension):
             self._working_s = time.monotonic()
         elif time.monotonic() > self._working_s + STUCK_S:
             self.end()
+            run.counts.update(["outcome no voter has the state"])
             for member in needy:
                 self._restart_or_skip(member, statuses[member.name].paused_index)
             self._working_s = time.monotonic()
@@ -220,7 +229,7 @@ def _fault(choices: Choices) -> Arguments:
 @operation(
     7,
     _fault,
-    error=["memory", "memory", "file", "file", *HALTING],
+    error=["memory", "memory", "file", "zone", *HALTING],
     step=[0, 1, 1, 1, None],
     times=[1, 1, 1, 2],
 )
@@ -236,7 +245,7 @@ def break_hosts(
     if not machines_of(run):
         raise Skip
     if "hosts" not in run.extensions:
-        hosts = Hosts(run, "file" if error == "file" else "memory")
+        hosts = Hosts(run, "memory" if error in HALTING else error)
         run.extensions["hosts"] = _Current.hosts = hosts
     if run.records.unread is None:
         keep_reading(run)

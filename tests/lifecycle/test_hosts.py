@@ -41,10 +41,12 @@ def run(machine: str, *steps: Step, earlier: bool = False) -> Result:
     return Lifecycle(SUBJECTS[machine]).replay(history)
 
 
-@pytest.mark.parametrize("members", [(1,), (0, 2), "all"])
+@pytest.mark.parametrize(
+    ("members", "error"), [((1,), "file"), ((0, 2), "zone"), ("all", "file"), ("all", "zone")]
+)
 @pytest.mark.parametrize("place", PLACES)
 def test_the_model_follows_the_vote(
-    place: str, members: tuple[int, ...] | str, monkeypatch: pytest.MonkeyPatch
+    place: str, members: tuple[int, ...] | str, error: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def end_after_the_error(hosts: Hosts) -> None:
         hosts.has_raised.wait(30)  # no step waits for a timer or a migration
@@ -55,10 +57,10 @@ def test_the_model_follows_the_vote(
     end = Hosts.end
     monkeypatch.setattr(Hosts, "end", end_after_the_error)
     machine, before, after = PLACES[place]
-    fault = Step("break_hosts", members=members, place=place, error="file")
+    fault = Step("break_hosts", members=members, place=place, error=error)
     result = run(machine, *before, fault, *after, earlier=place == "migration")
     assert result.violation is None, f"{result.violation}\n{result.history}"
-    assert result.counts[f"error file in a {place}"]
+    assert result.counts[f"error {error} in a {place}"]
 
 
 def test_an_error_without_a_vote_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -73,6 +75,17 @@ def test_an_absent_member_is_started_for_a_vote_after_a_refused_rebuild() -> Non
     result = Lifecycle(SUBJECTS["Vault"]).replay(History(Setup(size=1, founders=1), steps))
     assert result.violation is None, f"{result.violation}\n{result.history}"
     assert result.counts["error memory in a command"] == 1
+
+
+def test_a_voter_keeps_its_effect_against_two_learners() -> None:
+    learner = [Step("add_absent"), SETTLE, Step("start_absent"), SETTLE]
+    steps = [TRANSFER, SETTLE, *learner, *learner, TRANSFER, SETTLE]
+    steps += [Step("break_hosts", members=(0,), step=0), Step("break_hosts", members=(1, 2))]
+    history = History(Setup(size=1, founders=1), [*steps, TRANSFER, SETTLE])
+    result = Lifecycle(SUBJECTS["Vault"]).replay(history)
+    assert result.violation is None, f"{result.violation}\n{result.history}"
+    assert result.counts["error memory in a command"]
+    assert not result.counts["outcome no voter has the state"]
 
 
 def begin(every: int) -> Step:

@@ -211,6 +211,12 @@ class NativeEngine(Engine):
     def members_since(self, index: int) -> set[NodeId]:
         return super().members_since(index) | self._running().driver.members_since(index)
 
+    def was_removed_unconnected(self, member: NodeId) -> bool:
+        if self._member is None:
+            return False
+        peers = self._member.peers
+        return peers.was_removed(member) and not peers.directory_id(member)
+
     def set_machine_stalled(self, stalled: bool) -> None:
         if self._member is not None:
             self._member.driver.core.machine_stalled = stalled

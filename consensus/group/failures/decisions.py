@@ -36,6 +36,8 @@ class Decisions:
         """The indexes of votes, and of the commands that must pass ``hold`` and ``settle``."""
         self.applied_max: float = math.inf
         """This member has acknowledged no later command before its start."""
+        self.begun_index = 0
+        """The end of the latest batch. A mark up to this index may come too late to hold it."""
         self._start_term: float = math.inf
 
     @property

@@ -16,7 +16,7 @@ def undecided(
     reasons, remedies = [], []
     if silent := ", ".join(each for each in ballot.silent if each in members):
         reasons.append(f"{silent} may have applied it and did not answer")
-        remedies.append(f"Start {silent}.")
+        remedies.append(f"Start {silent}, or check its status if it runs.")
     if removed := ", ".join(each for each in ballot.silent if each not in members):
         reasons.append(f"{removed} may have applied it and was removed")
     if ballot.unsure:

@@ -4,8 +4,8 @@ Invariants:
 
 1. A member votes ``FAILED`` or ``ABSTAINED`` only if it has certainly never acknowledged the
    command, and only after a note on disk keeps it from running the command before the verdict.
-   Silence is no vote, also that of a member that has never started or was removed after the
-   command. So the verdict ``FAILED`` never discards an acknowledged command.
+   Silence is no vote, also that of a member that was removed after the command, unless it has
+   never connected. So the verdict ``FAILED`` never discards an acknowledged command.
 2. A member passes a command only with the effect of the verdict. Otherwise it takes the state of
    another member. So all members have the same state after the command.
 3. From a failure until the member has passed the command, it answers no query. So no query sees a
@@ -105,6 +105,7 @@ class Resolver:
         if vote.index == self._pauses.index and self._decisions.verdict(vote.index):
             self._pauses.wake()
         self._voter.answer_earlier_ballots()
+        self._voter.answer_during_query(vote.index)
 
     def hold(self, index: int) -> Pause | None:
         """Return a pause if the marked command at ``index`` must not run before a verdict."""

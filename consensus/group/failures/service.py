@@ -21,7 +21,7 @@ from consensus.machines.errors import UncertainFailure
 from consensus.node.layer import Pause
 from consensus.node.parts import NodeParts
 from consensus.runtime.steps import wait_steps
-from consensus.statemachine import Steps, failed_entry
+from consensus.statemachine import GroupTime, Steps, failed_entry
 from consensus.types import EngineStatus, Entry
 
 
@@ -31,18 +31,19 @@ class FailureService(Service):
     Args:
         parts: the node.
         pause_at: the index of a command before which the member pauses, or 0.
+        time: has the active release, if the group activates releases.
     """
 
     request = REQUEST
     expects_votes = False
     """Whether a member that receives no commands asks the leader if the group is voting."""
 
-    def __init__(self, parts: NodeParts, pause_at: int = 0) -> None:
+    def __init__(self, parts: NodeParts, pause_at: int = 0, time: GroupTime | None = None) -> None:
         self._parts = parts
         self.pause_at = pause_at
         self._decisions = decisions = Decisions(parts.engine.data_directory, pause_at)
         self._pauses = pauses = Pauses(parts.engine, decisions, self._record)
-        self._voter = Voter(parts, decisions, pauses)
+        self._voter = Voter(parts, decisions, pauses, time)
         self.resolver = Resolver(parts, decisions, pauses, self._voter)
         self.problem, self.check_state = pauses.problem, pauses.check_state
         self.read_ahead = self.resolver.read_ahead
@@ -90,6 +91,7 @@ class FailureService(Service):
         return self._pauses.index
 
     def needs_parts(self, entries: Sequence[Entry]) -> bool:
+        self._decisions.begun_index = entries[-1].index
         progress = self._progress
         if progress is None or entries[0].index <= progress.last_index or self._decisions.marked:
             return True

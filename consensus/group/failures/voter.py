@@ -5,7 +5,7 @@
 | has failed at its first attempt | ``FAILED``, with the effect |
 | has failed, and may have applied the command before a restart | ``UNSURE`` |
 | has passed the command | ``APPLIED`` |
-| cannot reach the command, because it waits for a state | ``ABSTAINED``, through the leader |
+| cannot reach the command: it waits for a state or a query | ``ABSTAINED``, through the leader |
 | was asked by an operator | ``SKIPPED``; a learner requests the leader's state instead |
 | does not have the verdict's effect | a request for the leader's state |
 
@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from functools import partial
 from typing import Final
 
@@ -27,8 +28,11 @@ from consensus.group.failures.pauses import PausedAt, Pauses, is_learner
 from consensus.group.failures.votes import NO_EFFECT, QUESTION, Outcome, Vote
 from consensus.group.service import LeaderRequest
 from consensus.node.parts import NodeParts
+from consensus.runtime.releases import RELEASE_0_5
 from consensus.runtime.steps import wait_steps
 from consensus.runtime.supervisor import TaskSupervisor
+from consensus.statemachine import GroupTime
+from consensus.types import NodeId
 
 RETRY_S: Final = 0.1
 REPEAT_S: Final = 30.0
@@ -62,7 +66,12 @@ REQUEST: Final = _Question(QUESTION)
 class Voter:
     """Sends the votes of one member. Its ``tasks`` run until the node stops, also after a halt."""
 
-    def __init__(self, parts: NodeParts, decisions: Decisions, pauses: Pauses) -> None:
+    def __init__(
+        self, parts: NodeParts, decisions: Decisions, pauses: Pauses, time: GroupTime | None
+    ) -> None:
+        self._time = time
+        self._applied_max = math.inf
+        """Like ``Decisions.applied_max``, but known before the first command."""
         self._parts = parts
         self._engine = parts.engine
         self._decisions = decisions
@@ -92,6 +101,10 @@ class Voter:
             if index < self._pauses.index and self._decisions.verdict(index) is None:
                 self.answer_ballot(index)
 
+    def answer_during_query(self, index: int) -> None:
+        """Vote about the command at ``index`` if a query keeps this member from applying."""
+        self.tasks.run_once(f"during query {index}", partial(self._vote_during_query, index))
+
     async def vote_while_behind(self, log_index: int, expects_votes: bool) -> None:
         """Vote where the leader is paused. It sends this member no snapshot before the verdict.
 
@@ -102,6 +115,7 @@ class Voter:
         engine, applier, decisions = self._engine, self._parts.applier, self._decisions
         noted_max = decisions.notes.applied_max
         applied_max = min(log_index if noted_max is None else noted_max, decisions.applied_max)
+        self._applied_max = applied_max
         voted = {0}
         while expects_votes or not engine.has_state:
             before = applier.delivered_index
@@ -124,6 +138,7 @@ class Voter:
         index, decisions = paused.index, self._decisions
         note = decisions.note(index)
         while True:
+            reported = self._never_connected(index)
             try:
                 if decisions.wants_skip(index) and is_learner(self._engine):
                     # A learner cannot lead, so it could not send its state to the voters.
@@ -142,7 +157,40 @@ class Voter:
             except ConsensusError as error:
                 paused.obstacle = str(error)
                 delay_s = REPEAT_S if isinstance(error, Unsupported) else RETRY_S
-            await asyncio.sleep(delay_s)
+            # No engine reports a committed removal, so this loop polls.
+            for _ in range(math.ceil(delay_s / RETRY_S)):
+                await asyncio.sleep(RETRY_S)
+                if not self._never_connected(index) <= reported:
+                    break
+
+    async def _vote_during_query(self, index: int) -> None:
+        applier = self._parts.applier
+        decisions = self._decisions
+        reported: set[NodeId] | None = None
+        while True:
+            await asyncio.sleep(self._engine.scaled_timeout_s(STALLED_S))
+            if index not in decisions.ballots or decisions.verdict(index):
+                return
+            never_connected = self._never_connected(index)
+            if applier.guard.is_open or never_connected == reported:
+                continue
+            if index <= applier.applied.index:
+                self.answer_ballot(index)
+            elif index > max(decisions.begun_index, self._applied_max):
+                with contextlib.suppress(ConsensusError):
+                    await self._abstain(index)
+                    reported = never_connected
+
+    @property
+    def _has_release_0_5(self) -> bool:
+        return self._time is not None and self._time.release >= RELEASE_0_5
+
+    def _never_connected(self, index: int) -> set[NodeId]:
+        """Return the ballot's members that were removed before they connected to this member."""
+        ballot = self._decisions.ballots.get(index)
+        if ballot is None or ballot.verdict or not self._has_release_0_5:
+            return set()
+        return set(filter(self._engine.was_removed_unconnected, ballot.members))
 
     async def _catch_up(self) -> None:
         """Wait for the committed commands. A snapshot that arrives instead ends the pause.
@@ -189,7 +237,9 @@ class Voter:
 
     async def _vote_through_leader(self, index: int, outcome: Outcome) -> None:
         """Let the leader propose a vote, because a member that waits for a snapshot cannot."""
-        await self._ask_leader(Vote(index, self._engine.node_id, outcome).encode())
+        never_connected = sorted(self._never_connected(index))
+        vote = Vote(index, self._engine.node_id, outcome, never_connected=never_connected)
+        await self._ask_leader(vote.encode())
 
     async def _ask_leader(self, vote: bytes = b"") -> bytes:
         timeout_s = self._engine.scaled_timeout_s(ASK_TIMEOUT_S)
@@ -199,5 +249,14 @@ class Voter:
         self, index: int, outcome: Outcome, effect: str = NO_EFFECT, skips: int = 0
     ) -> None:
         members = sorted(self._engine.members_since(index))
-        vote = Vote(index, self._engine.node_id, outcome, effect, members, skips)
+        vote = Vote(
+            index,
+            self._engine.node_id,
+            outcome,
+            effect,
+            members,
+            skips,
+            is_learner=self._has_release_0_5 and is_learner(self._engine),
+            never_connected=sorted(self._never_connected(index)),
+        )
         await self._parts.proposals.propose_vote(vote.encode())

@@ -9,6 +9,11 @@ All members read the same votes in the same order, so they reach the same verdic
 - ``SKIPPED`` if an operator says so. This verdict replaces an earlier one.
 - No verdict while a member has not voted, or is ``UNSURE``: it may have acknowledged the command.
 
+A failed command keeps the most common effect of the voters, because a learner cannot send its state
+to the others. A removed member need not vote if no other member has ever connected to it: the
+command cannot have reached it. Both rules use only fields of the votes, which members fill in once
+release 0.5 is active, so earlier votes keep their verdicts.
+
 Machines never see these entries.
 """
 
@@ -64,6 +69,8 @@ class Vote:
         effect: the hash of the machine's state after the failure, or ``NO_EFFECT``.
         members: the members that must vote, as far as this member knows.
         skips: for ``SKIPPED``, 1 for the first decision of an operator, 2 for the next.
+        is_learner: whether this member is a learner.
+        never_connected: the removed members to which this member has never been connected.
     """
 
     index: int
@@ -72,6 +79,8 @@ class Vote:
     effect: str = NO_EFFECT
     members: list[NodeId] = attrs.Factory(list)
     skips: int = 0
+    is_learner: bool = False
+    never_connected: list[NodeId] = attrs.Factory(list)
 
     def encode(self) -> bytes:
         return PREFIX + json.dumps(attrs.asdict(self)).encode()
@@ -80,7 +89,7 @@ class Vote:
     def decode(cls, command: bytes) -> Vote:
         """Read a command that begins with ``PREFIX``. Fields of later releases are ignored."""
         fields = json.loads(command[len(PREFIX) :])
-        return cls(**{name: fields[name] for name in attrs.fields_dict(cls)})
+        return cls(**{name: fields[name] for name in attrs.fields_dict(cls) if name in fields})
 
 
 @attrs.frozen
@@ -103,9 +112,11 @@ class Ballot:
 
     def __init__(self) -> None:
         self.verdict: Verdict | None = None
-        self._members: set[NodeId] = set()
+        self.members: set[NodeId] = set()
         self._effects: dict[NodeId, str] = {}
-        self._voted: set[NodeId] = set()
+        self._learners: set[NodeId] = set()
+        self._never_connected: dict[NodeId, set[NodeId]] = {}
+        """For each member that has voted, the union of that field of its votes."""
         self._unsure: set[NodeId] = set()
 
     def add(self, vote: Vote, at_index: int) -> None:
@@ -119,20 +130,28 @@ class Ballot:
             self.verdict = Verdict(Outcome.APPLIED, NO_EFFECT, at_index)
         else:
             # A member that was removed meanwhile counts: it may have acknowledged the command.
-            self._members.update(vote.members)
-            self._voted.add(vote.member)
+            self.members.update(vote.members)
+            self._never_connected.setdefault(vote.member, set()).update(vote.never_connected)
+            if vote.is_learner:
+                self._learners.add(vote.member)
             if vote.outcome is Outcome.UNSURE:
                 self._unsure.add(vote.member)
             elif vote.outcome is Outcome.FAILED:
                 self._effects.setdefault(vote.member, vote.effect)
             if self._effects and not self.silent and not self.unsure:
-                ((effect, _),) = Counter(self._effects.values()).most_common(1)
-                self.verdict = Verdict(Outcome.FAILED, effect, at_index)
+                self.verdict = Verdict(Outcome.FAILED, self._common_effect(), at_index)
+
+    def _common_effect(self) -> str:
+        of_voters = [effect for name, effect in self._effects.items() if name not in self._learners]
+        ((effect, _),) = Counter(of_voters or self._effects.values()).most_common(1)
+        return effect
 
     @property
     def silent(self) -> list[NodeId]:
-        """The members that have not voted."""
-        return sorted(self._members - self._voted)
+        """The members that have not voted, and that the command may have reached."""
+        reports = self._never_connected.values()
+        missing = self.members - self._never_connected.keys()
+        return sorted(name for name in missing if not all(name in report for report in reports))
 
     @property
     def unsure(self) -> list[NodeId]:

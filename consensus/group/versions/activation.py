@@ -137,6 +137,14 @@ class Activation(Service):
         """Whether this member runs, and the group has not activated its release yet."""
         return self._is_open and self._time.release < NEWEST_RELEASE
 
+    def reported_release(self, applied_index: int) -> str:
+        """Return the active release, or that which the first command will activate, or ""."""
+        if not (self._time.has_timers and self._engine.has_state):
+            return ""
+        if applied_index:
+            return release_name(self._time.release)
+        return "" if self.lacks_releases() else release_name(self.next_release())
+
     # -- proposing -----------------------------------------------------------------------------
 
     def next_release(self) -> Release:

@@ -5,6 +5,7 @@ import pytest
 
 from consensus import ConsensusError, Replica, with_options
 from consensus.problems import Code
+from consensus.runtime.releases import NEWEST_RELEASE, release_name
 from tests.consensus.group.failures.machines import WEAK, on_member
 from tests.consensus.hosting.hosts import TIMING, addresses
 from tests.waiting import wait_until_sync
@@ -31,6 +32,16 @@ class Members(dict):
             replica._started().read(lambda runner: runner.node.halt("the test has crashed it"))
         for replica in replicas:
             replica.stop()
+
+    def activate(self):
+        """Log commands without an effect until all members have activated this release."""
+
+        def is_active():
+            with_options(self.proxies["a"], timeout_s=60).add_many(0)
+            active = {replica.report().active_release for replica in self.values()}
+            return active == {release_name(NEWEST_RELEASE)}
+
+        wait_until_sync(is_active, 60, "the activation")
 
     def send(self, name, method, *arguments):
         """Log a call that stops its member, and return its index."""

@@ -63,3 +63,10 @@ def test_a_replay_narrows_down_the_commands_at_which_it_has_ended(tmp_path):
         1,
         27,
     ]
+
+
+def test_a_removed_member_must_vote_if_any_member_has_connected_to_it():
+    ballot = Ballot()
+    ballot.add(Vote(5, "a", "failed", "x", ["a", "b", "d"], never_connected=["d"]), 6)
+    ballot.add(Vote(5, "b", "failed", "x", ["a", "b", "d"]), 7)
+    assert (ballot.verdict, ballot.silent) == (None, ["d"])

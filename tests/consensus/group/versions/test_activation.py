@@ -6,6 +6,7 @@ from structlog.testing import capture_logs
 from consensus import MethodMachine, Replay, StorageError, Table, command, context, query, read_log
 from consensus.errors import Halted
 from consensus.group.versions import activation
+from consensus.problems import Code
 from consensus.testing import ReplicaGroup
 from consensus.testing.machines import RecordingMachine
 from tests.waiting import wait_until_sync
@@ -39,6 +40,7 @@ def states(group):
 
 def test_a_new_group_activates_with_its_first_command_and_no_further_entry(replica_group):
     group = replica_group(Journal)
+    wait_until_sync(lambda: group.replicas["a"].report().active_release == "0.5", 30)
     assert group.proxy(Journal, member="c").write() == NEW
     group.restart(crash=True)
     assert states(group) == [[NEW]] * 3
@@ -120,6 +122,27 @@ def test_a_member_of_the_release_before_is_refused_afterwards(replica_group, mon
         group.start("c", wait=False)
         refusal = "c runs Raftyard 0.4.0, and the group has activated 0.5"
         wait_until_sync(lambda: any(refusal in each.get("reason", "") for each in logs), 30)
+    group.stop("c")
+
+
+@pytest.mark.slow
+def test_a_member_without_a_state_reports_no_release(replica_group, monkeypatch):
+    monkeypatch.setattr(activation, "REPORT_AFTER_S", 0)
+    group = replica_group(Journal)
+    wait_until_sync(lambda: group.proxy(Journal).write() == NEW, 30)
+    group.settle()
+    group.stop("a")
+    group.stop("b")
+    group.replicas["c"]._started().read(
+        lambda runner: runner.node.group.parts.state.rebuild("test")
+    )
+
+    def codes():
+        return [problem.code for problem in group.replicas["c"].status().problems]
+
+    wait_until_sync(lambda: Code.STATE_DISCARDED in codes(), 30)
+    assert Code.RELEASE_WAITS not in codes()
+    assert group.replicas["c"].report().active_release == ""
     group.stop("c")
 
 
