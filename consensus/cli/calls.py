@@ -78,10 +78,11 @@ def _request(method: str, arguments: tuple[str, ...], raw: bool, convert: bool) 
 
 def _result(client: SyncClient, path: str, request: dict[str, Any]) -> Any:
     posting = post_call(client._operations, path, request, timeout_s())
+    response = client._get_dispatcher().portal.run(posting, writes=path == "/propose")
+    for warning in response.get("warnings", ()):
+        click.echo(f"raftyard: warning: {warning}", err=True)
     try:
-        return wire.decode_result(
-            client._get_dispatcher().portal.run(posting, writes=path == "/propose")["result"]
-        )
+        return wire.decode_result(response["result"])
     except wire.UnsupportedResult as error:
         return {"text": error.text}
 

@@ -35,11 +35,13 @@ class CallRoutes:
 
     async def _propose(self, request: Request) -> dict[str, Any]:
         conversion = CallConversion(self._link.node, request)
-        command, timeout_s = await _call_of(request, conversion), wire.decode_timeout_s(request)
+        command = await _call_of(request, conversion)
+        timeout_s = wire.decode_timeout_s(request)
         check_command(self._link.node, command, request.right)
         if (key := self._key_of(request)) is not None:
             command = headers.keyed(key, command)
-        node, began_s = self._link.node, perf_counter()
+        node = self._link.node
+        began_s = perf_counter()
         leader_timeout_s = min(timeout_s, node.engine.scaled_timeout_s(LEADER_TIMEOUT_S))
         try:
             applied = await node.propose(command, timeout_s, leader_timeout_s=leader_timeout_s)
@@ -57,14 +59,11 @@ class CallRoutes:
 
     async def _query(self, request: Request) -> dict[str, Any]:
         conversion = CallConversion(self._link.node, request)
-        query, consistency = await _call_of(request, conversion), wire.decode_consistency(request)
+        query = await _call_of(request, conversion)
+        consistency = wire.decode_consistency(request)
         check_query(self._link.node, query, request.right)
         result = await self._link.query(query, consistency, wire.decode_timeout_s(request))
-        if (
-            type(result) is ErrorResult
-            and result.is_invalid_call
-            and not _is_python_client(request)
-        ):
+        if type(result) is ErrorResult and result.is_invalid_call and not _has_client_form(request):
             raise InvalidCommand(result["refused"])
         return {"outcome": wire.ANSWERED, "result": await _encode(result, request, conversion)}
 
@@ -94,11 +93,14 @@ async def _call_of(request: Request, conversion: CallConversion) -> bytes:
     return await request.convert(conversion.call, command)
 
 
-def _is_python_client(request: Request) -> bool:
-    """Return whether ``Client`` has sent the request. It expects results as in frames."""
-    return "command" in request and request.headers.get("user-agent", "").startswith("python-httpx")
+def _has_client_form(request: Request) -> bool:
+    """Return whether the body is as ``Client`` of every release sends it.
+
+    Such a caller expects the machine's result as it is, like a caller that uses frames.
+    """
+    return "command" in request and "timeout_s" in request
 
 
 async def _encode(result: Any, request: Request, conversion: CallConversion) -> Any:
-    encode = partial(conversion.result, allow_nan=_is_python_client(request))
+    encode = partial(conversion.result, allow_nan=_has_client_form(request))
     return await outside_loop(is_large(result), encode, result)

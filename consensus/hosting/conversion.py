@@ -8,10 +8,10 @@ from typing import Any
 from consensus.backup.untagged import loads_untagged
 from consensus.errors import InvalidCommand
 from consensus.hosting.routing import Request
-from consensus.machines.arguments import Converter, describe_method
+from consensus.machines.arguments import Converter, describe_method, unconverted_records
 from consensus.machines.calls import Call, decode_call, prefix_of
 from consensus.machines.results import ErrorResult
-from consensus.machines.signatures import MethodTable
+from consensus.machines.signatures import Method, MethodTable
 from consensus.node.node import Node
 from consensus.remote import wire
 
@@ -26,7 +26,11 @@ class CallConversion:
     def __init__(self, node: Node, request: Request) -> None:
         self._node = node
         self._is_wanted = request.get("convert", False)
-        self._converter = Converter(keeps_objects=request.get("keep_objects") is True)
+        self._converter = Converter(
+            keeps_objects=request.get("keep_objects") is True, is_typed="spellings" in request
+        )
+        self._warnings = request.warnings
+        self._has_json_arguments = "args" in request and "convert" not in request
         self._spellings = request.get("spellings", {})
         self._table: MethodTable | None = None
         if type(self._is_wanted) is not bool or type(self._spellings) is not dict:
@@ -38,7 +42,8 @@ class CallConversion:
         Raises:
             InvalidCommand: an argument cannot be converted.
         """
-        if not self._is_wanted:
+        # The call and its arguments are two objects; only a further object can need a warning.
+        if not (self._is_wanted or (self._has_json_arguments and request.count(b"{") > 2)):
             return request
         try:
             call = decode_call(request)
@@ -46,8 +51,13 @@ class CallConversion:
         except InvalidCommand:
             return request
         machine, _, name = call.method.rpartition(".")
-        self._table = table = _table_of(adapter.machine)
+        table = _table_of(adapter.machine)
+        self._table = table if self._is_wanted else None
         if table is None or call.tagged_text or (method := table.get(name)) is None:
+            return request
+        if self._converter.keeps_objects or not self._is_wanted:
+            self._warn_of_records(method, call)
+        if not self._is_wanted:
             return request
         arguments = self._converter.arguments(method, call.arguments, self._spellings)
         try:
@@ -55,6 +65,14 @@ class CallConversion:
         except TypeError as error:
             raise InvalidCommand(f"{name}: {error}") from None
         return prefix_of(machine) + converted if machine else converted
+
+    def _warn_of_records(self, method: Method, call: Call) -> None:
+        remedy = "--convert" if self._is_wanted else '"convert": true'
+        for name in unconverted_records(method, call.arguments):
+            self._warnings.append(
+                f"{method.name} has received an unchecked dict in {name!r}, whose annotation "
+                f"names a class. Add {remedy} to pass an object of that class"
+            )
 
     def result(self, result: Any, *, allow_nan: bool) -> Any:
         """Return a result as JSON; after a conversion without the names of its types."""

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import base64
 import enum
+import functools
 import inspect
 import ipaddress
+import math
 import sys
 import types
 import typing
@@ -27,12 +29,14 @@ import attrs
 
 from consensus.codec import models, records
 from consensus.errors import InvalidCommand
+from consensus.machines import iso_times
 from consensus.machines.signatures import Method
 
 FLOAT_DIGITS_MAX: Final = 15
 """A number with more digits may have been rounded when its JSON was parsed."""
 
 _JSON_TYPES: Final = (type(None), bool, int, str)
+_WORDS: Final = {"true": True, "false": False, "none": None}
 _LISTS: Final[dict[Any, Callable[[list[Any]], Any]]] = {
     **dict.fromkeys((list, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable), list),
     **dict.fromkeys((set, abc.Set, abc.MutableSet), set),
@@ -51,15 +55,15 @@ def _decimal(value: str | float) -> Decimal:
     return number
 
 
-def _datetime(text: str) -> datetime:
-    """Read ISO 8601, with a time zone in brackets as in RFC 9557."""
-    local, _, zone = text.removesuffix("]").partition("[")
-    value = datetime.fromisoformat(local)
-    if not zone:
-        return value
-    return (
-        value.astimezone(ZoneInfo(zone)) if value.tzinfo else value.replace(tzinfo=ZoneInfo(zone))
-    )
+def _literal(text: str) -> Any:
+    """Return the value of a word that JSON lacks, such as ``True`` or ``.5``; else the text."""
+    if text.lower() in _WORDS:
+        return _WORDS[text.lower()]
+    for kind in (int, float):
+        with suppress(ValueError, OverflowError):
+            if math.isfinite(number := kind(text)):
+                return number
+    return text
 
 
 def _bytes(value: str | dict[str, str]) -> bytes:
@@ -69,7 +73,7 @@ def _bytes(value: str | dict[str, str]) -> bytes:
 
 
 _FROM_TEXT: Final = (
-    *(UUID, Path, PurePosixPath, ZoneInfo),
+    *(UUID, Path, PurePosixPath),
     *(ipaddress.IPv4Address, ipaddress.IPv4Network, ipaddress.IPv6Address, ipaddress.IPv6Network),
 )
 _SCALARS: Final[dict[Any, tuple[tuple[type, ...], Callable[[Any], Any]]]] = {
@@ -77,9 +81,10 @@ _SCALARS: Final[dict[Any, tuple[tuple[type, ...], Callable[[Any], Any]]]] = {
     **{kind: ((str,), kind) for kind in _FROM_TEXT},
     float: ((float, int), lambda value: value),
     Decimal: ((str, int, float), _decimal),
-    date: ((str,), date.fromisoformat),
-    time: ((str,), time.fromisoformat),
-    datetime: ((str,), _datetime),
+    date: ((str,), iso_times.parse_date),
+    time: ((str,), iso_times.parse_time),
+    datetime: ((str,), iso_times.parse_datetime),
+    ZoneInfo: ((str,), iso_times.parse_zone),
     timedelta: ((int, float), lambda seconds: timedelta(seconds=seconds)),
     bytes: ((str, dict), _bytes),
 }
@@ -98,9 +103,12 @@ class Converter:
 
     Args:
         keeps_objects: pass each JSON object as a ``dict``, whatever its annotation is.
+        is_typed: a person has typed the values, so the texts ``True`` and ``.5`` can be a ``bool``
+            and a ``float``.
     """
 
     keeps_objects: bool = False
+    is_typed: bool = False
 
     def arguments(
         self, method: Method, arguments: Mapping[str, Any], spellings: Mapping[str, str]
@@ -134,6 +142,9 @@ class Converter:
             if spelling is not None:
                 with suppress(_Mismatch):
                     return self._convert(spelling, annotation, name)
+            elif self.is_typed and type(value) is str:
+                with suppress(_Mismatch):
+                    return self._convert(_literal(value), annotation, name)
             raise
         if spelling is None or type(converted) is not Decimal:
             return converted
@@ -228,6 +239,41 @@ class Converter:
             for name, each in _expect(value, dict).items()
         }
         return kind(**fields)
+
+
+def unconverted_records(method: Method, arguments: Mapping[str, Any]) -> list[str]:
+    """Return the arguments that have a JSON object where their annotation expects a class."""
+    hints = _cached_hints(method.function)
+    former = method.mark.former_arguments
+    return [
+        name
+        for name, value in arguments.items()
+        if _expects_record(value, hints.get(former.get(name, name), Any))
+    ]
+
+
+@functools.lru_cache(maxsize=1024)
+def _cached_hints(function: Callable[..., Any]) -> Mapping[str, Any]:
+    return hints_of(function)
+
+
+def _expects_record(value: Any, annotation: Any) -> bool:
+    """Return whether a JSON value, or one of its first items, stands for an object of a class."""
+    if type(value) not in (list, dict):
+        return False
+    annotation = _resolved(annotation)
+    kind = typing.get_origin(annotation) or annotation
+    parts = [part for part in typing.get_args(annotation) if part is not ...]
+    if kind in (typing.Union, types.UnionType):
+        options = [part for part in parts if part not in _SCALARS]
+        return bool(options) and all(_expects_record(value, option) for option in options)
+    if type(value) is list:
+        return any(map(_expects_record, value, parts))
+    if not isinstance(kind, type):
+        return False
+    if issubclass(kind, abc.Mapping):
+        return any(map(_expects_record, value.values(), parts[1:]))
+    return models.is_model(kind) or models.is_struct(kind) or records.is_value_class(kind)
 
 
 def hints_of(annotated: Any) -> dict[str, Any]:

@@ -3,7 +3,7 @@
 import enum
 import json
 from dataclasses import dataclass, field
-from datetime import date, datetime, timedelta
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NewType, TypedDict
 from uuid import UUID
@@ -18,6 +18,9 @@ import statemachines
 from consensus import MethodMachine, Replica, command, query
 from consensus.cli.app import main
 from consensus.machines.arguments import Converter
+from consensus.machines.calls import encode_call
+from consensus.remote import wire
+from consensus.remote.json_calls import parse_arguments
 from tests.consensus.hosting.hosts import TIMING, addresses
 
 if TYPE_CHECKING:
@@ -83,6 +86,10 @@ class Orders(MethodMachine):
         data: bytes = b"",
         opaque: Opaque | None = None,
         free: Any = None,
+        clock: time | None = None,
+        day: date | None = None,
+        share: float = 0,
+        urgent: bool = False,
     ):
         """Keep the arguments.
 
@@ -200,6 +207,45 @@ def test_a_word_of_json_can_be_a_text_and_a_refusal_names_what_was_typed(served)
     assert "it is float" in run(port, "call", "orders.put", "pair=1.5").stderr
 
 
+@pytest.mark.parametrize(
+    ("argument", "expected"),
+    [
+        ("urgent=True", True),
+        ("name=True", "True"),
+        ("share=.5", 0.5),
+        ("clock=1230", time(12, 30)),
+        ("day=20270301", date(2027, 3, 1)),
+        ("at=2027-03-01T09:00+01:00[Europe/Berlin]", BERLIN),
+        ("at=2027-03-01 08:00Z[Europe/Berlin]", BERLIN),
+        ("clock=12.30", None),
+        ("clock=12:30.5", None),
+        ("day=1800010112", None),
+        ("at=1800010112345", None),
+        ("at=2027-03-01T12.30", None),
+        ("at=2027-03-01+01:00", None),
+        ("at=2027-03-01T09:00+05:00[Europe/Berlin]", None),
+    ],
+)
+def test_a_typed_value_is_read_as_meant_or_refused(served, argument, expected):
+    orders, http, _ = served
+    name, _, text = argument.partition("=")
+    body = {"method": "orders.put", "convert": True, **parse_arguments({name: text})}
+    response = http.post("/propose", json=body)
+    assert response.status_code == (400 if expected is None else 200)
+    assert expected is None or repr(orders.get(name)) == repr(expected)
+
+
+def test_a_dict_in_place_of_a_record_causes_a_warning(served):
+    _, http, port = served
+    call = "call", "orders.put", 'lines=[{"price": 2}]'
+    assert "Add --convert" in run(port, *call).stderr
+    assert "warning" not in run(port, *call, "--convert").output
+    arguments = {"person": {}, "window": {}, "free": {}, "by_number": {}}
+    body = {"method": "orders.put", "args": arguments}
+    (warning,) = http.post("/propose", json=body).json()["warnings"]
+    assert "'person'" in warning and '"convert": true' in warning
+
+
 @dataclass
 class Share:
     day: "date"
@@ -215,6 +261,16 @@ def test_names_that_only_a_type_checker_imports_do_not_prevent_the_conversion():
     given = {"owners": [str(ID)], "share": {"day": "2027-03-01", "part": 1}, "part": 2}
     converted = Converter().arguments(Shares._raftyard_methods.get("put"), given, {})
     assert converted == {"owners": [ID], "share": Share(date(2027, 3, 1), 1), "part": 2}
+
+
+@pytest.mark.parametrize("agent", ["curl/8", "python-httpx/0.28"])
+def test_the_answer_does_not_depend_on_the_user_agent(served, agent):
+    _, http, _ = served
+    body = wire.encode_command(encode_call("orders.absent", {}))
+    headers = {"User-Agent": agent}
+    assert http.post("/query", json=body, headers=headers).status_code == 400
+    answer = http.post("/query", json={**body, "timeout_s": 60}, headers=headers).json()
+    assert "refused" in answer["result"]
 
 
 def test_methods_are_described_for_forms(served):
