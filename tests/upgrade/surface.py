@@ -26,64 +26,20 @@ from pathlib import Path
 from typing import Any, Final
 from unittest import mock
 
-from tests.upgrade.releases import ROOT, Release
-
 Surface = Mapping[str, Mapping[str, str]]
 """``names``: parameters by "module:name"; ``programs``: options by command. Spaces separate."""
 
 PROJECT: Final = ("consensus", "statemachines", "kvstore", "chaos")
-MODULES: Final = (
-    "chaos.api",
-    "consensus",
-    "consensus.client",
-    "consensus.context",
-    "consensus.engines.local",
-    "consensus.engines.native",
-    "consensus.engines.pysyncobj",
-    "consensus.errors",
-    "consensus.handle",
-    "consensus.localgroup",
-    "consensus.methods",
-    "consensus.plugins",
-    "consensus.problems",
-    "consensus.proxies",
-    "consensus.replica",
-    "consensus.report",
-    "consensus.sync",
-    "consensus.syncobj",
-    "consensus.syncobj.batteries",
-    "consensus.syncobj.transport",
-    "consensus.syncobj.utility",
-    "consensus.testing",
-    "consensus.testing.lifecycle",
-    "kvstore.client",
-    "statemachines",
-    "statemachines.sqlite",
-    "statemachines.sqlite.dbapi",
-    "statemachines.sqlite.django",
-    "statemachines.sqlite.sqlalchemy",
-)
-"""The modules that are public in any earlier release. A module is never removed from this list."""
 PROGRAMS: Final = ("kvstore", "kvctl", "raftyard", "chaos")
 DEPTH_MAX: Final = 3
 """Words of the longest command."""
 
 
-def surface_of(release: Release) -> Surface:
-    """Return what a release offers in its programs, and in the public modules that it has."""
-    present = [module for module in MODULES if _has_module(release.tree, module)]
-    output = subprocess.check_output(
-        [sys.executable, "-m", __name__, *present],
-        cwd=release.tree,
-        env={**os.environ, "PYTHONPATH": str(ROOT)},
-        timeout=200,
-    )
-    return json.loads(output)
-
-
-def _has_module(tree: Path, module: str) -> bool:
-    path = tree.joinpath(*module.split("."))
-    return path.is_dir() or path.with_suffix(".py").exists()
+def surface_of(tree: Path, modules: Sequence[str]) -> Surface:
+    """Return what the release in a directory offers in its programs and in these modules."""
+    command = [sys.executable, "-P", __file__, *modules]
+    environment = {**os.environ, "PYTHONPATH": str(tree)}
+    return json.loads(subprocess.check_output(command, env=environment, timeout=200))
 
 
 def surface(modules: Sequence[str]) -> Surface:

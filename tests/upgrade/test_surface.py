@@ -7,12 +7,50 @@ import pytest
 from tests.upgrade import surface
 from tests.upgrade.releases import ALL_COMMITS, released
 
+NEW_MODULES = {
+    "c247021": [
+        "chaos.api",
+        "consensus",
+        "consensus.client",
+        "consensus.engines.local",
+        "consensus.engines.native",
+        "consensus.engines.pysyncobj",
+        "consensus.localgroup",
+        "consensus.testing",
+        "kvstore.client",
+        "statemachines",
+    ],
+    "5603f06": [
+        "consensus.errors",
+        "consensus.handle",
+        "consensus.methods",
+        "consensus.proxies",
+        "consensus.replica",
+        "consensus.sync",
+        "consensus.syncobj",
+        "consensus.syncobj.batteries",
+        "consensus.syncobj.transport",
+        "consensus.syncobj.utility",
+    ],
+    "864be27": ["consensus.context", "consensus.plugins", "statemachines.sqlite"],
+    "40be719": [
+        "consensus.testing.lifecycle",
+        "statemachines.sqlite.dbapi",
+        "statemachines.sqlite.django",
+        "statemachines.sqlite.sqlalchemy",
+    ],
+    "33497a1": ["consensus.problems", "consensus.report"],
+}
+"""The modules that have become public with each release."""
+
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("commit", ALL_COMMITS)
 def test_everything_that_a_release_offered_is_still_there(commit: str) -> None:
-    old = surface.surface_of(released(commit))
+    earlier = ALL_COMMITS[: ALL_COMMITS.index(commit) + 1]
+    modules = [module for release in earlier for module in NEW_MODULES[release]]
+    old = surface.surface_of(released(commit).tree, modules)
     assert len(old["names"]) > 1_000
     assert len(old["programs"]) > 50
     assert surface.missing(old) == []

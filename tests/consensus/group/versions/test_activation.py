@@ -143,6 +143,7 @@ def test_a_member_without_a_state_reports_no_release(replica_group, monkeypatch)
     wait_until_sync(lambda: Code.STATE_DISCARDED in codes(), 30)
     assert Code.RELEASE_WAITS not in codes()
     assert group.replicas["c"].report().active_release == ""
+    group.problems()
     group.stop("c")
 
 
