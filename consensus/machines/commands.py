@@ -22,7 +22,7 @@ from consensus.errors import InvalidCommand, Refused, UncertainError
 from consensus.machines.calls import FORMS_MAX, Call, decode_call, split_call
 from consensus.machines.code import is_own_code
 from consensus.machines.errors import UncertainFailure
-from consensus.machines.exceptions import Origin, origin_of
+from consensus.machines.exceptions import Origin, is_zone_error, origin_of
 from consensus.machines.large import LargeWork
 from consensus.machines.results import (
     ErrorResult,
@@ -35,6 +35,8 @@ from consensus.machines.signatures import Method
 from consensus.machines.slow_calls import SLOW_CALL_S
 from consensus.machines.unknown_calls import refuse_logged_call
 from consensus.runtime.logs import get_logger
+from consensus.runtime.releases import RELEASE_0_5
+from consensus.runtime.zones import lacks_zone
 from consensus.statemachine import (
     NodeContext,
     Steps,
@@ -133,6 +135,9 @@ class CommandRunner:
             with as_release(self._adapter.time.release):
                 method, arguments = self._table.resolve(call, "command")
         except InvalidCommand as error:
+            can_vote = self._adapter.context and self._adapter.time.release >= RELEASE_0_5
+            if can_vote and call.checked and lacks_zone(error):
+                raise self._uncertain_failure(error, call) from None
             return refuse_logged_call(
                 call, str(error), self._table, self._adapter.context or NodeContext()
             )
@@ -210,7 +215,7 @@ class CommandRunner:
             raise
         except BaseException as error:
             del running.events[events:]
-            if not isinstance(error, Refused):
+            if not isinstance(error, Refused) or is_zone_error(error):
                 kind = type(self._machine)
                 origin = origin_of(error, kind, self._adapter.ordinary_errors)
                 if kind._raftyard_options.halt_on_error or origin is Origin.HOST:
