@@ -56,7 +56,7 @@ def console(client: SyncClient, port: int) -> None:
 def dev(machine: str, application: tuple[str, ...], port: int, client_port: int) -> None:
     """Run three members and the console on this host, for development.
 
-    The members restart one by one when the source of MODULE:MACHINE changes. COMMAND gets their
+    The members restart together when the source of MODULE:MACHINE changes. COMMAND gets their
     addresses in RAFTYARD_ENDPOINTS. Ctrl-C stops all processes and removes the data.
     """
 

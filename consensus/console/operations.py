@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from functools import partial
 from typing import Any, Final
@@ -41,6 +42,7 @@ class ConsoleOperations:
         if development is not None:
             for action in (development.kill, development.start_member, development.output):
                 self.routes[action.__name__] = partial(_control, action)
+            self.routes["reset"] = partial(_reset, development)
 
     async def _report(self, _: Request) -> Answer:
         """A group that does not answer is no failure: the page still shows its processes."""
@@ -79,6 +81,11 @@ class ConsoleOperations:
 
 async def _control(action: Any, request: Request) -> Answer:
     return {"text": await action(request.get("name"))}
+
+
+async def _reset(development: DevelopmentGroup, _: Request) -> Answer:
+    await asyncio.shield(development.reset())  # also if the page is closed meanwhile
+    return {}
 
 
 def _as_text(value: Any, indent: int | None = None) -> str:

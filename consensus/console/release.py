@@ -8,45 +8,24 @@ from __future__ import annotations
 
 import json
 import os
-import site
 import sys
-import sysconfig
 import traceback
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
+from consensus.console.sources import Stamp, record_sources, stamp_of
 from consensus.errors import ConsensusError
 from consensus.hosting.compatibility import check_start
 from consensus.hosting.loading import load_machine
+from consensus.machines.labels import ignore_labels
 
 RESULT_FILE: Final = "result.json"
 
-Stamp = list[int] | None
-
-
-def stamp_of(path: str) -> Stamp:
-    """Return a value that changes when a file is written, replaced or removed."""
-    try:
-        status = os.stat(path)
-    except OSError:
-        return None
-    return [status.st_mtime_ns, status.st_size, status.st_ino]
-
 
 def _check(name: str, scratch: str, data: str) -> None:
-    own = [Path(__file__).parents[2] / each for each in ("consensus", "statemachines")]
-    installed = (sysconfig.get_path("stdlib"), *site.getsitepackages(), site.getusersitepackages())
-    libraries = tuple(f"{each}{os.sep}" for each in (*own, *installed))
     sources: dict[str, Stamp] = {}
-
-    def note_source(event: str, arguments: tuple[Any, ...]) -> None:
-        """Unlike ``sys.modules``, the events also name the modules whose import fails."""
-        if event in ("open", "exec"):
-            path = getattr(arguments[0], "co_filename", arguments[0])
-            if isinstance(path, str) and path.endswith(".py") and not path.startswith(libraries):
-                sources.setdefault(path, stamp_of(path))
-
-    sys.addaudithook(note_source)
+    record_sources(sources.setdefault)
+    ignore_labels()
     refusal = ""
     try:
         machine = load_machine(name, Path(scratch, "machine"))

@@ -388,6 +388,8 @@ class GroupMember(Layer):
         return self.gate.is_settled and self.queries.long_query() is None
 
     def problems(self) -> list[str]:
+        if self._running is not None:
+            self.monitor.ask_machines()
         of_services = [each for service in self.services for each in service.problems()]
         stuck = filter(None, [self.queries.problem()])
         return [*super().problems(), *self.reported.texts(), *of_services, *stuck]

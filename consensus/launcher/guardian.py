@@ -21,17 +21,28 @@ REMOVALS_MAX: Final = 50
 REMOVAL_PAUSE_S: Final = 0.1
 
 
-@contextlib.contextmanager
-def guarded(directory: Path) -> Iterator[int]:
-    """Yield the ID of a process group that is killed at the end, before ``directory`` is removed.
+class Guardian:
+    """Kills ``process_group`` at its end. Signals of the terminal do not reach that group."""
 
-    Signals of the terminal, such as Ctrl-C, do not reach that group.
-    """
+    def __init__(self, process: subprocess.Popen[bytes]) -> None:
+        self.process_group = process.pid
+        self._pipe = process.stdin
+
+    def add_group(self, process_group: int) -> None:
+        """Let the guardian also kill this process group."""
+        if self._pipe is not None:
+            self._pipe.write(b"%d\n" % process_group)
+            self._pipe.flush()
+
+
+@contextlib.contextmanager
+def guarded(directory: Path) -> Iterator[Guardian]:
+    """Yield a guardian, which ends with the block and then removes ``directory``."""
     command = [sys.executable, "-I", "-S", __file__, str(directory)]
     pipe = subprocess.PIPE
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, process_group=0) as guardian:
         try:
-            yield guardian.pid
+            yield Guardian(guardian)
         finally:
             guardian.communicate()
 
@@ -39,13 +50,13 @@ def guarded(directory: Path) -> Iterator[int]:
 def _guard(directory: str) -> None:
     for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.SIG_IGN)
-    sys.stdin.read()
-    group = os.getpid()
+    groups = [os.getpid(), *map(int, sys.stdin.read().split())]
     if os.fork():  # a leader cannot leave its group, and would be killed before the removal
         return
     os.setsid()
-    with contextlib.suppress(ProcessLookupError, PermissionError):  # all have ended
-        os.killpg(group, signal.SIGKILL)
+    for group in groups:
+        with contextlib.suppress(ProcessLookupError, PermissionError):  # all have ended
+            os.killpg(group, signal.SIGKILL)
     for _ in range(REMOVALS_MAX):  # a dying process may still create a file
         shutil.rmtree(directory, ignore_errors=True)
         if not os.path.exists(directory):

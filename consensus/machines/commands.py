@@ -33,6 +33,7 @@ from consensus.machines.results import (
 from consensus.machines.running import RUNNING, RunningCommand
 from consensus.machines.signatures import Method
 from consensus.machines.slow_calls import SLOW_CALL_S
+from consensus.machines.tracebacks import announce_failure
 from consensus.machines.unknown_calls import refuse_logged_call
 from consensus.runtime.logs import get_logger
 from consensus.runtime.releases import RELEASE_0_5
@@ -216,6 +217,7 @@ class CommandRunner:
         except BaseException as error:
             del running.events[events:]
             if not isinstance(error, Refused) or is_zone_error(error):
+                announce_failure(error)
                 kind = type(self._machine)
                 origin = origin_of(error, kind, self._adapter.ordinary_errors)
                 if kind._raftyard_options.halt_on_error or origin is Origin.HOST:

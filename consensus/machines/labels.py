@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Iterable
 from typing import Final
 
@@ -9,6 +10,18 @@ from consensus.errors import ConfigError
 from consensus.machines.adapter import Adapter
 
 LABEL_CHARACTERS_MAX: Final = 100
+
+_IGNORED: Final = threading.Event()
+
+
+def ignore_labels() -> None:
+    """Give all programs in this process the empty label, because its host never mixes programs."""
+    _IGNORED.set()
+
+
+def are_labels_ignored() -> bool:
+    """Return whether ``ignore_labels`` was called, as ``raftyard dev`` does."""
+    return _IGNORED.is_set()
 
 
 def check_label(label: object) -> None:
@@ -33,4 +46,4 @@ def label_of(adapters: Iterable[Adapter]) -> str:
             f"the machines have the labels {', '.join(map(repr, sorted(labels)))}, but a program "
             "has one label. Declare it in one machine, or use the same constant in each"
         )
-    return str(next(iter(labels), ""))
+    return "" if are_labels_ignored() else str(next(iter(labels), ""))

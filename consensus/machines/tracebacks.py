@@ -7,12 +7,22 @@ between members, so it is never stored in a snapshot or hashed.
 from __future__ import annotations
 
 import traceback
+from collections.abc import Callable
 from itertools import dropwhile
 from typing import Final
 
 FRAMES_MAX: Final = 20
 CAUSES_MAX: Final = 3
 CHARACTERS_MAX: Final = 8000
+
+FAILURE_LISTENERS: Final[list[Callable[[BaseException], None]]] = []
+"""They receive the exceptions of commands and migrations, whose messages are never logged."""
+
+
+def announce_failure(error: BaseException) -> None:
+    """Call the ``FAILURE_LISTENERS``."""
+    for listener in FAILURE_LISTENERS:
+        listener(error)
 
 
 def traceback_text(error: BaseException) -> str:

@@ -20,6 +20,7 @@ from consensus.machines.adapter import adapter_of
 from consensus.machines.calls import Call
 from consensus.machines.exceptions import Origin, origin_of
 from consensus.machines.fingerprints import fingerprint, has_changed
+from consensus.machines.tracebacks import announce_failure
 from consensus.problems import Code, Problem
 from consensus.runtime.logs import get_logger, without_message
 from consensus.types import Entry, MachineVersion
@@ -242,6 +243,7 @@ class Versions:
                 isinstance(error, Exception)
                 and origin_of(error, self._kind, ordinary) is Origin.COMMAND
             ):
+                announce_failure(error)
                 raise Refused(self.problem()) from None  # also with halt_on_error
             raise
         finally:

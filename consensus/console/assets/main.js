@@ -1,7 +1,9 @@
 // Starts the console: navigation, the reports, and the notices that all pages show.
 
+import { call } from "./api.js";
 import { callsPage } from "./calls.js";
-import { badge, fill, h, sentence } from "./dom.js";
+import { formDialog } from "./dialogs.js";
+import { badge, button, fill, h, sentence } from "./dom.js";
 import { addressedPage, markPage, setUpHeader } from "./frame.js";
 import { followGroup, group, reportView } from "./group.js";
 import { logPage } from "./log.js";
@@ -44,9 +46,7 @@ function notices() {
       h(
         "div.notice.bad",
         h("strong", text),
-        " Correct the source, or start ",
-        h("code", "raftyard dev"),
-        " again without the data.",
+        " Correct the source, or press Reset data.",
         h("pre", { tabIndex: 0 }, detail),
       ),
   ];
@@ -54,7 +54,18 @@ function notices() {
 
 function machineName() {
   const machine = group.development?.machine;
-  return machine && [h("span.mono.note.machine", machine), " ", badge("dev", "accent")];
+  const name = h("span.mono.note.machine", machine);
+  return machine && [name, " ", badge("dev", "accent"), " ", button("Reset data", confirmReset)];
+}
+
+function confirmReset() {
+  formDialog({
+    title: "Reset the data",
+    content: h("p", "All members start again with an empty state."),
+    action: "Delete the data",
+    danger: true,
+    submit: () => call("reset"),
+  });
 }
 
 const forever = new AbortController().signal;

@@ -46,7 +46,11 @@ function memberRow(member) {
     state === "leader" || contact === null
       ? "–"
       : `${contact < 1 ? latency(contact) : elapsed(contact)} ago`,
-    [release || "–", versions.map(([machine, it]) => h("small", `${machine} v${it.declared}`))],
+    [
+      release || "–",
+      Boolean(details?.label) && h("small", `label ${details.label}`),
+      versions.map(([machine, it]) => h("small", `${machine} v${it.declared}`)),
+    ],
     group.development && processButtons(name, running),
   ];
 }

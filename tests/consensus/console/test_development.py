@@ -8,8 +8,10 @@ import signal
 import socket
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
+import httpx
 import pytest
 
 from consensus.launcher.ports import is_in_use
@@ -94,10 +96,7 @@ def test_members_follow_the_source_and_end_with_a_killed_command(project):
             "import sys; LABEL = 'two'; assert 'serve' not in sys.argv"
         )
         (project / "shop.py").write_text(SHOP)
-        console.wait_for(r"(?s)ann did not start with the new source.*AssertionError")
-        running = console.call("report")["development"]["running"]
-        assert running == {"ann": False, "bob": True, "cas": True}
-        assert read(console) == "one 3 []"
+        console.wait_for(r"(?s)do not run the new source.*AssertionError")
 
         (project / "labels.py").write_text("LABEL = 'two'")
         console.wait_for("All members run the new source")
@@ -111,6 +110,91 @@ def test_members_follow_the_source_and_end_with_a_killed_command(project):
         other_group.setblocking(False)
         with pytest.raises(BlockingIOError):
             other_group.accept()
+
+
+FARM = """
+import pathlib, time
+from consensus import command, query
+from statemachines import SqliteMachine
+
+class Farm(SqliteMachine, label=pathlib.Path("rates.py").read_text()):
+    migrations = [path.read_text() for path in sorted(pathlib.Path("sql").iterdir())]
+
+    @command
+    def grow(self):
+        from rates import RATE
+        print("grows by", RATE)
+        while RATE < 0:
+            time.sleep(1)
+        self.db.execute("INSERT INTO grain VALUES (?)", [100 // RATE])
+
+    @query
+    def read(self):
+        return [row[0] for row in self.db.execute("SELECT * FROM grain")]
+"""
+
+
+def test_edits_leave_one_state_and_failures_are_shown_once(tmp_path):
+    (tmp_path / "farm.py").write_text(FARM)
+    (tmp_path / "rates.py").write_text("RATE = 1")
+    (tmp_path / "sql").mkdir()
+    (tmp_path / "sql/1.sql").write_text("CREATE TABLE grain (amount)")
+
+    def set_rate(rate):
+        restarts = console.output.count("All members run") + 1
+        (tmp_path / "rates.py").write_text(f"RATE = {rate}")
+        console.wait_for("(?s)" + ".*?".join(["All members run"] * restarts))
+
+    def post(endpoint, path, **body):
+        url = f"http://{endpoint}{path}"
+        return httpx.post(url, json=body, timeout=TIMEOUT_S, trust_env=False, verify=False).json()
+
+    def states():
+        return [post(at, "/query", method="read", timeout_s=30)["result"] for at in endpoints]
+
+    with raftyard(tmp_path, "dev", "farm:Farm") as console:
+        endpoints = console.wait_for(r"ENDPOINTS=(\S+)")[1].split(",")
+        console.call("kill", name="cas")
+        grow = partial(post, endpoints[0], "/propose", method="grow", idempotency_key="first")
+        wait_until_sync(lambda: grow()["outcome"] == "applied", TIMEOUT_S)  # cas may have led
+        set_rate(0)
+        assert states() == [[100]] * 3
+
+        console.call("command", method="grow")
+        set_rate(-1)
+        assert console.output.count("grows by 0") == 1
+        assert console.output.count("ZeroDivisionError: ") == 1
+
+        post(endpoints[0], "/propose", method="grow", timeout_s=1)
+        console.wait_for("grows by -1")
+        set_rate(2)
+        assert states() == [[100, 50]] * 3
+
+        (tmp_path / "sql/2.sql").write_text("DROP TABLE missing")
+        console.wait_for(r"A migration was not applied.\n.*no such table")
+        console.call("reset")
+        assert states() == [[]] * 3
+
+
+def test_the_application_reads_the_terminal(project):
+    keyboard, terminal = os.openpty()
+    application = [sys.executable, "-c", "answer = 6; breakpoint()"]
+    command = [sys.executable, "-m", "consensus.cli", "dev", "shop:Shop", "--", *application]
+    with (project / "output").open("wb") as output:
+        process = subprocess.Popen(
+            ["setsid", "--ctty", *command], cwd=project, stdin=terminal, stdout=output
+        )
+    try:
+        os.write(keyboard, b"p f'it is {answer * 7}'\n")
+        wait_until_sync(lambda: "it is 42" in (project / "output").read_text(), TIMEOUT_S)
+        os.write(keyboard, b"\x03")
+        assert process.wait(TIMEOUT_S) == 0
+        wait_until_sync(lambda: not processes_in(project), TIMEOUT_S)
+    finally:
+        process.kill()
+        process.wait()
+        os.close(keyboard)
+        os.close(terminal)
 
 
 def run_dev(project: Path) -> subprocess.Popen[str]:

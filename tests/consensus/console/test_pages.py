@@ -256,6 +256,9 @@ def test_a_user_kills_the_leader_and_sees_a_refused_source(tab, tmp_path: Path):
         source.write_text("Shop = = 1")
         tab.see("SyntaxError", "#banner")
         tab.see("3 of 3 members available")
+        tab.click("Reset data")
+        tab.click("Delete the data")
+        console.wait_for("The data were deleted")
     assert console.process.returncode == 0
     assert not list(tmp_path.glob("raftyard-dev-*"))
     tab.see("The console's process does not answer", "#banner")
